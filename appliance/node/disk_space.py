@@ -53,7 +53,7 @@ class DiskSpace:
         """The mark at the last observation, which may be one before the start. None if it is not known."""
 
         self.awaits_history = False
-        """True until the store holds the readings from before this node's vote."""
+        """True until the store holds the readings from before this node's vote, or from before its space returned."""
 
     def records(self, member: MemberId) -> list[Record]:
         """Return the last observation as a record for a checkpoint, if there is one."""
@@ -88,8 +88,12 @@ class DiskSpace:
     @property
     def _keeps_growth(self) -> bool:
         """Whether the store grows by readings that this node cannot ask a drop for. It must not ask later either."""
+        return self.awaits_history or self.is_below_floor
+
+    @property
+    def is_below_floor(self) -> bool:
         free_bytes = self.free_bytes
-        return self.awaits_history or (free_bytes is not None and free_bytes < self.floor_bytes)
+        return free_bytes is not None and free_bytes < self.floor_bytes
 
     @property
     def floor_bytes(self) -> int:
@@ -127,6 +131,11 @@ class DiskSpace:
     def missing_bytes(self) -> int:
         """The bytes that must be freed before the disk takes writes again."""
         return self._missing_bytes(self.pages.reusable_bytes)
+
+    @property
+    def is_floor_the_limit(self) -> bool:
+        """Whether the disk would take writes again at its floor, and needs not all of `disk_free_bytes_min`."""
+        return (self.free_bytes or 0) + self.missing_bytes == self.floor_bytes
 
     @property
     def waits_for_reader(self) -> bool:

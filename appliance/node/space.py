@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from appliance.limits import MIB
+from appliance.node.disk_quota import QUOTA_BYTES_MAX
 from appliance.node.disk_space import DiskSpace
 from appliance.node.options import DROP_OLDEST, WRITE_LIMIT_PERCENT, NodeOptions
 from appliance.state.broker.table import grows
@@ -91,14 +92,14 @@ class Space:
     def quota_bytes(self) -> int:
         """Return the configured quota, or else the one that all disks of the cluster allow.
 
-        A disk that was too small for the store when it joined does not count: it must not make the others refuse or
-        drop.
+        A disk whose quota is below the size of the store does not count, not even this node's own. Its node must not
+        make the others refuse, nor drop their history when it leads.
         """
         options = self._options()
         if not options.is_quota_of_disk:
             return options.store_bytes_max
-        fitting = (quota for quota in self.disk_quotas_bytes if quota >= self.used_bytes)
-        return min(options.store_bytes_max, min(fitting, default=options.store_bytes_max))
+        quotas = (options.store_bytes_max, *self.disk_quotas_bytes)
+        return min((quota for quota in quotas if quota >= self.used_bytes), default=QUOTA_BYTES_MAX)
 
     def capacity_bytes(self) -> int:
         """Return how much the store may grow before writes are refused or readings dropped."""
@@ -131,7 +132,7 @@ class Space:
         if self.disk.is_full:
             free = self.disk.free_bytes or 0
             limit = f"{options.disk_free_bytes_min // MIB} MiB, storage.disk_free_min"
-            if free + self.disk.missing_bytes == self.disk.floor_bytes:
+            if self.disk.is_floor_the_limit:
                 limit = f"{self.disk.floor_bytes // MIB} MiB, a quarter of storage.disk_free_min"
             return (
                 f"the disk has {free // MIB} MiB free (limit {limit}): refusing writes; "

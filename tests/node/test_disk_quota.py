@@ -33,9 +33,10 @@ def test_the_smallest_disk_sets_the_default_and_not_a_configured_quota() -> None
     assert space.quota_bytes == 30 * GIB
 
 
-def test_a_small_disk_that_joins_a_larger_store_causes_no_drops() -> None:
-    space = Space(lambda: replace(DEFAULT, when_full=DROP_OLDEST))
-    space.disk_quotas_bytes = [14 * GIB]
+@pytest.mark.parametrize(("own", "other"), [(30, 14), (14, 30), (14, 14)])
+def test_a_disk_that_is_too_small_for_the_store_sets_no_quota(own: int, other: int) -> None:
+    space = Space(lambda: replace(DEFAULT, when_full=DROP_OLDEST, store_bytes_max=own * GIB))
+    space.disk_quotas_bytes = [other * GIB]
     space.store_bytes = 14 * GIB
     assert space.wants_less()
     space.store_bytes += 1

@@ -30,6 +30,7 @@ from tests.node.retention.test_keeper import submit, times_of, write
 SMALL = NodeOptions(
     when_full=DROP_OLDEST, checkpoint_bytes_min=20_000, journal_bytes_max=60_000, disk_free_bytes_min=MIB
 )
+RARE_CHECKPOINTS = replace(SMALL, checkpoint_bytes_min=MIB, journal_bytes_max=4 * MIB)
 DISK_BYTES = MIB + 400_000
 
 
@@ -271,6 +272,12 @@ def write_turn(made: Cluster, turn: int) -> None:
     submit(made, made.leader, write(times, np.random.default_rng(turn).normal(size=1_000).tolist()))
 
 
+def write_checkpoints(made: Cluster) -> None:
+    for machine in made.machines.values():
+        machine.core.checkpoint(lambda _: None)
+    made.run_for(6_000)
+
+
 def fill_disk(made: Cluster, size_bytes: int = DISK_BYTES) -> None:
     give_disk(made.leader, size_bytes)
     for turn in range(100):
@@ -449,7 +456,7 @@ def test_the_copy_that_a_snapshot_brings_does_not_fill_the_disk(
         assert house.space.disk.excess_bytes == 0
 
 
-def test_a_follower_reports_no_checkpoint_before_its_compaction() -> None:
+def test_a_sample_names_a_checkpoint_only_after_its_compaction() -> None:
     with cluster(size=1, options=SMALL) as made:
         leader = made.elect()
         made.run_for(100)
@@ -466,6 +473,9 @@ def test_a_follower_reports_no_checkpoint_before_its_compaction() -> None:
         sample = peer_pb2.ClockSample()
         house._add_space(sample)
         assert sample.checkpoint_index == 0
+        made.run_for(1_000)
+        house._add_space(sample)
+        assert sample.checkpoint_index == house.checkpoints.latest.index > 0
 
 
 def test_a_leader_measures_the_drop_of_its_predecessor_before_it_drops_more() -> None:
@@ -518,42 +528,35 @@ def test_a_follower_says_that_other_files_keep_the_store_from_growing() -> None:
 
 @pytest.mark.parametrize("steps", list(permutations(["checkpoint", "promote", "restart"])), ids="-".join)
 def test_the_history_that_a_node_gets_before_its_vote_is_no_growth(steps: tuple[str, ...]) -> None:
-    options = replace(SMALL, checkpoint_bytes_min=MIB, journal_bytes_max=4 * MIB)
-    with cluster(options=options) as made:
+    with cluster(options=RARE_CHECKPOINTS) as made:
         leader = made.elect()
         new = made.followers[0]
         member = new.member.member_id
-
-        def write_checkpoints() -> None:
-            for machine in made.machines.values():
-                machine.core.checkpoint(lambda _: None)
-            made.run_for(6_000)
-
         leader.core.change_members(DemoteMember(member), 1 << 62, lambda _: None)
         made.run_for(1_000)
         give_disk(new, MIB - 1_000)
-        write_checkpoints()
+        write_checkpoints(made)
         for turn in range(20):
             write_turn(made, turn)
         for step in steps:
             made.run_for(1_000)
             if step == "checkpoint":
-                write_checkpoints()
+                write_checkpoints(made)
             elif step == "promote":
                 leader.core.change_members(PromoteMember(member), 1 << 62, lambda _: None)
             else:
                 new = made.restart(member)
-                new.core.options = options
+                new.core.options = RARE_CHECKPOINTS
                 give_disk(new, MIB - 1_000)
                 made.connect()
         made.run_for(1_000)
-        write_checkpoints()
+        write_checkpoints(made)
         assert new.core.role is Role.FOLLOWER
         assert len(times_of(leader, "t")) == 20_000
 
         for turn in range(20, 25):
             write_turn(made, turn)
-        write_checkpoints()
+        write_checkpoints(made)
         assert 17_000 < len(times_of(leader, "t")) < 22_000
 
 
@@ -570,6 +573,42 @@ def test_space_that_returns_drops_nothing_of_what_the_other_nodes_took_meanwhile
     assert card.disk.excess_bytes == 0
     card.change(store=1)
     assert card.disk.excess_bytes == MIB
+
+
+@pytest.mark.parametrize(
+    "steps", [("checkpoint", "free"), ("free",), ("restart", "free"), ("free", "restart")], ids="-".join
+)
+def test_space_that_returns_drops_nothing_of_what_waits_for_a_checkpoint(steps: tuple[str, ...]) -> None:
+    with cluster(options=RARE_CHECKPOINTS) as made:
+        leader = made.elect()
+        full = made.followers[0]
+        for turn in range(20):
+            write_turn(made, turn)
+        write_checkpoints(made)
+        disk_bytes = full.core.store.pages().file_bytes + 200_000
+        give_disk(full, disk_bytes)
+        for turn in range(20, 26):
+            write_turn(made, turn)
+        assert full.core.housekeeping.space.disk.is_full
+        for step in steps:
+            if step == "checkpoint":
+                write_checkpoints(made)
+            elif step == "free":
+                disk_bytes += 600_000
+            else:
+                full = made.restart(full.member.member_id)
+                full.core.options = RARE_CHECKPOINTS
+                made.connect()
+            give_disk(full, disk_bytes)
+            made.run_for(2_000)
+        write_checkpoints(made)
+        write_checkpoints(made)
+        assert len(times_of(leader, "t")) == 26_000
+
+        for turn in range(26, 31):
+            write_turn(made, turn)
+        write_checkpoints(made)
+        assert len(times_of(leader, "t")) < 28_000
 
 
 @pytest.mark.parametrize(

@@ -53,7 +53,7 @@ class Housekeeping:
         self.key_expiry = KeyExpiry(node)
         self.retention = RetentionKeeper(node, self.space)
         self._history_index = 0
-        """The last entry before this node's vote. A learner is promoted when it has the log, not when it is stored."""
+        """The last entry whose readings are no growth of the store. They reach it later, with a checkpoint."""
 
     # events ----------------------------------------------------------------------------------------------
 
@@ -63,10 +63,14 @@ class Housekeeping:
         self.retention.applied(applied)
         voters = self._node.state.configuration.voters
         if voters and self._node.me.member_id not in voters:
-            self._history_index = applied.index
-            self.space.disk.awaits_history = True
+            self._keep_history(applied.index)
         if applied.command is not None:
             self._node.cluster_clock.note_entry(applied.index, applied.command.time_unix_nano)
+
+    def _keep_history(self, index: int) -> None:
+        """Ask for no drop because of the readings up to this entry."""
+        self._history_index = index
+        self.space.disk.awaits_history = True
 
     def installed(self, position: Position) -> None:
         """Start again with the store, state and log of an installed snapshot."""
@@ -149,9 +153,15 @@ class Housekeeping:
 
     def disk_has(self, free_bytes: int | None) -> None:
         """Set the free space of the data directory's file system. None if it is not known."""
+        disk = self.space.disk
+        was_below_floor = disk.is_below_floor
         # The copy that a snapshot brings takes space only for a while.
         if not self._node.receiver.is_receiving:
-            self.space.disk.observe(free_bytes, self._node.store.pages())
+            disk.observe(free_bytes, self._node.store.pages())
+        if was_below_floor and not disk.is_below_floor:
+            # The head holds what the others accepted meanwhile. After a start it would look like growth.
+            self._keep_history(self._node.state.position.index)
+            self.checkpoints.request(lambda _: None)
         self.growth.observe(self.checkpoints.store_bytes)
         self._no_room = None
 
