@@ -161,6 +161,7 @@ class RingDisk(MemoryDisk):
         other.ring.capacity = self.ring.capacity
         other.ring.pages = list(self.ring.pages)
         other.ring.overwritten = dict(self.ring.overwritten)
+        other.ring._garbled = set(self.ring._garbled)
         return other
 
     def without_last_page(self) -> Self:

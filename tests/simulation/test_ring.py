@@ -10,6 +10,7 @@ import pytest
 
 from appliance.errors import CorruptData
 from appliance.storage.batch import Append, TruncateFrom
+from tests.simulation import ring_disk
 from tests.simulation.failure import CheckFailed
 from tests.simulation.mutation import Patch
 from tests.simulation.planted_ring import (
@@ -32,6 +33,7 @@ SEEDS_MAX = 12
 
 def plans_with(fault: str) -> Iterator[Plan]:
     """Yield the seeds that draw this kind of fault, without their other faults. Without one, yield upgrades."""
+    assert not fault or fault in World(Plan(0)).faults.all_kinds
     plans = (
         Plan(seed, size=3, operations_per_second=20, is_upgrading=not fault, kinds=frozenset({fault}))
         for seed in count()
@@ -141,4 +143,7 @@ def test_a_power_cut_of_the_house_and_one_damaged_ring_lose_no_write(
     lose_pages_in_a_power_cut(numbers, lose)
     plant(monkeypatch)
     with pytest.raises(CheckFailed, match="same_in_ring"):
+        lose_pages_in_a_power_cut(numbers, lose)
+    monkeypatch.setattr(ring_disk, "require", lambda *_: None)
+    with pytest.raises(CheckFailed, match="amnesia"):
         lose_pages_in_a_power_cut(numbers, lose)
