@@ -70,8 +70,6 @@ def cluster_of(program: Program, folder: Path, size: int = 3) -> Cluster:
     cluster = Cluster(folder, size=size)
     for node in cluster:
         node.program = program
-        node.settings["RAFTBERRY_BROKER__ADDRESS"] = node.broker_address
-        node.settings["RAFTBERRY_BROKER__TLS_ADDRESS"] = node.broker_tls_address
     return cluster
 
 

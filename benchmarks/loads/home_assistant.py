@@ -252,8 +252,8 @@ def measure_influxdb(figures: Figures, folder: Path) -> None:
         system.stop()
 
 
-def post(connection: http.client.HTTPConnection, lines: list[Line]) -> None:
-    connection.request("POST", "/write?db=bench", as_line_protocol(lines, is_gzipped=False))
+def post(connection: http.client.HTTPConnection, body: bytes) -> None:
+    connection.request("POST", "/write?db=bench", body)
     response = connection.getresponse()
     text = response.read()
     assert response.status == http.client.NO_CONTENT, text
@@ -265,7 +265,7 @@ def _fill(address: str) -> int:
     count = 0
     with closing(http.client.HTTPConnection(address, timeout=120)) as connection:
         while message := list(islice(lines, LINES_PER_MESSAGE)):
-            post(connection, message)
+            post(connection, as_line_protocol(message, is_gzipped=False))
             count += sum(len(line.fields) for line in message)
         query = urllib.parse.urlencode({"db": "bench", "q": "SELECT count(*) FROM /./"})
         connection.request("GET", f"/query?{query}")

@@ -16,16 +16,17 @@ from itertools import takewhile
 from random import Random
 from typing import Final, NamedTuple
 
+from benchmarks.loads import home_assistant
 from benchmarks.loads.broker import Broker, connected
-from benchmarks.loads.home_assistant import LINES_PER_MESSAGE, MONDAY, post, week_of_lines
-from benchmarks.loads.message_shapes import SECOND, Line
+from benchmarks.loads.home_assistant import LINES_PER_MESSAGE, MONDAY, week_of_lines
+from benchmarks.loads.message_shapes import SECOND, Line, as_line_protocol
 from tests.limits.broker_client import PUBACK
 from tests.mqtt.broker.codec import client_packets as packets
 from tests.process.support.nodes import Cluster
 
 DEVICES: Final = 50
 DEVICE_PAUSE_S: Final = 60
-WARM_UP_S: Final = 3_600
+HISTORY_S: Final = 3_600
 """The part of the week that is written at once, before the measurement."""
 
 QUIET_S: Final = 1
@@ -40,9 +41,9 @@ class Step(NamedTuple):
 
 
 def bodies(until_s: float) -> Iterator[tuple[float, list[Line]]]:
-    """Yield the lines of each request of Home Assistant, with its time in seconds after the warm-up, which ends now."""
+    """Yield the lines of each request of Home Assistant, with its time in seconds after the history, which ends now."""
     now_ns = time.time_ns() // SECOND * SECOND
-    timed = (((line.time or 0) - (MONDAY + WARM_UP_S) * SECOND, line) for line in week_of_lines())
+    timed = (((line.time or 0) - (MONDAY + HISTORY_S) * SECOND, line) for line in week_of_lines())
     gathered: list[Line] = []
     last_s = 0.0
     for time_ns, line in takewhile(lambda one: one[0] < until_s * SECOND, timed):
@@ -65,37 +66,57 @@ def device_message(device: int, random: Random, qos: int = 0) -> bytes:
     return packets.publish(f"zigbee2mqtt/device{device}", json.dumps(state).encode(), qos=qos)
 
 
+def message_times(seconds: float) -> list[tuple[float, int]]:
+    """Return the time and the device of each MQTT message."""
+    random = Random(0)
+    return [
+        (time_s + random.random(), device)
+        for device in range(DEVICES)
+        for time_s in range(random.randrange(DEVICE_PAUSE_S), int(seconds), DEVICE_PAUSE_S)
+    ]
+
+
+def post(address: str, body: bytes) -> None:
+    """Write lines on a connection of their own."""
+    with closing(http.client.HTTPConnection(address, timeout=120)) as web:
+        home_assistant.post(web, body)
+
+
+def home_assistant_steps(address: str, seconds: float) -> list[Step]:
+    """Write Home Assistant's history now, and return its later requests."""
+    steps = []
+    for sent_s, lines in bodies(seconds):
+        write = partial(post, address, as_line_protocol(lines, is_gzipped=False))
+        if sent_s < 0:
+            write()
+        else:
+            steps.append(Step(sent_s, write))
+    return steps
+
+
 @contextmanager
 def usual_house(cluster: Cluster, broker: Broker, seconds: float) -> Iterator[list[Step]]:
     """Make all series of the house, and yield its steps for so many seconds. Home Assistant writes to the leader."""
     random = Random(0)
-    web = http.client.HTTPConnection(cluster.leader().web_address, timeout=120)
-
-    def write(lines: list[Line]) -> None:
-        with closing(web):  # The node may close an idle connection. The next request opens another.
-            post(web, lines)
-
     with connected(broker, ["zigbee2mqtt"]) as (client,):
-        steps = []
         for device in range(DEVICES):
             client.ask(device_message(device, random, qos=1), PUBACK)
-            for time_s in range(random.randrange(DEVICE_PAUSE_S), int(seconds), DEVICE_PAUSE_S):
-                steps.append(
-                    Step(time_s + random.random(), partial(client.send, device_message(device, random)))
-                )
-        for sent_s, lines in bodies(seconds):
-            if sent_s < 0:
-                write(lines)
-            else:
-                steps.append(Step(sent_s, partial(write, lines)))
+        steps = home_assistant_steps(cluster.leader().web_address, seconds)
+        for time_s, device in message_times(seconds):
+            steps.append(Step(time_s, partial(client.send, device_message(device, random))))
         for node in cluster:
             node.checkpoint()
         yield steps
 
 
-def take_steps(steps: Iterable[Step]) -> None:
-    """Take each step at its time, or as soon after it as the steps before allow."""
-    begun_s = time.monotonic()
+def when_due(steps: Iterable[Step], begin_s: float) -> Iterator[Step]:
+    """Yield each step at its time, or as soon after it as the caller asks. begin_s: time 0, by the monotonic clock."""
     for step in sorted(steps, key=lambda one: one.time_s):
-        time.sleep(max(0, begun_s + step.time_s - time.monotonic()))
+        time.sleep(max(0, begin_s + step.time_s - time.monotonic()))
+        yield step
+
+
+def take_steps(steps: Iterable[Step]) -> None:
+    """Take the steps one after the other, from now on."""
+    for step in when_due(steps, time.monotonic()):
         step.take()

@@ -31,10 +31,6 @@ LOADS: Final[dict[str, Callable[[Node], Iterator[tuple[str, float]]]]] = {
 def measure(program: Program, name: str) -> dict[str, float]:
     with tempfile.TemporaryDirectory(dir=ROOT / "build") as folder:
         node = Node("n1", Path(folder) / "n1", program=program)
-        node.settings = {
-            "RAFTBERRY_BROKER__ADDRESS": node.broker_address,
-            "RAFTBERRY_BROKER__TLS_ADDRESS": node.broker_tls_address,
-        }
         try:
             return dict(LOADS[name](node))
         finally:

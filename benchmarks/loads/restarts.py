@@ -16,6 +16,7 @@ from appliance.state.broker.bounds import PLACE_BYTES
 from benchmarks.harness import machine
 from benchmarks.loads import house
 from benchmarks.loads.home_assistant import post
+from benchmarks.loads.message_shapes import as_line_protocol
 from raftberry.v1 import reading_pb2_grpc
 from tests.limits.broker_client import CONNACK, PUBACK, SUBACK, Client, Ended, switch_broker
 from tests.mqtt.broker.codec import client_packets as packets
@@ -43,7 +44,7 @@ def write_single(node: Node) -> None:
 def write_as_home_assistant(node: Node) -> None:
     with closing(http.client.HTTPConnection(node.web_address, timeout=READY_TIMEOUT_S)) as web:
         for _, lines in [body for body in house.bodies(0) if body[0] < 0][-SAMPLE:]:
-            post(web, lines)
+            post(web, as_line_protocol(lines, is_gzipped=False))
 
 
 def write_as_devices(node: Node) -> None:

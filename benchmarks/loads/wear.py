@@ -8,7 +8,6 @@ count ends after a checkpoint, which is far more than its share: a house has one
 from __future__ import annotations
 
 import argparse
-import http.client
 import os
 import subprocess
 import sys
@@ -16,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
@@ -31,7 +30,7 @@ from benchmarks.harness import machine, packages
 from benchmarks.harness.checkouts import checkout
 from benchmarks.loads import house
 from benchmarks.loads.broker import DAY_S, DEVICE_PAUSE_S, DEVICES, connected, serving_broker
-from benchmarks.loads.message_shapes import as_line_protocol
+from benchmarks.loads.house import Step, post, when_due
 from benchmarks.systems.influxdb import Influxdb
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2_grpc
 from tests.limits.broker_client import PUBACK
@@ -48,9 +47,6 @@ FILL_BYTES: Final = 128 * KIB
 LATE_S_MAX: Final = 10
 TELEGRAF_PAUSE_S: Final = 10
 SENDERS_AT_ONCE: Final = 64
-
-Step = tuple[float, Callable[[], object]]
-"""A write, with its time in seconds from the beginning of the count."""
 
 
 @dataclass(frozen=True)
@@ -107,8 +103,6 @@ def start_nodes(program: Program, stack: ExitStack, folder: Path) -> Target:
         # The log would count as wear, and an election of this busy machine is not part of the load.
         node.log_path.symlink_to(folder / f"{node.name}.log")
         node.settings = {
-            "RAFTBERRY_BROKER__ADDRESS": node.broker_address,
-            "RAFTBERRY_BROKER__TLS_ADDRESS": node.broker_tls_address,
             "RAFTBERRY_WATCH__KEEP_BYTES": str(LOG_BYTES),
             "RAFTBERRY_CLUSTER__ELECTION_TIMEOUT_MIN": "3s",
             "RAFTBERRY_CLUSTER__ELECTION_TIMEOUT_MAX": "5s",
@@ -118,13 +112,6 @@ def start_nodes(program: Program, stack: ExitStack, folder: Path) -> Target:
     for _ in range(LOG_BYTES * 9 // 8 // FILL_BYTES):
         keys.Put(key_value_pb2.PutRequest(key="fill", value=os.urandom(FILL_BYTES)), timeout=120)
     return Target(stack, cards, [node.web_address for node in cluster], cluster)
-
-
-def post(address: str, body: bytes) -> None:
-    with closing(http.client.HTTPConnection(address, timeout=120)) as web:
-        web.request("POST", "/write?db=bench", body)
-        answer = web.getresponse()
-        assert answer.status == 204, answer.read()
 
 
 def times(random: Random, pause_s: float, seconds: int) -> list[float]:
@@ -139,36 +126,18 @@ def times(random: Random, pause_s: float, seconds: int) -> list[float]:
 
 def usual_house(target: Target, seconds: int) -> Iterator[Step]:
     """Yield the writes of house.py. InfluxDB gets the devices' messages as Telegraf would send them."""
-    random = Random(0)
-    address = target.web_addresses[0]
-    requests = list(house.bodies(seconds))
-    earlier = [line for at_s, lines in requests if at_s < 0 for line in lines]
-    post(address, as_line_protocol(earlier, is_gzipped=False))
-    yield from (
-        (at_s, partial(post, address, as_line_protocol(lines, is_gzipped=False)))
-        for at_s, lines in requests
-        if at_s >= 0
-    )
-    messages = [
-        (at_s, device)
-        for device in range(house.DEVICES)
-        for at_s in times(random, house.DEVICE_PAUSE_S, seconds)
-    ]
-    if target.cluster is None:
-        for end_s in range(0, seconds, TELEGRAF_PAUSE_S):
-            devices = [device for at_s, device in messages if end_s - TELEGRAF_PAUSE_S <= at_s < end_s]
-            fields = "temperature=21.5,humidity=50.5,battery=90,voltage=3005,linkquality=100"
-            yield (
-                end_s,
-                partial(post, address, "".join(f"mqtt,topic=d{one} {fields}\n" for one in devices).encode()),
-            )
+    if target.cluster is not None:
+        broker = serving_broker(target.cluster)
+        yield from target.stack.enter_context(house.usual_house(target.cluster, broker, seconds))
         return
-    (client,) = target.stack.enter_context(connected(serving_broker(target.cluster), ["zigbee2mqtt"]))
-    for device in range(house.DEVICES):
-        client.ask(house.device_message(device, random, qos=1), PUBACK)
-    yield from (
-        (at_s, partial(client.send, house.device_message(device, random))) for at_s, device in messages
-    )
+    (address,) = target.web_addresses
+    yield from house.home_assistant_steps(address, seconds)
+    fields = "temperature=21.5,humidity=50.5,battery=90,voltage=3005,linkquality=100"
+    messages = house.message_times(seconds)
+    for end_s in range(TELEGRAF_PAUSE_S, seconds, TELEGRAF_PAUSE_S):
+        devices = [device for at_s, device in messages if end_s - TELEGRAF_PAUSE_S <= at_s < end_s]
+        body = "".join(f"mqtt,topic=d{device} {fields}\n" for device in devices)
+        yield Step(end_s, partial(post, address, body.encode()))
 
 
 def mqtt_devices(target: Target, seconds: int) -> Iterator[Step]:
@@ -179,7 +148,7 @@ def mqtt_devices(target: Target, seconds: int) -> Iterator[Step]:
     clients = target.stack.enter_context(connected(serving_broker(target.cluster), names))
     for device, client in enumerate(clients):
         for at_s in times(random, DEVICE_PAUSE_S, seconds):
-            yield at_s, partial(client.ask, house.device_message(device, random, qos=1), PUBACK)
+            yield Step(at_s, partial(client.ask, house.device_message(device, random, qos=1), PUBACK))
 
 
 def http_sensors(count: int, pause_s: float, target: Target, seconds: int) -> Iterator[Step]:
@@ -188,7 +157,8 @@ def http_sensors(count: int, pause_s: float, target: Target, seconds: int) -> It
     for sensor in range(count):
         address = target.web_addresses[sensor % len(target.web_addresses)]
         for at_s in times(random, pause_s, seconds):
-            yield at_s, partial(post, address, b"air,sensor=s%d value=%.2f" % (sensor, random.gauss(21, 1)))
+            line = b"air,sensor=s%d value=%.2f" % (sensor, random.gauss(21, 1))
+            yield Step(at_s, partial(post, address, line))
 
 
 def grpc_sensors(count: int, pause_s: float, target: Target, seconds: int) -> Iterator[Step]:
@@ -208,7 +178,7 @@ def grpc_sensors(count: int, pause_s: float, target: Target, seconds: int) -> It
                 round(random.gauss(21, 1), 2),
             )
             request = write_request(name, "air", [time_ns], [value], producer_id=name, sequence=sequence)
-            yield at_s, partial(write, request, timeout=120)
+            yield Step(at_s, partial(write, request, timeout=120))
 
 
 LOADS: Final[dict[str, tuple[str, float, Callable[[Target, int], Iterator[Step]]]]] = {
@@ -225,16 +195,13 @@ def gb_per_day(target: Target, steps: list[Step], seconds: int) -> float:
     """Run the steps, and return the wear of the card that got most."""
     begin_s = time.monotonic() + WARM_UP_S
     before: list[int] = []
-    marks: list[Step] = [
-        (-WARM_UP_S / 3, target.checkpoint),
-        (0, lambda: before.extend(map(written_bytes, target.cards))),
-        (seconds, lambda: None),
+    marks = [
+        Step(-WARM_UP_S / 3, target.checkpoint),
+        Step(0, lambda: before.extend(map(written_bytes, target.cards))),
+        Step(seconds, lambda: None),
     ]
     with ThreadPoolExecutor(SENDERS_AT_ONCE) as senders:
-        writes = []
-        for at_s, step in sorted([*marks, *steps], key=lambda one: one[0]):
-            time.sleep(max(0, begin_s + at_s - time.monotonic()))
-            writes.append(senders.submit(step))
+        writes = [senders.submit(step.take) for step in when_due([*marks, *steps], begin_s)]
     for write in writes:
         write.result()
     assert time.monotonic() < begin_s + seconds + LATE_S_MAX, (

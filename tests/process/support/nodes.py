@@ -206,8 +206,8 @@ class Node:
         environment = self.program.environment
         environment["PYTHONUNBUFFERED"] = "1"
         environment["RAFTBERRY_CLUSTER__REBUILD_AFTER"] = self.rebuild_after
-        # An earlier version refuses settings that it does not know.
-        if self.program.root == ROOT:
+        # A version without a broker refuses its settings.
+        if any(self.program.root.glob("appliance/**/broker")):
             environment["RAFTBERRY_BROKER__ADDRESS"] = self.broker_address
             environment["RAFTBERRY_BROKER__TLS_ADDRESS"] = self.broker_tls_address
         environment |= self.settings
