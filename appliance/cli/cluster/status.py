@@ -49,7 +49,8 @@ def status(
     """Show each node: role, term, lag behind the leader, readings a second, size of its store.
 
     Problems are listed below the table. One endpoint is enough, because its node asks the others. The exit status is 3
-    if no endpoint reports that the cluster can commit writes.
+    if no endpoint reports a majority. Other problems leave it at 0, even a full disk: a monitor should ask /readyz
+    whether a node takes writes.
 
     \b
     Example: raftberry status -e 127.0.0.1:7440 -e 127.0.0.1:7450 -e 127.0.0.1:7460

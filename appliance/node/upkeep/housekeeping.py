@@ -147,8 +147,8 @@ class Housekeeping:
 
         The error is OutOfSpace unless space is about to be freed.
         """
-        reason = self.no_room() or self._refusals.lasting
-        if reason and needs_space(operation):
+        if (self.no_room() or self._refusals.lasting) and needs_space(operation):
+            reason = self.space_problem() or self._refusals.lasting
             raise OutOfSpace(reason) if self._refusals.lasting else Overloaded(reason)
 
     def disk_has(self, free_bytes: int | None) -> None:
@@ -177,7 +177,7 @@ class Housekeeping:
         return self._no_room
 
     def space_problem(self) -> str:
-        """Return why this node refuses writes, for its status. The text says if the other nodes take none either."""
+        """Return why this node refuses writes. The text says if the other nodes take none either."""
         if not (reason := self.space.refusal()):
             return self.no_room()
         leader = self._node.engine.leader

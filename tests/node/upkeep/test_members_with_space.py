@@ -38,13 +38,15 @@ def test_every_node_refuses_writes_if_a_majority_has_no_space(is_leader_full: bo
 def test_a_full_node_says_whether_the_others_take_writes(places: tuple[int, ...]) -> None:
     with cluster() as made:
         machines = [made.elect(), *made.followers]
-        full = [machines[place].core.housekeeping for place in places]
-        for house in full:
-            house.disk_has(0)
+        full = [machines[place] for place in places]
+        for machine in full:
+            machine.core.housekeeping.disk_has(0)
         made.run_for(12_000)
-        for house in full:
-            assert house.space_problem().startswith("the disk has 0 MiB free")
-            assert house.space_problem().endswith("no other node takes writes either") == (len(full) == 2)
+        for machine in full:
+            problem = machine.core.housekeeping.space_problem()
+            assert problem.startswith("the disk has 0 MiB free")
+            assert problem.endswith("no other node takes writes either") == (len(full) == 2)
+            assert refusal_of(made, machine) == problem
 
 
 def are_ready(made: Cluster, *machines: Machine) -> list[bool]:
