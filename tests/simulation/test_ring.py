@@ -145,5 +145,5 @@ def test_a_power_cut_of_the_house_and_one_damaged_ring_lose_no_write(
     with pytest.raises(CheckFailed, match="same_in_ring"):
         lose_pages_in_a_power_cut(numbers, lose)
     monkeypatch.setattr(ring_disk, "require", lambda *_: None)
-    with pytest.raises(CheckFailed, match="amnesia"):
+    with pytest.raises(CheckFailed, match="leader_completeness"):
         lose_pages_in_a_power_cut(numbers, lose)
