@@ -57,17 +57,27 @@ class CommitSharing:
 
     def note_entry(self) -> None:
         """Count an applied entry. Every node sees all of them, wherever they were written."""
-        now_ns = self._entry_ns = self._clock.monotonic_ns()
-        self._next_commit_ns = min(max(self._next_commit_ns, now_ns - BURST_NS), now_ns) + COMMIT_INTERVAL_NS
+        self._entry_ns, self._next_commit_ns = self._times_after_entry(self._clock.monotonic_ns())
 
-    def wait_ns(self, urgency: Urgency, relaxed_ns_max: int = WAIT_NS_MAX) -> int:
-        """Return the longest time for which a write waits for others, unless it changes an alarm."""
+    def _times_after_entry(self, now_ns: int) -> tuple[int, int]:
+        return now_ns, min(max(self._next_commit_ns, now_ns - BURST_NS), now_ns) + COMMIT_INTERVAL_NS
+
+    def wait_ns(
+        self, urgency: Urgency, is_committing: bool = False, *, relaxed_ns_max: int = WAIT_NS_MAX
+    ) -> int:
+        """Return the longest time for which a write waits for others, unless it changes an alarm.
+
+        is_committing: an entry is under way, which the write is too late for. It counts as if it were applied.
+        """
         if urgency is Urgency.URGENT:
             return 0
         now_ns = self._clock.monotonic_ns()
-        wait_ns = self._entry_ns + self._budget_pace_ns() - now_ns
+        entry_ns, next_commit_ns = self._entry_ns, self._next_commit_ns
+        if is_committing:
+            entry_ns, next_commit_ns = self._times_after_entry(now_ns)
+        wait_ns = entry_ns + self._budget_pace_ns() - now_ns
         if urgency is Urgency.RELAXED and self._is_on():
-            wait_ns = max(wait_ns, min(self._next_commit_ns - now_ns, relaxed_ns_max))
+            wait_ns = max(wait_ns, min(next_commit_ns - now_ns, relaxed_ns_max))
         return max(wait_ns, 0)
 
     def request_wait_ns(
@@ -80,7 +90,7 @@ class CommitSharing:
             urgency = Urgency.FREQUENT if is_frequent else Urgency.RELAXED
         else:
             urgency = Urgency.FREQUENT if operation.WhichOneof("kind") in _BUDGETED else Urgency.URGENT
-        wait_ns = self.wait_ns(urgency, REQUEST_WAIT_NS_MAX)
+        wait_ns = self.wait_ns(urgency, relaxed_ns_max=REQUEST_WAIT_NS_MAX)
         return wait_ns and max(min(wait_ns, (deadline_ns - now_ns) // WAITS_PER_DEADLINE), 0)
 
 

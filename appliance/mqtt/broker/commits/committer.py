@@ -93,12 +93,12 @@ class Committer:
         counts: CommitCounts | None = None,
         left_out: LeftOut | None = None,
         waiting_bytes_max: int = WAITING_BYTES_MAX,
-        wait_ns: Callable[[Urgency], int] = lambda _: 0,
+        wait_ns: Callable[[Urgency, bool], int] = lambda *_: 0,
     ) -> None:
         """Begin at the present state, from which the sessions are rebuilt.
 
         writer: a random number of 64 bits. wake: is called when `due_ns` has become earlier. wait_ns: returns the
-        time for which an awaited item may wait to share a commit.
+        time for which an awaited item may wait to share a commit. It is told whether an operation is in flight.
         """
         self._state = state
         self._clock = clock
@@ -307,9 +307,10 @@ class Committer:
         self._epoch = 0
 
     def _schedule_awaited(self, tickets: range, readings: Sequence[Row], urgency: Urgency) -> None:
-        wait_ns = self._wait_ns(urgency)
+        is_committing = self._in_flight is not None
+        wait_ns = self._wait_ns(urgency, is_committing)
         if wait_ns and (alarm_urgency := ALARM_URGENCY.get(self._alarm_change(readings))):
-            wait_ns = min(wait_ns, self._wait_ns(alarm_urgency))
+            wait_ns = min(wait_ns, self._wait_ns(alarm_urgency, is_committing))
         if not wait_ns:
             self._timing.add_awaited(len(tickets))
             return

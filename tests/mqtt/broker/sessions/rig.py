@@ -295,7 +295,7 @@ class Rig:
             writer=epoch,
             counts=self.commit_counts,
             waiting_bytes_max=self._waiting_bytes_max,
-            wait_ns=lambda urgency: self.waits_ns.get(urgency, 0),
+            wait_ns=self.wait_ns,
         )
         self.broker = Broker(
             self,
@@ -308,6 +308,9 @@ class Rig:
             bounds=self._bounds,
             connections_max=self._connections_max,
         )
+
+    def wait_ns(self, urgency: Urgency, _is_committing: bool = False) -> int:
+        return self.waits_ns.get(urgency, 0)
 
     def move(self) -> None:
         self.has_majority = True

@@ -8,7 +8,7 @@ import pytest
 
 from appliance.mqtt.broker.sessions.receiver import BURST_MESSAGES_MAX
 from appliance.mqtt.broker.sessions.retained import BURST_VALUES, PROMPT_BYTES_MAX, TOPIC_BYTES_PER_SECOND
-from appliance.node.writes.sharing import Urgency
+from appliance.node.writes.sharing import CommitSharing, Urgency
 from appliance.state.alarms.forecast import AlarmForecast
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
@@ -47,6 +47,35 @@ def test_an_acknowledgement_waits_no_longer_than_the_node_allows() -> None:
     device.publish("t", qos=1)
     rig.wait(0.25)
     assert device.kinds() == [PUBACK]
+
+
+@pytest.mark.parametrize(("entry_count", "answers"), [(0, [PUBACK]), (11, [])], ids=["quiet", "busy"])
+def test_a_message_that_arrives_during_a_commit_waits_as_after_it(
+    entry_count: int, answers: list[int]
+) -> None:
+    rig = Rig()
+    sharing = CommitSharing(rig, lambda: True, lambda: 0)
+    rig.wait_ns = sharing.wait_ns
+    rig.move()
+    first, second = rig.connect("first"), rig.connect("second")
+    rig.wait(5)
+    for _ in range(entry_count):
+        sharing.note_entry()
+    rig.has_majority = False
+    first.publish("t", b"1", qos=1)
+    rig.wait(1)
+    operation = rig.committer.take()
+    second.publish("t", b"2", qos=1)
+
+    (result,) = rig.node.apply(operation).results
+    sharing.note_entry()
+    rig.committer.finish(result)
+    rig.broker.confirm()
+    rig.has_majority = True
+    rig.wait(0.5)
+    assert (first.kinds(), second.kinds()) == ([PUBACK], answers)
+    rig.wait(0.5)
+    assert answers + second.kinds() == [PUBACK]
 
 
 def test_a_client_that_has_just_connected_does_not_wait() -> None:
