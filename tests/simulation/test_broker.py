@@ -45,3 +45,9 @@ def test_a_node_without_a_majority_does_not_repeat_a_completed_message_of_qos_2(
     """In seed 12156 such a node serves from an outdated state, with packet ids that are stale."""
     for _, summary in run_swarm([Plan(12156, has_broker=True)], jobs=1):
         assert not summary.failures, summary.failures
+
+
+def test_a_repeat_that_a_lone_node_confirms_needs_that_node_and_no_other() -> None:
+    """In seed 37 a clone takes a message, another node takes it too and crashes, and the clone acknowledges it."""
+    for _, summary in run_swarm([Plan(37, has_broker=True)], jobs=1):
+        assert not summary.failures, summary.failures
