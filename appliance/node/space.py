@@ -93,13 +93,15 @@ class Space:
         """Return the configured quota, or else the one that all disks of the cluster allow.
 
         A disk whose quota is below the size of the store does not count, not even this node's own. Its node must not
-        make the others refuse, nor drop their history when it leads.
+        make the others refuse, nor drop their history when it leads. A store that fits no disk is full, unless
+        `drop_oldest` would then cut it down. There the disk's free space is the limit.
         """
         options = self._options()
         if not options.is_quota_of_disk:
             return options.store_bytes_max
         quotas = (options.store_bytes_max, *self.disk_quotas_bytes)
-        return min((quota for quota in quotas if quota >= self.used_bytes), default=QUOTA_BYTES_MAX)
+        largest = QUOTA_BYTES_MAX if options.when_full == DROP_OLDEST else max(quotas)
+        return min((quota for quota in quotas if quota >= self.used_bytes), default=largest)
 
     def capacity_bytes(self) -> int:
         """Return how much the store may grow before writes are refused or readings dropped."""

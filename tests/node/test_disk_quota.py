@@ -44,6 +44,15 @@ def test_a_disk_that_is_too_small_for_the_store_sets_no_quota(own: int, other: i
     assert space.refusal() == ""
 
 
+@pytest.mark.parametrize(("other", "quota"), [(9, 14), (14, 14), (15, 15)])
+def test_a_store_that_fits_no_disk_is_full(other: int, quota: int) -> None:
+    space = Space(lambda: replace(DEFAULT, store_bytes_max=14 * GIB))
+    space.disk_quotas_bytes = [other * GIB]
+    space.store_bytes = 16 * GIB
+    assert space.quota_bytes == quota * GIB
+    assert "raise storage.size_max" in space.refusal()
+
+
 def test_room_ends_at_the_quota_or_where_the_disk_is_full() -> None:
     space = Space(lambda: replace(DEFAULT, store_bytes_max=100 * GIB))
     space.store_bytes = 80 * GIB
