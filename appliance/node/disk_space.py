@@ -92,6 +92,7 @@ class DiskSpace:
 
     @property
     def is_below_floor(self) -> bool:
+        """Whether the disk is too full even for `drop_oldest`. The store then grows by what the other nodes accept."""
         free_bytes = self.free_bytes
         return free_bytes is not None and free_bytes < self.floor_bytes
 

@@ -576,7 +576,7 @@ def test_space_that_returns_drops_nothing_of_what_the_other_nodes_took_meanwhile
 
 
 @pytest.mark.parametrize(
-    "steps", [("checkpoint", "free"), ("free",), ("restart", "free"), ("free", "restart")], ids="-".join
+    "steps", [("checkpoint", "free"), ("free",), ("restart", "free"), ("lower the limit",)], ids="-".join
 )
 def test_space_that_returns_drops_nothing_of_what_waits_for_a_checkpoint(steps: tuple[str, ...]) -> None:
     with cluster(options=RARE_CHECKPOINTS) as made:
@@ -595,6 +595,8 @@ def test_space_that_returns_drops_nothing_of_what_waits_for_a_checkpoint(steps: 
                 write_checkpoints(made)
             elif step == "free":
                 disk_bytes += 600_000
+            elif step == "lower the limit":
+                full.core.options = replace(RARE_CHECKPOINTS, disk_free_bytes_min=MIB // 4)
             else:
                 full = made.restart(full.member.member_id)
                 full.core.options = RARE_CHECKPOINTS
@@ -609,6 +611,18 @@ def test_space_that_returns_drops_nothing_of_what_waits_for_a_checkpoint(steps: 
             write_turn(made, turn)
         write_checkpoints(made)
         assert len(times_of(leader, "t")) < 28_000
+
+
+def test_a_disk_that_hovers_at_its_floor_costs_no_checkpoints() -> None:
+    with cluster(options=RARE_CHECKPOINTS) as made:
+        made.elect()
+        house = made.followers[0].core.housekeeping
+        before = house.checkpoints.latest
+        for turn in range(6):
+            house.disk_has(MIB if turn % 2 else 0)
+            write_turn(made, turn)
+            made.run_for(1_000)
+        assert house.checkpoints.latest == before
 
 
 @pytest.mark.parametrize(

@@ -153,15 +153,9 @@ class Housekeeping:
 
     def disk_has(self, free_bytes: int | None) -> None:
         """Set the free space of the data directory's file system. None if it is not known."""
-        disk = self.space.disk
-        was_below_floor = disk.is_below_floor
         # The copy that a snapshot brings takes space only for a while.
         if not self._node.receiver.is_receiving:
-            disk.observe(free_bytes, self._node.store.pages())
-        if was_below_floor and not disk.is_below_floor:
-            # The head holds what the others accepted meanwhile. After a start it would look like growth.
-            self._keep_history(self._node.state.position.index)
-            self.checkpoints.request(lambda _: None)
+            self.space.disk.observe(free_bytes, self._node.store.pages())
         self.growth.observe(self.checkpoints.store_bytes)
         self._no_room = None
 
@@ -206,7 +200,9 @@ class Housekeeping:
         self.space.journal_bytes = self.sizes.total_bytes
         if self.space.disk.free_bytes is not None:
             self.space.disk.note_pages(self._node.store.pages())
-        if self.checkpoints.latest.index >= self._history_index:
+        if self.space.disk.is_below_floor:
+            self._keep_history(self._node.state.position.index)
+        elif self.checkpoints.latest.index >= self._history_index:
             self.space.disk.awaits_history = False
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
