@@ -10,13 +10,13 @@ import pytest
 
 from appliance import features
 from appliance.node.writes.senders import Connection
-from appliance.node.writes.sharing import REQUEST_WAIT_NS_MAX
+from appliance.node.writes.sharing import REQUEST_WAIT_NS_MAX, CommitSharing, Urgency
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_key, delete_series
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import command_pb2
-from tests.node.harness import Cluster, Machine, cluster, put
+from tests.node.harness import Cluster, FakeClock, Machine, cluster, put
 from tests.state.fakes import write
 
 WAIT_MS = REQUEST_WAIT_NS_MAX // MILLISECOND_NS
@@ -174,6 +174,14 @@ def test_a_spent_budget_delays_a_frequent_sender_but_not_the_owner(house: House,
         assert len(house.took_ms.get("s", ())) == count - 1
         house.made.run_for(100 + AT_ONCE_MS)
         assert len(house.took_ms["s"]) == count
+
+
+@pytest.mark.parametrize("pace_ns", [0, SECOND_NS])
+def test_a_frequent_sender_that_just_misses_a_commit_waits_only_for_the_budget(pace_ns: int) -> None:
+    sharing = CommitSharing(FakeClock(), lambda: True, lambda: pace_ns)
+    assert sharing.wait_ns(Urgency.FREQUENT, is_committing=False) == 0
+    assert sharing.wait_ns(Urgency.FREQUENT, is_committing=True) == pace_ns
+    assert sharing.wait_ns(Urgency.URGENT, is_committing=True) == 0
 
 
 @pytest.mark.parametrize(

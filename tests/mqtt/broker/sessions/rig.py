@@ -309,7 +309,7 @@ class Rig:
             connections_max=self._connections_max,
         )
 
-    def wait_ns(self, urgency: Urgency, _is_committing: bool = False) -> int:
+    def wait_ns(self, urgency: Urgency, _is_committing: bool) -> int:
         return self.waits_ns.get(urgency, 0)
 
     def move(self) -> None:
