@@ -38,7 +38,7 @@ from tests.process.support.client import write_request
 from tests.process.support.nodes import CHANNEL_OPTIONS, Cluster, Program
 
 WARM_UP_S: Final = 30
-"""The time for which a load runs before the count. Its series are made, and its clients are no longer new."""
+"""The time before the count, in which single senders make their series and cease to be new clients."""
 
 LOG_BYTES: Final = 8 * MIB
 """The log that the nodes keep. It is less than their default, so that it is soon full."""
@@ -134,7 +134,7 @@ def usual_house(target: Target, seconds: int) -> Iterator[Step]:
     yield from house.home_assistant_steps(address, seconds)
     fields = "temperature=21.5,humidity=50.5,battery=90,voltage=3005,linkquality=100"
     messages = house.message_times(seconds)
-    for end_s in range(TELEGRAF_PAUSE_S, seconds, TELEGRAF_PAUSE_S):
+    for end_s in range(TELEGRAF_PAUSE_S, seconds + 1, TELEGRAF_PAUSE_S):
         devices = [device for at_s, device in messages if end_s - TELEGRAF_PAUSE_S <= at_s < end_s]
         body = "".join(f"mqtt,topic=d{device} {fields}\n" for device in devices)
         yield Step(end_s, partial(post, address, body.encode()))
