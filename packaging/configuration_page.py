@@ -30,7 +30,9 @@ when_full = "drop_oldest"
 ```
 
 After a change, run `sudo systemctl restart raftberry`. For keys marked with *, `sudo systemctl reload raftberry` is
-enough. A node refuses to start with a key that it does not know.
+enough. Without systemd, start the node again: SIGHUP stops it.
+
+A node refuses to start with a key that it does not know.
 
 A node reads its settings from these places. A later one overrides an earlier one:
 
