@@ -173,13 +173,10 @@ class BrokerChecker(Checker):
     def acknowledged(self, sent: Sent, process: Process, *, is_alone: bool) -> None:
         """Note an acknowledgement. One of a node that acknowledges alone promises no queue, and needs that node."""
         takers = self._takers.get(sent.number, [(process.machine, bool)])
-        # With QoS 2, a node may only confirm that the message was taken: by itself alone, or else by the last taker.
-        own = [
-            (machine, has_waived)
-            for machine, has_waived in takers
-            if machine is process.machine and has_waived()
-        ]
-        machine, has_waived = (own or takers)[-1]
+        # With QoS 2, a node may only confirm that the last taker has the message. A lone node confirms its own copy.
+        machine, has_waived = takers[-1]
+        if is_alone and any(taker is process.machine for taker, _ in takers):
+            machine = process.machine
         if is_alone or has_waived():
             self.counts["acknowledged_alone"] += sent.number not in self._stored_at
             self._acknowledged_alone.append((sent, machine))
