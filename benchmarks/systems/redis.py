@@ -40,7 +40,7 @@ class Redis(Processes):
             configuration = self.folder / f"sentinel{place}.conf"
             master = self.endpoints[0].replace(":", " ")
             configuration.write_text(
-                f"port {port}\nsentinel monitor bench {master} 2\n"
+                f"bind 127.0.0.1\nport {port}\nsentinel monitor bench {master} 2\n"
                 f"sentinel down-after-milliseconds bench {DOWN_AFTER_MS}\nsentinel failover-timeout bench 3000\n"
             )
             command = [str(packages.program("redis")), str(configuration), "--sentinel"]
