@@ -69,7 +69,7 @@ SUMMARIES: Final[dict[str, dict[Key, str]]] = {
 """The figures that matter most to users, by table, with plain titles."""
 
 
-def table(figures: Figures) -> str:
+def other_tables(figures: Figures) -> str:
     """Return the median and range of each figure that no other table shows whole.
 
     Figures of the same systems share a table, so no cell is empty.
@@ -116,7 +116,7 @@ def _by_system(figures: Figures, rows: Mapping[Key, str], show: Callable[[Sequen
     """Return a table with a column for each system, unless that would be mostly empty."""
     measured = {title: figures.values[key] for key, title in rows.items() if key in figures.values}
     systems = _columns(figures, rows)
-    lines = [_row(["", *(NAMES.get(name, name) for name in systems)]), "|---" + "|--:" * len(systems) + "|"]
+    lines = [_row(["", *map(_display_name, systems)]), "|---" + "|--:" * len(systems) + "|"]
     for title, values in measured.items():
         lines.append(_row([title, *(show(values.get(name, ())) for name in systems)]))
     return "\n".join(lines)
@@ -152,11 +152,11 @@ def client_note(figures: Figures) -> str:
         return "The load client's own share was not measured."
     (load, system), most = max(shares.items(), key=lambda one: one[1])
     note = (
-        f"The load client took at most {most:.0f} % of a core ({NAMES.get(system, system)}, {figures.titles[load]}), "
+        f"The load client took at most {most:.0f} % of a core ({_display_name(system)}, {figures.titles[load]}), "
         f"{statistics.median(shares.values()):.0f} % in the median."
     )
     limited = [
-        f"{system}, {figures.titles[load]} ({share:.0f} %)"
+        f"{_display_name(system)}, {figures.titles[load]} ({share:.0f} %)"
         for (load, system), share in shares.items()
         if share > CLIENT_IS_LIMIT
     ]
@@ -165,7 +165,7 @@ def client_note(figures: Figures) -> str:
     )
 
 
-def failures(figures: Figures) -> str:
+def published_failures(figures: Figures) -> str:
     """Return the reasons why a system has no figure for a load, and every failure of Raftberry."""
     measured = {(load, system) for (load, _), values in figures.values.items() for system in values}
     return "\n".join(
@@ -177,14 +177,14 @@ def failures(figures: Figures) -> str:
 
 
 def all_failures(figures: Figures) -> str:
-    """Return every failure, also those of single rounds of other systems, which the pages leave out."""
+    """Return every failure, also those of other systems' rounds and starts, which the pages leave out."""
     return "\n".join(
         _failure(figures, load, system) for load, systems in figures.failures.items() for system in systems
     )
 
 
 def _failure(figures: Figures, load: str, system: str) -> str:
-    return f"- {NAMES.get(system, system)}, {figures.titles[load]}: {_heart(figures.failures[load][system])}"
+    return f"- {_display_name(system)}, {figures.titles[load]}: {_client_message(figures.failures[load][system])}"
 
 
 def cell(values: Sequence[float]) -> str:
@@ -195,9 +195,13 @@ def cell(values: Sequence[float]) -> str:
     return f"{median} ({number(min(values))} to {number(max(values))})" if len(values) > 1 else median
 
 
-def _heart(reason: str) -> str:
+def _client_message(reason: str) -> str:
     """Return the client's error message without its command line."""
     return reason.splitlines()[0].rpartition("benchmark-client: ")[2]
+
+
+def _display_name(system: str) -> str:
+    return NAMES.get(system, system)
 
 
 def _title(figures: Figures, key: Key) -> str:

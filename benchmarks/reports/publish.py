@@ -48,8 +48,8 @@ def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, st
         "shapes": shape_table(figures),
         "client": markdown.client_note(figures),
         "floor": markdown.floor_table(figures),
-        "figures": markdown.table(figures),
-        "failures": markdown.failures(figures),
+        "figures": markdown.other_tables(figures),
+        "failures": markdown.published_failures(figures),
     }
 
 

@@ -42,7 +42,7 @@ def test_a_later_run_replaces_only_the_loads_that_it_measured() -> None:
 
 
 def test_a_row_has_medians_and_spreads() -> None:
-    text = markdown.table(figures_of(cpu_bulk={"raftberry": [10.0, 30.0, 20.0], "etcd": [4.0, 6.0]}))
+    text = markdown.other_tables(figures_of(cpu_bulk={"raftberry": [10.0, 30.0, 20.0], "etcd": [4.0, 6.0]}))
     assert text.splitlines() == [
         "|  | Raftberry | etcd |",
         "|---|--:|--:|",
@@ -52,7 +52,7 @@ def test_a_row_has_medians_and_spreads() -> None:
 
 def test_figures_of_the_same_systems_share_a_table() -> None:
     figures = figures_of(p99_bulk={"raftberry": [10.0]}, p50_bulk={"nats": [1.5]}, p99_x={"raftberry": [7.0]})
-    assert [table.splitlines() for table in markdown.table(figures).split("\n\n")] == [
+    assert [table.splitlines() for table in markdown.other_tables(figures).split("\n\n")] == [
         ["|  | Raftberry |", "|---|--:|", "| load bulk: p99, ms | 10 |", "| load x: p99, ms | 7 |"],
         ["|  | NATS |", "|---|--:|", "| load bulk: p50, ms | 1.5 |"],
     ]
@@ -65,7 +65,7 @@ def test_the_figures_of_a_mostly_empty_column_move_to_the_other_tables() -> None
         p50_aggregate={"raftberry": [6.0]},
     )
     assert markdown.summary(figures, markdown.SUMMARIES["reading"]).startswith("|  | Raftberry | etcd |\n")
-    assert markdown.table(figures).splitlines()[2:] == ["| load latest: calls, 1/s | 1 | 2 | 3 |"]
+    assert markdown.other_tables(figures).splitlines()[2:] == ["| load latest: calls, 1/s | 1 | 2 | 3 |"]
 
 
 def test_the_machines_limits_have_their_own_table() -> None:
@@ -76,7 +76,7 @@ def test_the_machines_limits_have_their_own_table() -> None:
         "| load flush: p50, ms | 0.25 |",
         "| load echo: readings, 1/s | 90,000 |",
     ]
-    assert "echo" not in markdown.table(figures)
+    assert "echo" not in markdown.other_tables(figures)
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_failures_are_reported_with_their_first_line() -> None:
     figures.fail(
         "bulk", "bulk", "etcd", "etcd: write --clients 1 failed:  benchmark-client: request timed out"
     )
-    assert markdown.failures(figures).splitlines() == [
+    assert markdown.published_failures(figures).splitlines() == [
         "- NATS, a range: not offered",
         "- etcd, bulk: request timed out",
     ]
@@ -127,5 +127,5 @@ def test_the_page_names_failed_rounds_only_of_raftberry(system: str, count: int)
     figures = figures_of(rate_bulk={system: [1.0]})
     figures.fail("bulk", "bulk", system, "timed out")
     figures.fail(PART_PREFIX + "shapes", "part shapes", system, "did not start")
-    assert len(markdown.failures(figures).splitlines()) == count
+    assert len(markdown.published_failures(figures).splitlines()) == count
     assert len(markdown.all_failures(figures).splitlines()) == 2

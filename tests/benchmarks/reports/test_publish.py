@@ -70,8 +70,8 @@ def test_the_summary_has_the_medians_that_were_measured() -> None:
 
 
 def test_a_figure_of_a_summary_is_not_repeated_in_the_table_of_the_others() -> None:
-    assert "readings, 1/s" not in markdown.table(small_figures())
-    assert "p50" in markdown.table(small_figures())
+    assert "readings, 1/s" not in markdown.other_tables(small_figures())
+    assert "p50" in markdown.other_tables(small_figures())
 
 
 def test_a_quick_run_is_marked_as_not_a_result() -> None:
