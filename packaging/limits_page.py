@@ -57,7 +57,11 @@ ROWS: Final = (
         f"{size(limits.ORIGINS_TOTAL_BYTES)} in total. An origin past a limit is skipped and reported, "
         "but its readings are stored",
     ),
-    ("Readings", "as many as the disk holds. See [the size of a reading](../performance.md#disk-and-memory)"),
+    (
+        "Readings",
+        "as many as fit in `storage.size_max`. "
+        "See [the size of a reading](../performance.md#disk-and-memory)",
+    ),
     ("Name of a sensor, metric, key or producer", f"{limits.NAME_BYTES_MAX} bytes"),
     ("Unit of a series", f"{limits.UNIT_BYTES_MAX} bytes"),
     (
@@ -189,7 +193,7 @@ ROWS: Final = (
     ),
     (
         "Disk that stays free (`storage.disk_free_min`)",
-        f"{size(_DEFAULTS.storage.disk_free_min_bytes)}. With less, writes are refused",
+        f"{size(_DEFAULTS.storage.disk_free_min_bytes)}. See [what happens with less](readings.md#disk-space)",
     ),
     ("Port for gRPC and commands", f"{DEFAULT_PORTS['client']}"),
     ("Port for other nodes", f"{DEFAULT_PORTS['peer']}"),

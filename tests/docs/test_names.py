@@ -51,6 +51,8 @@ PROBLEMS = [
     ("appliance/node/serving/keeper.py", "problem"),
     ("appliance/node/space.py", "refusal"),
     ("appliance/node/space.py", "weigh"),
+    ("appliance/node/space.py", "low_disk_problem"),
+    ("appliance/node/upkeep/housekeeping.py", "space_problem"),
     ("appliance/node/upkeep/write_budget.py", "problem"),
     ("appliance/node/clocks/problems.py", "clock_problems"),
     ("appliance/node/clocks/problems.py", "_fault"),
@@ -81,8 +83,10 @@ def texts_of(path: Path, function: str) -> list[list[str]]:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name == function
     )
     body.body = body.body[1:] if ast.get_docstring(body) else body.body
-    inner = {id(value) for node in ast.walk(body) if isinstance(node, ast.JoinedStr) for value in node.values}
-    inner |= {
+    skipped = {
+        id(value) for node in ast.walk(body) if isinstance(node, ast.JoinedStr) for value in node.values
+    }
+    skipped |= {
         id(node.args[0])
         for node in ast.walk(body)
         if isinstance(node, ast.Call) and ast.unparse(node.func).startswith("log.")
@@ -91,7 +95,7 @@ def texts_of(path: Path, function: str) -> list[list[str]]:
     for node in ast.walk(body):
         if isinstance(node, ast.JoinedStr):
             texts.append([str(part.value) for part in node.values if isinstance(part, ast.Constant)])
-        elif isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in inner:
+        elif isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in skipped:
             texts.append([node.value])
     sentences = [
         [part.strip(" :;,()")[:40] for part in text if len(part.strip()) >= 12 and " " in part]
