@@ -18,6 +18,7 @@ from typing import Any, Final
 import uvloop
 
 from appliance.__main__ import main
+from benchmarks.harness.cpu_stopwatch import CpuStopwatch
 
 LONG_MS: Final = 0.5
 
@@ -54,9 +55,9 @@ def note_turns(path: Path, above_ms: float = LONG_MS) -> None:
 
     def timed(handle: events.Handle) -> None:
         begun = time.monotonic()
-        cpu_s = time.thread_time()
+        stopwatch = CpuStopwatch()
         run(handle)
-        took_ms = 1_000 * (time.thread_time() - cpu_s)
+        took_ms = 1_000 * stopwatch.lap_s()
         if took_ms > above_ms:
             notes.write(f"{begun:.3f} {took_ms:.3f} {what_runs(handle)}\n")
 

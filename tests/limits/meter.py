@@ -10,6 +10,7 @@ from typing import Final
 
 import psutil
 
+from benchmarks.harness.cpu_stopwatch import CpuStopwatch
 from benchmarks.harness.timed_turns import VARIABLE, Turn, turns_since
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.limits.case import Case, Target
@@ -76,9 +77,9 @@ def _status_mib(node: Node, name: str) -> int:
 
 def slowness() -> float:
     """Return by how much this machine is slower now than the one for which the bounds are given."""
-    begun = time.thread_time()
+    stopwatch = CpuStopwatch()
     _reference_work()
-    return max(1, 1_000 * (time.thread_time() - begun) / REFERENCE_MS)
+    return max(1, 1_000 * stopwatch.lap_s() / REFERENCE_MS)
 
 
 def _reference_work() -> None:

@@ -16,6 +16,7 @@ from typing import Final
 import uvloop
 
 from appliance.__main__ import main
+from benchmarks.harness.cpu_stopwatch import CpuStopwatch
 from benchmarks.harness.timed_turns import VARIABLE, note_turns
 
 NOTED_MS: Final = 10
@@ -25,15 +26,15 @@ LOCK_HELD: Final = "another thread kept the lock"
 def note_held_lock(path: Path) -> None:
     """Wake often, and note how much CPU one thread of the pool could use in between."""
     notes = path.open("a", buffering=1)
-    before: dict[int, float] = {}
+    stopwatches: dict[threading.Thread, CpuStopwatch] = {}
     while True:
         begun = time.monotonic()
         time.sleep(0.005)
         for thread in threading.enumerate():
             if thread.name.startswith("asyncio_") and thread.ident is not None:
-                used_ms = 1_000 * time.clock_gettime(time.pthread_getcpuclockid(thread.ident))
-                took_ms = used_ms - before.get(thread.ident, used_ms)
-                before[thread.ident] = used_ms
+                if thread not in stopwatches:
+                    stopwatches[thread] = CpuStopwatch(thread.ident)
+                took_ms = 1_000 * stopwatches[thread].lap_s()
                 if took_ms > NOTED_MS:
                     notes.write(f"{begun:.3f} {took_ms:.3f} {LOCK_HELD}\n")
 

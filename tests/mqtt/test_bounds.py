@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import json
-import time
 import tracemalloc
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,6 +15,7 @@ from appliance.mqtt.messages.leaves import PATH_CHARACTERS_MAX
 from appliance.mqtt.messages.parsed import MessageRefused
 from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX, MessageReader, read_message
 from appliance.mqtt.messages.topics import Filters
+from benchmarks.harness.cpu_stopwatch import CpuStopwatch
 from tests.ingest.fake_node import NOW_NS
 
 SIZE = PAYLOAD_BYTES_MAX - 100
@@ -88,12 +88,11 @@ def step_costs(topic: str, payload: str) -> list[float]:
     costs = []
     gc.disable()
     try:
-        last_s = time.thread_time()
+        stopwatch = CpuStopwatch()
         with suppress(MessageRefused):
             for _ in reader.read():
-                costs.append(time.thread_time() - last_s)
-                last_s = time.thread_time()
-        return [*costs, time.thread_time() - last_s]
+                costs.append(stopwatch.lap_s())
+        return [*costs, stopwatch.lap_s()]
     finally:
         gc.enable()
 

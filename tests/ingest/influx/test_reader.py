@@ -5,8 +5,6 @@ from __future__ import annotations
 import math
 import random
 import string
-import time
-from itertools import pairwise
 from unittest.mock import patch
 
 import pytest
@@ -17,6 +15,7 @@ from appliance.ingest.influx.values import AUTO, FIELDS_MAX, PRECISIONS
 from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.ingest.readings import NO_TIME, Value
 from appliance.limits import TEXT_BYTES_MAX
+from benchmarks.harness.cpu_stopwatch import CpuStopwatch
 from tests.ingest.influx import generated_bodies
 from tests.ingest.influx.both_ways import Result
 from tests.ingest.influx.both_ways import read_both_ways as read
@@ -265,9 +264,8 @@ def test_no_request_body_blocks_the_loop(name: str) -> None:
 def turns_of(body: bytes) -> list[float]:
     """Return the CPU seconds of each turn of the loop."""
     reader = LineReader(body, 1, Vocabulary())
-    stamps_s = [time.thread_time()]
-    stamps_s.extend(time.thread_time() for _ in reader.read())
-    return [end - start for start, end in pairwise(stamps_s)]
+    stopwatch = CpuStopwatch()
+    return [stopwatch.lap_s() for _ in reader.read()]
 
 
 @pytest.mark.slow
