@@ -70,6 +70,11 @@ def own_mib(node: Node) -> int:
     return _status_mib(node, "RssAnon")
 
 
+def mapped_mib(node: Node) -> int:
+    """Return the resident pages of the node's files. Those on a tmpfs count as shared memory."""
+    return _status_mib(node, "RssFile") + _status_mib(node, "RssShmem")
+
+
 def _status_mib(node: Node, name: str) -> int:
     lines = Path(f"/proc/{node.pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) >> 10 for line in lines if line.startswith(name))
