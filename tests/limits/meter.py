@@ -27,7 +27,8 @@ class Cost:
     outcome: str
     cpu_ms: float
     turns: list[Turn]
-    peak_mib: int
+    allocated_mib: int
+    """The node's peak of memory, without the pages of its files. Those add up from input to input."""
 
 
 def time_turns(node: Node) -> None:
@@ -48,7 +49,7 @@ def measure(case: Case, target: Target, size: int) -> Cost:
         outcome,
         1_000 * (sum(process.cpu_times()[:2]) - cpu_s),
         turns_since(_turns_path(node), begun),
-        peak_mib(node),
+        peak_mib(node) - _mapped_mib(node),
     )
     if case.makes_series:
         delete_series(node)
@@ -70,7 +71,7 @@ def own_mib(node: Node) -> int:
     return _status_mib(node, "RssAnon")
 
 
-def mapped_mib(node: Node) -> int:
+def _mapped_mib(node: Node) -> int:
     """Return the resident pages of the node's files. Those on a tmpfs count as shared memory."""
     return _status_mib(node, "RssFile") + _status_mib(node, "RssShmem")
 

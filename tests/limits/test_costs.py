@@ -22,7 +22,7 @@ from tests.limits import (
     reads,
 )
 from tests.limits.case import Case, Target
-from tests.limits.meter import Cost, mapped_mib, measure, slowness, time_turns
+from tests.limits.meter import Cost, measure, slowness, time_turns
 from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.nodes import Cluster
 
@@ -39,9 +39,9 @@ GROWTH_MAX: Final = 30
 UNMEASURED_MS: Final = 100
 """The cost of a request below which the kernel's ticks and the node's own upkeep decide."""
 
-MEMORY_MIB_MAX: Final = 300
+ALLOCATED_MIB_MAX: Final = 250
 ATTEMPTS: Final = 3
-"""A checkpoint or a pass of the garbage collector may fall into a measurement. It only ever adds to the cost."""
+"""A checkpoint or a pass of the garbage collector may fall into a measurement. It only ever adds to the time."""
 
 WAYS: Final[dict[str, Sequence[Case]]] = {
     "line protocol": line_bodies.CASES,
@@ -76,33 +76,25 @@ def target(way: str, tmp_path: Path) -> Iterator[Target]:
                 broker.stop()
 
 
-def faults_of(case: Case, small: Cost, large: Cost, memory_mib_max: int) -> list[str]:
+def time_faults(small: Cost, large: Cost) -> list[str]:
     faults = []
-    if large.outcome not in case.outcomes.split():
-        faults.append(f"the outcome is {large.outcome}")
     if large.cpu_ms > GROWTH_MAX * small.cpu_ms + UNMEASURED_MS * slowness():
         faults.append(f"a tenth takes {small.cpu_ms:.0f} ms, all of it {large.cpu_ms:.0f} ms")
     for turn in (*small.turns, *large.turns):
         turn_ms_max = APPLYING_MS_MAX if turn.what == APPLYING else TURN_MS_MAX
         if turn.took_ms > turn_ms_max and turn.took_ms > turn_ms_max * slowness():
             faults.append(f"the loop waits {turn.took_ms:.0f} ms: {turn.what}")
-    if large.peak_mib > memory_mib_max:
-        faults.append(f"the node takes {large.peak_mib} MiB")
     return faults
 
 
 @pytest.mark.parametrize("way", WAYS)
 def test_inputs_at_the_limits_cost_no_more_than_their_size(way: str, target: Target) -> None:
-    memory_mib_max = MEMORY_MIB_MAX
     for case in WAYS[way]:
-        for attempt in range(ATTEMPTS):
-            mapped_before_mib = mapped_mib(target.node)
+        for _ in range(ATTEMPTS):
             small, large = (measure(case, target, size) for size in (case.size // 10, case.size))
-            if attempt:
-                # A repeat writes to further pages of the store, which stay mapped. They are no cost of the input.
-                memory_mib_max += max(0, mapped_mib(target.node) - mapped_before_mib)
-            faults = faults_of(case, small, large, memory_mib_max)
-            if not faults or "outcome" in faults[0]:
+            assert large.outcome in case.outcomes.split(), case.name
+            assert large.allocated_mib <= ALLOCATED_MIB_MAX, case.name
+            if not (faults := time_faults(small, large)):
                 break
         assert not faults, f"{case.name}: {faults}"
     assert "Traceback" not in target.node.log
