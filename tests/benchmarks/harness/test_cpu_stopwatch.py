@@ -27,11 +27,12 @@ def test_a_lap_is_exact_unless_its_ticks_are_missing(monkeypatch, exact_s, ticke
         assert stopwatch.lap_s() == pytest.approx(lap_s)
 
 
-def test_the_kernels_ticks_let_a_long_turn_count():
-    stopwatch = CpuStopwatch()
+def test_the_kernels_ticks_let_most_of_the_work_count():
+    def share_counted():
+        stopwatch, end_s = CpuStopwatch(), time.thread_time() + 0.1
+        while time.thread_time() < end_s:
+            sum(range(10_000))
+        return stopwatch.lap_s() / 0.1
 
-    def work_s(size):
-        sum(range(size))
-        return stopwatch.lap_s()
-
-    assert any(work_s(2**power) > 0.05 for power in range(22, 29))
+    # A pause of the machine ends an attempt early.
+    assert any(share_counted() > 0.9 for _ in range(20))

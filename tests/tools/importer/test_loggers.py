@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from time import process_time
 from typing import Any
 
 import pytest
@@ -18,6 +17,7 @@ from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.time_plan import TimePlan
 from appliance.tools.importer.table.zones import parse_zone
 from appliance.tools.importer.units_of_measure import split_unit
+from benchmarks.harness.cpu_stopwatch import CpuStopwatch
 from tests.tools.importer.table.test_files import NOW, ONE, ROW, TEN, read, read_with_report
 
 
@@ -246,9 +246,9 @@ def test_ten_times_the_file_takes_far_less_than_a_hundred_times_the_work(
 ) -> None:
     def cpu_s(size: int) -> float:
         content = make(size)
-        before = process_time()
+        stopwatch = CpuStopwatch()
         assert read(tmp_path, content, skips_bad_cells=True)
-        return process_time() - before
+        return stopwatch.lap_s()
 
     assert cpu_s(5000) < 30 * cpu_s(500) + 0.2
 
@@ -258,9 +258,9 @@ def test_planning_ten_times_the_columns_takes_far_less_than_a_hundred_times_the_
     def cpu_s(count: int) -> float:
         names = ("time", "first", *map(name.format, range(count)))
         stats = TableStats([ColumnStats({"0": Example("1", 2)})] * len(names), frozenset(), NOW)
-        before = process_time()
+        stopwatch = CpuStopwatch()
         assert plan_columns(Layout(",", names, 1, 1, 0), stats, TimePlan((0,)), ImportOptions()).values
-        return process_time() - before
+        return stopwatch.lap_s()
 
     assert cpu_s(20_000) < 30 * cpu_s(2000) + 0.2
 
