@@ -155,9 +155,21 @@ def test_the_error_value_of_a_probe_is_named_and_is_no_all_clear(
     assert "what a probe sends when it fails" in text
     assert "range correction" in text
     assert "is back" not in text
-    assert ("may still be" in text) is not ringing
+    assert ("may still be" in text) is not (ringing and value > event.rule.limit)
     assert should_alert(Message(PHONE, (event,)))
     assert is_ringing(Message(PHONE, (event,))) is ringing
+
+
+@pytest.mark.parametrize(
+    ("value", "reminder", "expected"),
+    [
+        (85, False, "is 85 °C, above -10 °C for 10 min"),
+        (85, True, "is still 85 °C, above -10 °C"),
+        (-127, True, "reads -127 °C, but may still be above -10 °C"),
+    ],
+)
+def test_a_ringing_alarm_compares_a_probes_error_value_truly(value, reminder, expected):
+    assert f"temperature {expected}. That value is" in sentence(freezer(value=value, reminder=reminder))
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,11 @@ _BYTE_UNITS: Final = (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3))
 _DECIMALS: Final = {"%": 1, "hPa": 0, "W": 1, "V": 2, "A": 2, "kWh": 2, "m³": 2, "lx": 0, "ppm": 0, "dBm": 0}
 """The decimals of a value of 1 or more, by its unit, as web/static/format.js shows it."""
 
+_PROBE_HINT: Final = (
+    ". That value is what a probe sends when it fails. If this is a DS18B20, check its cable, "
+    "and hide such values with a range correction"
+)
+
 WITHDRAWN: Final = "The alarm was deleted or set anew"
 
 Event = command_pb2.AlarmEvent
@@ -194,17 +199,16 @@ def _value(event: Event, wording: Wording) -> str:
     beyond = f"{side} {wording.of_number(rule.limit)}"
     if math.isnan(number):
         return f"was {beyond}, and has no value now" if event.ringing else f"is no longer {beyond}"
-    if is_probe_error(event, wording):
-        verdict = f"is {value}, {beyond}" if event.ringing else f"reads {value}, but may still be {beyond}"
-        return (
-            f"{verdict}. That value is what a probe sends when it fails. If this is a DS18B20, check its cable, "
-            "and hide such values with a range correction"
-        )
-    if not event.ringing:
-        return f"is back at {value}"
-    if not (number > rule.limit if rule.condition == Rule.ABOVE else number < rule.limit):
+    hint = _PROBE_HINT if is_probe_error(event, wording) else ""
+    if event.ringing and (number > rule.limit if rule.condition == Rule.ABOVE else number < rule.limit):
+        if event.reminder:
+            return f"is still {value}, {beyond}{hint}"
+        return f"is {value}, {beyond}{_duration(rule)}{hint}"
+    if hint:
+        return f"reads {value}, but may still be {beyond}{hint}"
+    if event.ringing:
         return f"is {value}: it was {beyond}, and is not back at {wording.of_number(rule.until)}"
-    return f"is still {value}, {beyond}" if event.reminder else f"is {value}, {beyond}{_duration(rule)}"
+    return f"is back at {value}"
 
 
 def number_text(value: float) -> str:

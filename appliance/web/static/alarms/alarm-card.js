@@ -138,6 +138,6 @@ function detailSentences({ alarm, wording, watched_count: count, muted_ms }, tar
 /** @param {RingingSeries} series */
 function ringingText(series) {
   const silent = series.metric ? "" : "silent ";
-  const state = series.phase === "recovering" ? "good again " : silent;
+  const state = series.phase === "recovering" ? "recovering " : silent;
   return `${state}${sinceText(series, live.now())}${series.muted ? ", muted" : ""}`;
 }
