@@ -142,7 +142,9 @@ def subscribe(
         old = session.subscriptions.get(topic_filter)
         unwanted = RETAINED_NEVER if old is None else RETAINED_NEVER | RETAINED_IF_NEW
         if not session.rights.may_subscribe(topic_filter):
-            parts.counts.refuse(Refusal.NOT_AUTHORIZED, session.client_id, topic_filter, session.sender)
+            parts.counts.refuse(
+                Refusal.NOT_AUTHORIZED, session.client_id, topic_filter, session.sender, is_subscription=True
+            )
             reasons.append(ReasonCode.NOT_AUTHORIZED)
         elif not (yield from _add_subscription(parts, session, topic_filter, subscription)):
             parts.counts.refuse(Refusal.SUBSCRIPTIONS, session.client_id, topic_filter, session.sender)

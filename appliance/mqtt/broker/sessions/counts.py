@@ -9,6 +9,7 @@ from enum import StrEnum, auto
 from typing import Final
 
 from appliance import limits
+from appliance.mqtt.broker.sessions.rights import is_reserved
 from appliance.node.status.arrivals import Arrivals, Reason, Sender, without_tokens
 
 EXAMPLE_CHARACTERS_MAX: Final = 100
@@ -106,12 +107,18 @@ class BrokerCounts:
     _last: dict[Refusal, tuple[str, str]] = field(default_factory=dict)
 
     def refuse(
-        self, refusal: Refusal, client_id: str, detail: str = "", sender: Sender | None = None
+        self,
+        refusal: Refusal,
+        client_id: str,
+        detail: str = "",
+        sender: Sender | None = None,
+        *,
+        is_subscription: bool = False,
     ) -> None:
         """Count a refusal. With a sender, the record of arrivals shows it too."""
         if sender is not None:
             text = f"{refusal.text}: {detail[:EXAMPLE_CHARACTERS_MAX]}" if detail else refusal.text
-            if refusal is Refusal.NOT_AUTHORIZED and not detail.startswith("$"):
+            if refusal is Refusal.NOT_AUTHORIZED and (is_subscription or not is_reserved(detail)):
                 command = f"sudo raftberry mqtt user set {shlex.quote(sender.name)} --all-topics"
                 text += f"; change the topic, or allow all with: {command}"
             self.arrivals.note_refusal(sender, _REASONS.get(refusal, Reason.LIMIT), text)

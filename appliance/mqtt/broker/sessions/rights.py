@@ -17,6 +17,11 @@ BRIDGE_STATE: Final = re.compile(r"\$SYS/broker/connection/[^/]+/state")
 """A bridge of Mosquitto has its will here."""
 
 
+def is_reserved(topic: str) -> bool:
+    """Return whether no client may publish to the topic, whatever its user's filters are."""
+    return bool(_RESERVED.match(topic)) and not BRIDGE_STATE.fullmatch(topic)
+
+
 @dataclass(frozen=True, slots=True)
 class Rights:
     """A user and its filters. The name is empty without a login. No filters, None, allow all topics."""
@@ -26,7 +31,7 @@ class Rights:
     subscribe: Sequence[str] | None = None
 
     def may_publish(self, topic: str) -> bool:
-        if topic[0] == "$" and _RESERVED.match(topic) and not BRIDGE_STATE.fullmatch(topic):
+        if topic[0] == "$" and is_reserved(topic):
             return False
         return self.publish is None or any(covers(allowed, topic) for allowed in self.publish)
 

@@ -28,12 +28,22 @@ def test_a_message_outside_the_filters_has_no_effect(rig: Rig, version: int, rea
     assert rig.counts.examples == {Refusal.NOT_AUTHORIZED: "client c: lamps/1"}
 
 
-def test_a_refused_topic_is_shown_with_its_remedy(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("action", "topic", "has_remedy"),
+    [
+        ("publish", "lamps/1", True),
+        ("publish", "$aws/lamp", True),
+        ("publish", "$SYS/uptime", False),
+        ("subscribe", "$SYS/uptime", True),
+        ("subscribe", "$share/g/secret", True),
+    ],
+)
+def test_a_refused_topic_is_shown_with_a_remedy_if_one_exists(rig, monkeypatch, action, topic, has_remedy):
     shown: list[str] = []
     monkeypatch.setattr(type(rig.counts.arrivals), "note_refusal", lambda *call: shown.append(call[-1]))
-    rig.connect("c", version=4, user="wall").publish("lamps/1", b"1", qos=1)
-    assert "lamps/1" in shown[0]
-    assert "sudo raftberry mqtt user set wall --all-topics" in shown[0]
+    getattr(rig.connect("c", version=4, user="wall"), action)(topic)
+    assert topic in shown[0]
+    assert ("sudo raftberry mqtt user set wall --all-topics" in shown[0]) is has_remedy
 
 
 def test_a_subscription_must_lie_within_one_filter(rig: Rig) -> None:
