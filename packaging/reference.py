@@ -135,11 +135,10 @@ def describe_message(
     if not message.field:
         yield "No fields.\n"
         return
-    yield "| field | type | |\n|---|---|---|"
     entries = {f"{nested.name}": nested for nested in message.nested_type if nested.options.map_entry}
     for at, field in enumerate(message.field):
         comment = comments.get((*path, 2, at), "")
-        yield f"| `{field.name}` = {field.number} | {type_of(field, entries)} | {one_line(comment)} |"
+        yield list_item(f"`{field.name}` = {field.number}, {type_of(field, entries)}", comment)
     yield ""
     for at, nested in enumerate(message.nested_type):
         if not nested.options.map_entry:
@@ -164,9 +163,8 @@ def describe_enum(
 ) -> Iterator[str]:
     yield f"### {enum.name}\n"
     yield from paragraph(comments.get(path, ""))
-    yield "| value | |\n|---|---|"
     for at, value in enumerate(enum.value):
-        yield f"| `{value.name}` = {value.number} | {one_line(comments.get((*path, 2, at), ''))} |"
+        yield list_item(f"`{value.name}` = {value.number}", comments.get((*path, 2, at), ""))
     yield ""
 
 
@@ -176,6 +174,10 @@ def linked(type_name: str) -> str:
         return f"`{type_name.removeprefix('.')}`"
     short = type_name.removeprefix(PACKAGE).rpartition(".")[2]
     return f"[{short}](#{short.lower()})"
+
+
+def list_item(declaration: str, comment: str) -> str:
+    return f"- {declaration}: {one_line(comment)}" if comment else f"- {declaration}"
 
 
 def paragraph(comment: str) -> Iterator[str]:
