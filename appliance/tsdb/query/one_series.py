@@ -190,7 +190,7 @@ class SeriesQuery:
         until = following.times.item() if following else min(self._held_until, self.spec.now or last)
         rhythms = Rhythms(self._with_next, is_fast=self._is_fast)
         for piece in with_outages(readings, rhythms, self.spec.held or Holding(), report, until=until):
-            if opening := int(piece.times.searchsorted(first, side="right")):
+            if opening := int(piece.times.searchsorted(self.spec.first, side="right")):
                 report.opening = piece.values.item(opening - 1)
             count = piece.times.searchsorted(last, side="right")
             yield Columns(piece.times[:count], piece.values[:count])

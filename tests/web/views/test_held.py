@@ -95,6 +95,12 @@ async def test_a_span_between_two_readings_shows_the_value_that_holds(node, http
     assert (answer["opening"], answer["held_until_ms"]) == ([start, 0], start + 15 * MINUTE)
 
 
+@pytest.mark.parametrize(("start", "opening"), [(BEGIN - HOUR, None), (BEGIN, [BEGIN, 0])])
+async def test_no_value_holds_before_the_first_reading(node, http, start, opening) -> None:
+    await store(node, NAME, kettle())
+    assert (await chart(http, (start, BEGIN + HOUR)))["opening"] == opening
+
+
 @pytest.mark.parametrize("points", [200, 2_000])
 @pytest.mark.parametrize(("since", "hours"), [(5 * HOUR, 6), (5 * HOUR, 48), (71 * MINUTE, 1)])
 async def test_an_outage_is_a_gap_without_weight(node, http, points: int, since: int, hours: int) -> None:
