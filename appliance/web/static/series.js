@@ -44,14 +44,15 @@ export function isSilent(row, rhythm, now) {
 }
 
 /**
- * Return the warning about a reading's age, or "" if there is none.
+ * Return the warning about a reading that is old or no measurement, or "" if there is none.
  * @type {(...given: Parameters<typeof isSilent>) => string}
  */
 export function silence(row, rhythm, now) {
   if (row.offline_ms) return `offline since ${format.since(row.offline_ms, now)}`;
   const age = ageOf(row, now);
   if (age < -AHEAD_MS) return `in ${format.age(-age)}: wrong\u00a0clock?`;
-  return isSilent(row, rhythm, now) ? `silent for ${format.age(age)}` : "";
+  if (isSilent(row, rhythm, now)) return `silent for ${format.age(age)}`;
+  return row.is_probe_lost ? "probe\u00a0failed?" : "";
 }
 
 /** Tell whether the word of a state says that something is going on. @param {string} word */

@@ -26,6 +26,7 @@ from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.series.row import Series
+from appliance.util.probe_errors import PROBES
 from appliance.web.views.alarms import AlarmIndex, RingingAlarms, ringing_alarms
 from appliance.web.views.catalog import Cards, Catalogs, SeriesCatalog, Shelf, shelf_of
 from appliance.web.views.curves import AHEAD_NS, Curves
@@ -65,6 +66,9 @@ class HomeRow(SeriesRow, kw_only=True):
     is_constant: bool = False
     is_low: bool = False
     """Whether it is a battery that is low."""
+
+    is_probe_lost: bool = False
+    """Whether it is a temperature that a probe's driver sends if the cable is loose."""
 
 
 class DeviceCard(Struct):
@@ -372,6 +376,8 @@ class _Page:
         row.diagnostic = shelf_of(description) is Shelf.FOLDED
         row.is_constant = self.curves.is_constant(description, row.value)
         row.is_low = self._is_low_battery(description, row.value)
+        probe = PROBES.get(description.unit)
+        row.is_probe_lost = probe is not None and row.value == probe.lost
         return row
 
     def _is_offline(self, row: HomeRow) -> bool:

@@ -95,6 +95,20 @@ async def test_a_battery_is_low_at_the_number_that_means_so(node, http, words, v
     assert (await get(http, "home"))["groups"][0]["series"][0]["is_low"] is is_low
 
 
+@pytest.mark.parametrize(
+    ("metric", "value", "is_lost"),
+    [
+        ("temperature", -127, True),
+        ("temperature", 85, False),
+        ("temperature", -18, False),
+        ("power", -127, False),
+    ],
+)
+async def test_a_temperature_that_a_lost_probe_sends_is_marked(node, http, metric, value, is_lost) -> None:
+    await store(node, (HALL, metric), {1: value})
+    assert (await get(http, "home"))["groups"][0]["series"][0]["is_probe_lost"] is is_lost
+
+
 async def test_a_card_shows_one_value_of_each_kind_first(node, http) -> None:
     metrics = [f"phase{number:02}_power" for number in range(2 * home.EXAMINED_MAX)]
     await store_each(
