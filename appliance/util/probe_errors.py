@@ -1,4 +1,4 @@
-"""The values that a temperature probe sends when it fails. Charts and the messages of alarms point them out."""
+"""The values that a temperature probe sends when it fails. Home, charts and alarms point them out."""
 
 from __future__ import annotations
 
@@ -18,11 +18,14 @@ class Probe(NamedTuple):
     reset: float
     """It sends this after a loss of power."""
 
+    warm: float
+    """A series that gets warmer than this may pass `reset` one day, so no range should hide that."""
+
     hot: float
     """A series that gets warmer than this may reach `reset` by right."""
 
 
 PROBES: Final = {
-    "°C": Probe(lost=-127, lowest=-55, reset=85, hot=65),
-    "°F": Probe(lost=-196.6, lowest=-67, reset=185, hot=149),
+    "°C": Probe(lost=-127, lowest=-55, reset=85, warm=45, hot=65),
+    "°F": Probe(lost=-196.6, lowest=-67, reset=185, warm=113, hot=149),
 }

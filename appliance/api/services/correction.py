@@ -15,6 +15,7 @@ from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.spelled_globs import readable
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.names.spelling import kept_name
+from appliance.node.alarms.blind_spots import blinded_alarms
 from appliance.node.reads.newest import first_result
 from appliance.node.reads.series_search import series_filter
 from appliance.node.standby import AnyNode
@@ -50,8 +51,13 @@ class CorrectionService(Service):
         correction = replace(correction, request_id=request.request_id)
         outcome = await commit_correction(self._node, add_correction(correction), deadline_ns(context))
         correction = replace(correction, id=outcome.correction_id)
-        stored = _message(self._node.state.corrections.by_id.get(correction.id, correction))
-        return correction_pb2.AddCorrectionResponse(correction=stored, index=outcome.index, term=outcome.term)
+        state = self._node.state
+        return correction_pb2.AddCorrectionResponse(
+            correction=_message(state.corrections.by_id.get(correction.id, correction)),
+            index=outcome.index,
+            term=outcome.term,
+            warning=blinded_alarms(state.alarms, state.corrections.present.of_series(correction.names)),
+        )
 
     async def ListCorrections(
         self, request: correction_pb2.ListCorrectionsRequest, context: Context

@@ -66,6 +66,8 @@ def _adding(name: str) -> Callable[[Callable[..., Correction]], click.Command]:
                 request = correction_pb2.AddCorrectionRequest(correction=wanted)
                 response = connection.call(ADD_CORRECTION, request, is_repeatable=False)
             emit_one(_fields(response.correction) | {"index": response.index, "term": response.term}, output)
+            if response.warning:
+                note(f"warning: {response.warning}")
             note(f"to undo it: raftberry correction delete {response.correction.id}")
 
         return correction.command(name)(click.argument("sensor")(click.argument("metric")(add)))

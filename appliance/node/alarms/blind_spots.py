@@ -8,9 +8,11 @@ from __future__ import annotations
 from typing import Final
 
 from appliance.node.alarms.wording import WordedState, Wordings
-from appliance.state.alarms.rules import Rule
+from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.alarms.table import AlarmTable
 from appliance.state.alarms.texts import duration_text
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
+from appliance.tsdb.corrections import SeriesCorrections, stretch_at
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.util.quoting import quoted
 
@@ -22,6 +24,30 @@ _PLACEHOLDERS: Final = frozenset(("", "unavailable", "unknown", "none", "null"))
 def is_placeholder(text: str) -> bool:
     """Return whether a text only says that there is no value."""
     return text.strip().casefold() in _PLACEHOLDERS
+
+
+def blinded_alarms(alarms: AlarmTable, series: SeriesCorrections) -> str:
+    """Return a sentence about each alarm that the corrections of a series keep from ringing, or an empty text."""
+    return "; ".join(
+        f"alarm {name} {said}"
+        for name, state in sorted(alarms.rules.items())
+        if (name, *series.names) in alarms.instances and (said := _out_of_range(state.rule, series, alarms))
+    )
+
+
+def _out_of_range(rule: Rule, series: SeriesCorrections, alarms: AlarmTable) -> str:
+    """Warn if a range hides every value that is bad for a rule."""
+    stretch = stretch_at(series.stretches, alarms.entry_unix_ns or TIME_MAX)
+    if stretch is None or rule.condition not in (Condition.ABOVE, Condition.BELOW):
+        return ""
+    low, high = sorted(map(stretch.converted, (stretch.low, stretch.high)))
+    edge = high if rule.condition is Condition.ABOVE else low
+    if rule.is_bad(edge, was_bad=False):
+        return ""
+    return (
+        f"cannot ring for {'/'.join(series.names)}, because a range correction hides its values "
+        f"{rule.condition.name.lower()} {edge:g}; widen the range, or change the alarm's limit"
+    )
 
 
 class BlindSpots:
@@ -43,6 +69,8 @@ class BlindSpots:
         text = present_of(texts)
         for reading in filter(None, (number, text)):
             self._newest = max(self._newest or (reading.time, names), (reading.time, names))
+        if corrected := self._state.corrections.present.by_names.get(names):
+            self._missed = self._missed or _out_of_range(self._rule, corrected, self._state.alarms)
         if self._missed or texts is None or text is None:
             return
         if self._rule.is_on_text:

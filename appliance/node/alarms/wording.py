@@ -17,6 +17,7 @@ from appliance.state.alarms.events import key_of_event
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.alarms.texts import Wording
+from appliance.state.corrections import CorrectionTable
 from raftberry.internal.v1 import command_pb2
 
 DESCRIBED_MAX: Final = 5 * LINES_MAX
@@ -26,6 +27,8 @@ DESCRIBED_MAX: Final = 5 * LINES_MAX
 class WordedState(DescribedState, Protocol):
     @property
     def alarms(self) -> AlarmTable: ...
+    @property
+    def corrections(self) -> CorrectionTable: ...
 
 
 class Wordings:

@@ -12,7 +12,7 @@ from grpc import aio
 from appliance import limits
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.alarms.wording import Wordings
-from appliance.rpc.methods import LIST_ALARMS, PREVIEW_ALARM, SET_ALARM
+from appliance.rpc.methods import ADD_CORRECTION, LIST_ALARMS, PREVIEW_ALARM, SET_ALARM
 from appliance.state.alarms.operations import (
     close_notices,
     delete_alarm,
@@ -165,6 +165,33 @@ async def test_a_preview_warns_of_an_alarm_that_may_never_ring(
     answer = await preview(api, "a", "b", **fields)
     assert re.search(said, answer.remark)
     assert answer.remark_warns == ("warning: " in answer.remark)
+
+
+@pytest.mark.parametrize(
+    ("corrections", "condition", "hidden"),
+    [
+        ([{"max": 84}], {"above": 90}, "above 84"),
+        ([{"max": 84}], {"above": 84}, "above 84"),
+        ([{"max": 84}], {"above": 83}, ""),
+        ([{"max": 84}], {"below": 10}, ""),
+        ([{"min": -40}], {"below": -50}, "below -40"),
+        ([{"max": 84, "end_time_unix_nano": NOW_NS - MINUTE}], {"above": 90}, ""),
+        ([{"max": 84}, {"kind": "KIND_CONVERT", "factor": 2}], {"above": 90}, ""),
+        ([{"max": 84}, {"kind": "KIND_CONVERT", "factor": -1}], {"below": -90}, "below -84"),
+    ],
+)
+async def test_an_alarm_and_a_range_that_hides_its_bad_values_warn_of_each_other(
+    api: Api, corrections, condition, hidden
+) -> None:
+    names = {"sensor": "boiler", "metric": "t"}
+    await write(api.node, ("boiler", "t", 60.0))
+    await api.call(SET_ALARM, alarm={"name": "hot", **names, **condition})
+    for fields in corrections:
+        added = await api.call(ADD_CORRECTION, correction={"kind": "KIND_RANGE", **names, **fields})
+    (listed,) = (await api.call(LIST_ALARMS)).alarms
+    remark = (await preview(api, "boiler", "t", **condition)).remark
+    for warning in (added.warning, listed.warning, remark):
+        assert f"a range correction hides its values {hidden};" in warning if hidden else not warning
 
 
 async def test_the_list_warns_of_alarms_that_may_never_ring(api: Api) -> None:

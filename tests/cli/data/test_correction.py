@@ -137,3 +137,10 @@ def test_a_senseless_correction_is_refused(
     result = raftberry("correction", *words.split())
     assert (result.status, said in result.err) == (status, True), result.err
     assert rows(raftberry, "correction", "list") == []
+
+
+def test_a_range_warns_of_the_alarm_that_cannot_ring_with_it(raftberry: Raftberry, node: ServedNode) -> None:
+    store(node, "s", 60.0)
+    assert raftberry("alarm", "set", "hot", "s/m", "--above", "90").status == 0
+    assert "warning" not in raftberry("correction", "range", "s", "m", "--max", "120").err
+    assert "warning: alarm hot cannot ring" in raftberry("correction", "range", "s", "m", "--max", "84").err

@@ -126,7 +126,7 @@ def follow_suspect(tour: Tour, house: OldHouse, name: Name, suspect: str, offer:
 
 
 def probe(tour: Tour, house: OldHouse) -> None:
-    follow_suspect(tour, house, old.FREEZER, "-127", "Set a limit", "below -55 or above 84")
+    follow_suspect(tour, house, old.FREEZER, "-127", "Set a range", "below -55 or above 84")
 
 
 def spikes(tour: Tour, house: OldHouse) -> None:

@@ -14,6 +14,7 @@ from appliance.api.services.correction import previewed
 from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument, PermissionDenied
+from appliance.node.alarms.blind_spots import blinded_alarms
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS, Correction, CorrectionKind, SeriesCorrections
@@ -70,6 +71,8 @@ class PreviewAnswer(Struct):
 
     corrections: list[CorrectionJson]
     chart: ChartAnswer
+    warning: str
+    """The alarms that could then not ring, or empty."""
 
 
 class StruckAnswer(Struct):
@@ -143,8 +146,10 @@ async def get_preview(request: Request) -> PreviewAnswer:
         wish.check()
     parts = placed(wish, survey.node.state.corrections.present)
     messages = [reading_pb2.Correction(**part.message_fields()) for part in parts]
-    with reading_with(await previewed(survey.node, messages)):
-        return PreviewAnswer(list(map(_json, parts)), await get_chart(request))
+    corrections = await previewed(survey.node, messages)
+    warning = blinded_alarms(survey.node.state.alarms, corrections.of_series(survey.name))
+    with reading_with(corrections):
+        return PreviewAnswer(list(map(_json, parts)), await get_chart(request), warning)
 
 
 async def get_struck(request: Request) -> StruckAnswer:

@@ -32,25 +32,41 @@ HABIT_COUNT: Final = 3
 
 
 async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[Suspect]:
-    """Return one suspect for both error values of a temperature. They may be in every window."""
+    """Return one range for both error values of a temperature, which may be in every window.
+
+    In a warm series, such as a boiler's, the value of a reset gets a strike of its own.
+    """
     place = first_of(abs(windows.low - probe.lost) < CALIBRATION_MAX)
     lost = await survey.find(windows, place, lambda some: int(some.low.argmin()))
     if lost and lost.value != probe.lost and np.median(windows.high) < probe.lowest:
         lost = None
     place = first_of(windows.high == probe.reset)
     reset = await survey.find(windows, place, lambda some: int(some.high.argmax()))
+    found = []
     if reset:
         highs = (await survey.windows(TIME_MIN // 2, TIME_MAX // 2)).high
         others = highs[highs != probe.reset]
         neighbours = await survey.before(reset.time) + await survey.after(reset.time)
-        is_hot = len(others) > 1 and usual_top(others) > probe.hot
-        if is_hot or any(probe.hot < each.value != probe.reset for each in neighbours):
+        usual = usual_top(others) if len(others) > 1 else -math.inf
+        top = max([usual, *(each.value for each in neighbours if each.value != probe.reset)])
+        if probe.warm < top <= probe.hot:
+            found.append(Suspect("error_value", reset, reset.value, _strike(survey, [reset])))
+        if top > probe.warm:
             reset = None
-    if not (reading := lost or reset):
-        return []
-    low, high = probe.lowest if lost else None, probe.reset - 1 if reset else None
-    correction = Correction(*survey.name, CorrectionKind.RANGE, min=low, max=high)
-    return [Suspect("error_value", reading, reading.value, correction)]
+    if reading := lost or reset:
+        low, high = probe.lowest if lost else None, probe.reset - 1 if reset else None
+        correction = Correction(*survey.name, CorrectionKind.RANGE, min=low, max=high)
+        found.append(Suspect("error_value", reading, reading.value, correction))
+    return found
+
+
+def _strike(survey: Survey, run: list[TimedValue]) -> Correction:
+    return Correction(
+        *survey.name,
+        CorrectionKind.STRIKE,
+        start_time_unix_nano=run[0].time,
+        end_time_unix_nano=run[-1].time + 1,
+    )
 
 
 class _Side(NamedTuple):
@@ -121,10 +137,4 @@ async def _spike(survey: Survey, windows: Windows, place: int, sign: int, unit: 
     is_habit = may_be_amount and not possible(unit).at_once and like_count >= HABIT_COUNT
     if is_habit or sign * peak.value <= side.limit:
         return None
-    strike = Correction(
-        *survey.name,
-        CorrectionKind.STRIKE,
-        start_time_unix_nano=run[0].time,
-        end_time_unix_nano=run[-1].time + 1,
-    )
-    return Suspect("spike", max(run, key=lambda each: sign * each.value), ends[0].value, strike)
+    return Suspect("spike", max(run, key=lambda each: sign * each.value), ends[0].value, _strike(survey, run))

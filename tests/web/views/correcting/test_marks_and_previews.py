@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 from google.protobuf import json_format
 
+from appliance.state.alarms.operations import set_alarm
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from raftberry.v1 import reading_pb2
@@ -108,6 +110,14 @@ async def test_a_preview_shows_what_its_corrections_then_give(node, http, wish, 
     assert await ask(http, "chart") == before
     await save(node, preview)
     assert (await ask(http, "chart"))["values"] == values
+
+
+@pytest.mark.parametrize(("high", "warns"), [(84, True), (100, False)])
+async def test_a_preview_names_the_alarm_that_could_not_ring_after_it(node, http, high, warns) -> None:
+    await store(node, NEW, {1: 60.0})
+    await node.commit(set_alarm(Rule("hot", *NEW, Condition.ABOVE, 90.0, 90.0)))
+    preview = await ask(http, "preview", correction=json.dumps({"kind": "KIND_RANGE", "max": high}))
+    assert ("alarm hot cannot ring" in preview["warning"]) is warns
 
 
 async def test_a_preview_reaches_timelines_and_roll_ups(node, http) -> None:

@@ -161,6 +161,14 @@ async def test_the_offered_correction_hides_only_the_wrong_values(node, http, fa
     assert left == [each for place, each in enumerate(values) if place not in faults]
 
 
+@pytest.mark.parametrize(("middle", "kind"), [(20, "KIND_RANGE"), (60, "KIND_STRIKE")])
+async def test_an_85_leads_to_no_range_in_a_series_that_may_get_that_hot(node, http, middle, kind) -> None:
+    values = wave(400, middle=middle)
+    values[50] = 85
+    (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values)))
+    assert (found["reason"], found["correction"]["kind"]) == ("error_value", kind)
+
+
 async def test_a_boiler_may_reach_85(node, http) -> None:
     values = [min(each, 85) for each in wave(400, middle=60, swing=26)]
     assert await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values))) == []

@@ -62,7 +62,7 @@ function Sheet({ drawn, chart, suspect }) {
   /** @param {ProtoInput.Correction} tried */
   async function preview(tried) {
     const found = await get("/api/v1/preview", { ...asked, correction: JSON.stringify(tried) });
-    return { answer: found.chart, corrections: found.corrections, range, per };
+    return { answer: found.chart, corrections: found.corrections, warning: found.warning, range, per };
   }
   const after = useAnswer(async () => wish && preview(wish), [wish, asked], { after_ms: TYPING_MS });
   const result = (wish && !after.error && after.answer) || undefined;
@@ -143,6 +143,7 @@ function Sheet({ drawn, chart, suspect }) {
       <p role="status"><strong>After</strong> ${result && figureOf(result.answer)}</p>
       <${SmallPlot} shown=${result} colour="var(--good)" label="The chart after the correction" />
       ${result?.corrections.map((each) => html`<p class="hint">${sentenceOf(each, name)}</p>`)}
+      <${ErrorLine} error=${result?.warning ? sentence(result.warning) : undefined} />
     </div>
   <//>`;
   return html`<${Dialog} title=${`Correct ${title}`}>

@@ -41,7 +41,7 @@ export const choicesFor = (answer, mark) =>
       words: !mark || mark.readings ? "This reading is wrong" : "These readings are wrong",
       needsMark: true,
     },
-    answer.exists && { kind: "KIND_RANGE", words: "Values beyond a limit are wrong" },
+    answer.exists && { kind: "KIND_RANGE", words: "Values outside a range are wrong" },
     answer.exists && { kind: "KIND_CONVERT", words: "The unit or the scale is wrong" },
     mayCount(answer) && { kind: "KIND_NEW_METER", words: "A new meter began here", needsMark: true },
     { kind: "KIND_CONTINUE", words: "It replaces another sensor" },

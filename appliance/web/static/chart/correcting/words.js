@@ -68,10 +68,11 @@ export function suspectWords({ reason, reading, before, correction }, unit) {
   const [value, when] = [exactly(reading.value, unit), whenOf(reading.time_unix_nano)];
   const step = `from ${exactly(before, "")} to ${exactly(reading.value, "")} at ${when}`;
   const change = correction.offset ? "between °C and °F" : "by a factor of 1,000";
+  const hide = correction.kind === "KIND_RANGE" ? "Set a range" : "Strike it";
   return {
-    spike: [`A spike of ${value} at ${when}.`, "Strike it"],
-    spikes: [`Several spikes, such as ${value} at ${when}.`, "Set a limit"],
-    error_value: [`${value} is what a probe sends when it fails, as at ${when}.`, "Set a limit"],
+    spike: [`A spike of ${value} at ${when}.`, hide],
+    spikes: [`Several spikes, such as ${value} at ${when}.`, hide],
+    error_value: [`${value} is what a probe sends when it fails, as at ${when}.`, hide],
     unit: [
       `The values step ${step}. The unit may have changed ${change}.`,
       correction.start_time_unix_nano ? "Convert the later ones" : "Convert the earlier ones",
