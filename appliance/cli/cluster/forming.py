@@ -212,7 +212,8 @@ def _check_replaceable(connection: Connection) -> None:
     status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
     if len(status.peers) == 1:
         raise errors.ConditionFailed(
-            f"{status.name} is the only member: nothing was changed; leave out --replace"
+            f"{status.name} is the only member: nothing was changed; type this on a working member of the cluster "
+            "that has lost a machine, or leave out --replace"
         )
 
 

@@ -156,8 +156,8 @@ def end(ids: Sequence[str], is_all: bool, endpoints: tuple[str, ...], timeout: D
 def _connect(endpoints: Sequence[str], timeout: Duration) -> Connection:
     if not all(endpoint.startswith(UNIX_PREFIX) for endpoint in endpoints):
         raise PermissionDenied(
-            "logins are for root and the group raftberry on a node, and for no token: type this there with sudo and "
-            "without --endpoint. A node that is no service has its socket at -e unix:DATA/raftberry.sock"
+            "type this on a node, with sudo and without --endpoint: only root and the group raftberry make logins, "
+            "and no token does. For a node that does not run as a service, give -e unix:DATA/raftberry.sock"
         )
     return connect(endpoints, timeout)
 

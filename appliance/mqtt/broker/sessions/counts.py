@@ -120,7 +120,7 @@ class BrokerCounts:
             text = f"{refusal.text}: {detail[:EXAMPLE_CHARACTERS_MAX]}" if detail else refusal.text
             if refusal is Refusal.NOT_AUTHORIZED and (is_subscription or not is_reserved(detail)):
                 command = f"sudo raftberry mqtt user set {shlex.quote(sender.name)} --all-topics"
-                text += f"; change the topic, or allow all with: {command}"
+                text += f"; change the topic, or the user's filters: `{command}` allows all topics"
             self.arrivals.note_refusal(sender, _REASONS.get(refusal, Reason.LIMIT), text)
         self.refusals[refusal] += 1
         self._last[refusal] = (client_id[:EXAMPLE_CHARACTERS_MAX], detail[:EXAMPLE_CHARACTERS_MAX])
