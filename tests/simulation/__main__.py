@@ -17,6 +17,9 @@ from tests.simulation.world import Plan, World
 SWARM_MIN = 200
 """The smallest number of seeds for which every kind of event must have happened."""
 
+FURTHER_SEEDS_MAX = 800
+"""The most seeds that run beyond the given ones until that is so. The rarest events happen about once in 200 seeds."""
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
@@ -60,8 +63,11 @@ def _plan(arguments: argparse.Namespace, seed: int) -> Plan:
 
 
 def _run(arguments: argparse.Namespace) -> int:
-    first, _, end = arguments.seeds.partition("..")
-    plans = [_plan(arguments, seed) for seed in range(int(first), int(end))]
+    first, end = map(int, arguments.seeds.split(".."))
+    is_default = arguments.size is None and not (arguments.changing or arguments.years)
+    needs_all_events = end - first >= SWARM_MIN and is_default
+    last_end = end + FURTHER_SEEDS_MAX if needs_all_events else end
+    plans = [_plan(arguments, seed) for seed in range(first, last_end)]
     summary = None
     for report, summary in run_swarm(plans, jobs=arguments.jobs):
         if report.failure:
@@ -71,10 +77,11 @@ def _run(arguments: argparse.Namespace) -> int:
         elif len(summary.reports) % 100 == 0:
             sys.stdout.write(f"{len(summary.reports)} seeds, {len(summary.failures)} failed\n")
         sys.stdout.flush()
+        if report.seed >= end - 1 and not summary.silent():
+            break
     assert summary is not None, "no seeds"
     sys.stdout.write("\n".join(summary.lines()) + "\n")
-    is_default = arguments.size is None and not (arguments.changing or arguments.years)
-    silent = summary.silent() if len(plans) >= SWARM_MIN and is_default else []
+    silent = summary.silent() if needs_all_events else []
     if silent:
         sys.stdout.write(f"never fired: {', '.join(silent)}\n")
     return 1 if summary.failures or silent else 0
