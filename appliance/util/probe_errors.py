@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 CALIBRATION_MAX: Final = 5
 """The degrees by which a calibration may have moved an error value."""
@@ -19,10 +19,14 @@ class Probe(NamedTuple):
     """It sends this after a loss of power."""
 
     warm: float
-    """A series that gets warmer than this may pass `reset` one day, so no range should hide that."""
+    """A series that gets warmer than this may pass `reset` one day, so no lasting range should hide that."""
 
     hot: float
     """A series that gets warmer than this may reach `reset` by right."""
+
+    def is_lost(self, values: Any) -> Any:
+        """Return whether a number, or each of a column, is the value of a loose cable after some calibration."""
+        return abs(values - self.lost) < CALIBRATION_MAX
 
 
 PROBES: Final = {

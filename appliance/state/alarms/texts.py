@@ -8,7 +8,7 @@ import struct
 from typing import Final, NamedTuple
 
 from appliance.state.descriptions.layer import NumberWords, words_by_number
-from appliance.util.probe_errors import CALIBRATION_MAX, PROBES
+from appliance.util.probe_errors import PROBES
 from appliance.util.quoting import quoted
 from raftberry.internal.v1 import command_pb2
 
@@ -137,7 +137,7 @@ def is_probe_error(event: Event, wording: Wording | None = None) -> bool:
     number, limit = event.value or event.integer_value, event.rule.limit
     if number == probe.reset:
         return bool(unit) and limit < probe.hot
-    return number == probe.lost or (abs(number - probe.lost) < CALIBRATION_MAX and limit >= probe.lowest)
+    return number == probe.lost or (probe.is_lost(number) and limit >= probe.lowest)
 
 
 def _silence(event: Event) -> str:

@@ -7,6 +7,7 @@ range in one step and return in one, far beyond what the weeks around them show,
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from itertools import takewhile
 from typing import Final, NamedTuple
 
@@ -14,8 +15,8 @@ import numpy as np
 
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, CorrectionKind
-from appliance.util.probe_errors import CALIBRATION_MAX, Probe
-from appliance.web.views.correcting.survey import CONTEXT_NS, Survey, Windows, first_of
+from appliance.util.probe_errors import Probe
+from appliance.web.views.correcting.survey import CONTEXT_NS, Survey, Windows, first_of, last_of
 from appliance.web.views.correcting.suspect import SUSPECTS_MAX, Suspect, possible, usual_top
 from appliance.web.views.history import TimedValue
 
@@ -34,9 +35,9 @@ HABIT_COUNT: Final = 3
 async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[Suspect]:
     """Return one range for both error values of a temperature, which may be in every window.
 
-    In a warm series, such as a boiler's, the value of a reset gets a strike of its own.
+    A warm series, such as a boiler's, gets a range of its own for the value of a reset, and that range ends.
     """
-    place = first_of(abs(windows.low - probe.lost) < CALIBRATION_MAX)
+    place = first_of(probe.is_lost(windows.low))
     lost = await survey.find(windows, place, lambda some: int(some.low.argmin()))
     if lost and lost.value != probe.lost and np.median(windows.high) < probe.lowest:
         lost = None
@@ -50,7 +51,7 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
         usual = usual_top(others) if len(others) > 1 else -math.inf
         top = max([usual, *(each.value for each in neighbours if each.value != probe.reset)])
         if probe.warm < top <= probe.hot:
-            found.append(Suspect("error_value", reset, reset.value, _strike(survey, [reset])))
+            found.append(_past_resets(survey, windows, reset))
         if top > probe.warm:
             reset = None
     if reading := lost or reset:
@@ -60,13 +61,19 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
     return found
 
 
-def _strike(survey: Survey, run: list[TimedValue]) -> Correction:
-    return Correction(
+def _past_resets(survey: Survey, windows: Windows, first: TimedValue) -> Suspect:
+    """Return a range from the first value of a reset to the last one. It ends before any higher value."""
+    place = bisect_right(windows.starts, first.time) - 1
+    highs = windows.high[place:]
+    last = last_of(highs[: first_of(highs > first.value)] == first.value) or 0
+    correction = Correction(
         *survey.name,
-        CorrectionKind.STRIKE,
-        start_time_unix_nano=run[0].time,
-        end_time_unix_nano=run[-1].time + 1,
+        CorrectionKind.RANGE,
+        start_time_unix_nano=first.time,
+        end_time_unix_nano=windows.ends[place + last],
+        max=first.value - 1,
     )
+    return Suspect("error_value", first, first.value, correction)
 
 
 class _Side(NamedTuple):
@@ -137,4 +144,10 @@ async def _spike(survey: Survey, windows: Windows, place: int, sign: int, unit: 
     is_habit = may_be_amount and not possible(unit).at_once and like_count >= HABIT_COUNT
     if is_habit or sign * peak.value <= side.limit:
         return None
-    return Suspect("spike", max(run, key=lambda each: sign * each.value), ends[0].value, _strike(survey, run))
+    strike = Correction(
+        *survey.name,
+        CorrectionKind.STRIKE,
+        start_time_unix_nano=run[0].time,
+        end_time_unix_nano=run[-1].time + 1,
+    )
+    return Suspect("spike", max(run, key=lambda each: sign * each.value), ends[0].value, strike)

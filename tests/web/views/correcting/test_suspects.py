@@ -161,12 +161,21 @@ async def test_the_offered_correction_hides_only_the_wrong_values(node, http, fa
     assert left == [each for place, each in enumerate(values) if place not in faults]
 
 
-@pytest.mark.parametrize(("middle", "kind"), [(20, "KIND_RANGE"), (60, "KIND_STRIKE")])
-async def test_an_85_leads_to_no_range_in_a_series_that_may_get_that_hot(node, http, middle, kind) -> None:
-    values = wave(400, middle=middle)
-    values[50] = 85
+@pytest.mark.parametrize("places", [[50], [50, 51, 52], range(20, 300, 15)], ids=["one", "a run", "many"])
+async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, places) -> None:
+    values = [85 if place in places else each for place, each in enumerate(wave(400, middle=60))]
+    span = await write(node, TEMPERATURE, hourly(values))
+    assert await follow(node, http, TEMPERATURE, span) == ["error_value"]
+    await write(node, TEMPERATURE, {span[1]: 95})
+    left = (await shown(http, TEMPERATURE, (span[0], span[1] + 1)))["values"]
+    assert left == [*(each for each in values if each != 85), 95]
+
+
+async def test_the_offer_for_85_in_a_warm_series_ends_before_a_higher_value(node, http) -> None:
+    faults = {50: 85, 100: 95, 150: 85}
+    values = [faults.get(place, each) for place, each in enumerate(wave(400, middle=60))]
     (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values)))
-    assert (found["reason"], found["correction"]["kind"]) == ("error_value", kind)
+    assert int(found["correction"]["end_time_unix_nano"]) < (NOW_S + 100 * HOUR_S) * 10**9
 
 
 async def test_a_boiler_may_reach_85(node, http) -> None:

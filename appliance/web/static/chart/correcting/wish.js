@@ -61,7 +61,8 @@ export function offerOf({ reading, correction }) {
   const point = pointMark([reading], 0);
   const mark = start && end && BigInt(end) !== BigInt(start) + 1n ? { start: BigInt(start), end: BigInt(end) } : point;
   const side = start ? "after" : "before";
-  const scope = kind === "KIND_CONVERT" ? (start && end ? "marked" : side) : "all";
+  const open = kind === "KIND_CONVERT" ? side : "all";
+  const scope = start && end ? "marked" : open;
   const scale = scaleOf(correction) < 0 ? "other" : `${scaleOf(correction)}`;
   const numbers = { min: `${min}`, max: `${max}`, factor: `${factor}`, offset: `${offset}` };
   return { mark, values: { ...BLANK, ...numbers, kind, scope, scale } };
