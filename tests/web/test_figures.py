@@ -20,7 +20,7 @@ def said(folder: Path, expression: str, **environment: str) -> object:
     """Return what the expression gives, spaces of all kinds as plain ones."""
     script = f"""
       import * as format from "./format.js";
-      import {{ countedToday, isSwitch, midnight, silence }} from "./series.js";
+      import {{ countedToday, isSwitch, midnight, warningOf }} from "./series.js";
       import {{ activity, pathOf }} from "./home/curve.js";
       const answer = () => {expression};
     """
@@ -53,7 +53,7 @@ def test_silence_is_judged_by_the_usual_interval(
 ) -> None:
     series = as_script({"time_ms": NOON_MS - age_ms, "silent_ms": silent_ms})
     rhythm = usual_ms and {"idle_max": 0, "idle_ms": DAY_MS, "busy_ms": 5 * usual_ms}
-    assert said(tmp_path, f"silence({series}, {as_script(rhythm)}, {NOON_MS})") == text
+    assert said(tmp_path, f"warningOf({series}, {as_script(rhythm)}, {NOON_MS})") == text
 
 
 def test_a_plug_at_rest_is_silent_only_beyond_its_idle_rhythm(tmp_path: Path) -> None:
@@ -62,14 +62,14 @@ def test_a_plug_at_rest_is_silent_only_beyond_its_idle_rhythm(tmp_path: Path) ->
         {"value": watts, "time_ms": NOON_MS - age * MINUTE_MS}
         for watts, age in ((0, 40), (2000, 40), (0, 300))
     ]
-    script = f"{as_script(rows)}.map((row) => silence(row, {rhythm}, {NOON_MS})).join('|')"
+    script = f"{as_script(rows)}.map((row) => warningOf(row, {rhythm}, {NOON_MS})).join('|')"
     assert said(tmp_path, script) == "|silent for 40 min|silent for 5 h"
 
 
 def test_a_state_is_silent_only_with_its_whole_device(tmp_path: Path) -> None:
     door = {"kind": "state", "time_ms": NOON_MS - 3 * DAY_MS}
     rows = [{**door, "heard_ms": NOON_MS - DAY_MS // 2}, {**door, "heard_ms": NOON_MS - 2 * DAY_MS}]
-    script = f"{as_script(rows)}.map((row) => silence(row, 1000, {NOON_MS})).join('|')"
+    script = f"{as_script(rows)}.map((row) => warningOf(row, 1000, {NOON_MS})).join('|')"
     assert said(tmp_path, script) == "|silent for 3 d"
 
 

@@ -47,7 +47,7 @@ export function isSilent(row, rhythm, now) {
  * Return the warning about a reading that is old or no measurement, or "" if there is none.
  * @type {(...given: Parameters<typeof isSilent>) => string}
  */
-export function silence(row, rhythm, now) {
+export function warningOf(row, rhythm, now) {
   if (row.offline_ms) return `offline since ${format.since(row.offline_ms, now)}`;
   const age = ageOf(row, now);
   if (age < -AHEAD_MS) return `in ${format.age(-age)}: wrong\u00a0clock?`;

@@ -377,7 +377,9 @@ class _Page:
         row.is_constant = self.curves.is_constant(description, row.value)
         row.is_low = self._is_low_battery(description, row.value)
         probe = PROBES.get(description.unit)
-        row.is_probe_lost = probe is not None and row.value == probe.lost
+        row.is_probe_lost = (
+            probe is not None and isinstance(row.value, int | float) and probe.is_lost(row.value)
+        )
         return row
 
     def _is_offline(self, row: HomeRow) -> bool:

@@ -99,6 +99,7 @@ async def test_a_battery_is_low_at_the_number_that_means_so(node, http, words, v
     ("metric", "value", "is_lost"),
     [
         ("temperature", -127, True),
+        ("temperature", -127.5, True),
         ("temperature", 85, False),
         ("temperature", -18, False),
         ("power", -127, False),

@@ -9,7 +9,7 @@ import { html } from "../ui/preact.js";
 import { Curve } from "./curve.js";
 import { curveOf } from "./curves.js";
 import { Hint } from "./hint.js";
-import { AgeWarning, Newest, useRow } from "./rows.js";
+import { RowWarning, Newest, useRow } from "./rows.js";
 
 /**
  * @import { Children } from "../ui/preact.js"
@@ -66,7 +66,7 @@ export function ValueRow({ row, onCurve, children }) {
   return html`<li ...${attributes}>
     <span class="label">
       <a class="whole" href=${chartLink(keyOf(row))} data-key=${`chart ${keyOf(row)}`}>${breakable(row.name)}</a>
-      ${note}<${AgeWarning} warning=${warning} />
+      ${note}<${RowWarning} warning=${warning} />
     </span>
     <${Curve} row=${row} curve=${curve} />
     ${amount}${children}
@@ -89,7 +89,7 @@ function MainValue({ row, onCurve, heading, label, children }) {
       <a class="whole" href=${chartLink(keyOf(row))} data-key=${`chart ${keyOf(row)}`}>
         ${amount} <span class=${label ? "of" : "sr"}>${breakable(label || row.title)}</span>
       </a>
-      ${note}<${AgeWarning} warning=${warning} />
+      ${note}<${RowWarning} warning=${warning} />
     </span>
     <${Curve} row=${row} curve=${curve} />
     ${children}

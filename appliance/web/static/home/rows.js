@@ -2,7 +2,7 @@
 
 import * as format from "../format.js";
 import { Icon } from "../icons.js";
-import { keyOf, midnight, silence } from "../series.js";
+import { keyOf, midnight, warningOf } from "../series.js";
 import { useRedraw } from "../ui/hooks.js";
 import { Button, classes } from "../ui/parts.js";
 import { html, useLayoutEffect } from "../ui/preact.js";
@@ -13,7 +13,7 @@ import { curveOf, useCurveInView } from "./curves.js";
  */
 
 /**
- * Return the curve of a row, the warning about its age, and the attributes of its element.
+ * Return the curve of a row, its warning, and the attributes of its element.
  * @param {Row} row @param {{ look?: string, countsToday?: boolean, onCurve?: () => void }} options
  */
 export function useRow(row, { look, countsToday, onCurve } = {}) {
@@ -21,7 +21,7 @@ export function useRow(row, { look, countsToday, onCurve } = {}) {
   const day_ms = countsToday && row.kind === "meter" ? midnight(row.now_ms) : 0;
   const ref = useCurveInView({ key: keyOf(row), day_ms, onCurve: onCurve ?? redraw });
   const curve = curveOf(row);
-  const warning = silence(row, curve?.silence_max, row.now_ms);
+  const warning = warningOf(row, curve?.silence_max, row.now_ms);
   // The first date that a page formats takes long, so it waits for the pointer.
   function onPointerMove(/** @type {{ currentTarget: HTMLElement }} */ { currentTarget }) {
     if (row.time_ms !== undefined) currentTarget.title = format.when(row.time_ms);
@@ -35,7 +35,7 @@ export const Newest = ({ row }) =>
   html`<span class=${classes((row.text !== undefined || row.future_ms) && "text")}>${format.newest(row)}</span>`;
 
 /** @param {{ warning: string }} props */
-export const AgeWarning = ({ warning }) => (warning ? html`<span class="old">⚠\u00a0${warning}</span>` : null);
+export const RowWarning = ({ warning }) => (warning ? html`<span class="old">⚠\u00a0${warning}</span>` : null);
 
 /** @param {{ label: string, onPress: () => unknown }} props */
 export const EditButton = ({ label, ...props }) =>

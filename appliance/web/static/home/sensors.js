@@ -11,7 +11,7 @@ import { Curve } from "./curve.js";
 import { keysInView } from "./curves.js";
 import { editSeries } from "./edit.js";
 import { Pager, Search, SearchBar, useAddress } from "./list-controls.js";
-import { AgeWarning, EditButton, Newest, useRow } from "./rows.js";
+import { RowWarning, EditButton, Newest, useRow } from "./rows.js";
 
 /**
  * @typedef {{ q: string, sort: string, rollups: boolean, offset: number, edit_count: number }} ListQuery
@@ -134,7 +134,7 @@ function SensorRow({ row, onEdit }) {
     <td class="wide">${breakable(row.metric)}</td>
     <td class="curve-cell"><${Curve} row=${row} curve=${curve} /></td>
     <td class="num"><${Newest} row=${row} /></td>
-    <td class="num muted">${warning ? html`<${AgeWarning} warning=${warning} />` : time}</td>
+    <td class="num muted">${warning ? html`<${RowWarning} warning=${warning} />` : time}</td>
     <td class="num wide">${format.count(row.reading_count)}</td>
     ${isOwner() && html`<td class="edit-cell"><${EditButton} label=${row.title} onPress=${onEdit} /></td>`}
   </tr>`;
