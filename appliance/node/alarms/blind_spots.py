@@ -31,13 +31,13 @@ def blinded_alarms(alarms: AlarmTable, series: SeriesCorrections) -> str:
     return "; ".join(
         f"alarm {name} {said}"
         for name, state in sorted(alarms.rules.items())
-        if (name, *series.names) in alarms.instances and (said := _out_of_range(state.rule, series, alarms))
+        if (name, *series.names) in alarms.instances and (said := _out_of_range(state.rule, series))
     )
 
 
-def _out_of_range(rule: Rule, series: SeriesCorrections, alarms: AlarmTable) -> str:
-    """Warn if a range hides every value that is bad for a rule."""
-    stretch = stretch_at(series.stretches, alarms.entry_unix_ns or TIME_MAX)
+def _out_of_range(rule: Rule, series: SeriesCorrections) -> str:
+    """Warn if a range without an end hides every value that is bad for a rule."""
+    stretch = stretch_at(series.stretches, TIME_MAX)
     if stretch is None or rule.condition not in (Condition.ABOVE, Condition.BELOW):
         return ""
     low, high = sorted(map(stretch.converted, (stretch.low, stretch.high)))
@@ -70,7 +70,7 @@ class BlindSpots:
         for reading in filter(None, (number, text)):
             self._newest = max(self._newest or (reading.time, names), (reading.time, names))
         if corrected := self._state.corrections.present.by_names.get(names):
-            self._missed = self._missed or _out_of_range(self._rule, corrected, self._state.alarms)
+            self._missed = self._missed or _out_of_range(self._rule, corrected)
         if self._missed or texts is None or text is None:
             return
         if self._rule.is_on_text:

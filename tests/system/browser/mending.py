@@ -100,7 +100,17 @@ def check_mended(tour: Tour, house: OldHouse, name: Name) -> None:
 def visit_all(tour: Tour) -> None:
     house = OldHouse(int(time.time()))
     house.write(tour.dev.web(1))
-    for visit in (healthy, probe, spikes, new_meters, units, new_sensor, spans_and_undoing, read_only):
+    for visit in (
+        healthy,
+        blinded_alarm,
+        probe,
+        spikes,
+        new_meters,
+        units,
+        new_sensor,
+        spans_and_undoing,
+        read_only,
+    ):
         tour.attempt(visit.__name__, partial(visit, tour, house))
 
 
@@ -123,6 +133,20 @@ def follow_suspect(tour: Tour, house: OldHouse, name: Name, suspect: str, offer:
         expect(thumb.suspect(suspect)).to_have_count(0)
         expect(thumb.page.get_by_text("1 correction applies")).to_be_visible()
     check_mended(tour, house, name)
+
+
+def blinded_alarm(tour: Tour, house: OldHouse) -> None:
+    """The warning stands above the bar with Save, without scrolling."""
+    tour.command("alarm", "set", "fire", "/".join(old.FREEZER), "--above", "90")
+    with chart_of(tour, house, old.FREEZER) as thumb:
+        thumb.tap("Set a range", thumb.suspect("-127"))
+        warning = thumb.sheet.get_by_role("alert").filter(has_text="Alarm fire cannot ring")
+        box, save = warning.bounding_box(), thumb.sheet.get_by_role("button", name="Save").bounding_box()
+        tour.shoot(thumb.page, "mending-blinded-alarm")
+        assert box is not None
+        assert save is not None
+        assert box["y"] + box["height"] < save["y"]
+    tour.command("alarm", "delete", "fire")
 
 
 def probe(tour: Tour, house: OldHouse) -> None:

@@ -106,9 +106,9 @@ function Sheet({ drawn, chart, suspect }) {
   const [saveAll] = useState(saver);
   async function save() {
     if (!wish) throw new Error("Say first how the readings are to be corrected.");
-    let corrections;
+    let corrections, warning;
     try {
-      ({ corrections } = result && after.isCurrent ? result : await preview(wish));
+      ({ corrections, warning } = result && after.isCurrent ? result : await preview(wish));
     } catch (failure) {
       // The sheet shows the refusal of its preview already.
       if (failure instanceof Error && failure.message === refusal?.message) return;
@@ -123,7 +123,8 @@ function Sheet({ drawn, chart, suspect }) {
     } finally {
       document.dispatchEvent(new Event("corrections"));
     }
-    toast("Corrected. You can undo it below the chart.");
+    if (warning) toast(`Corrected, but ${warning}.`, "bad");
+    else toast("Corrected. You can undo it below the chart.");
     close(true);
   }
 
@@ -137,13 +138,13 @@ function Sheet({ drawn, chart, suspect }) {
   const fields = html`<${Form} form=${form} onSubmit=${save}
     buttons=${html`<button type="button" onClick=${() => form.set({ kind: "" })}>Something else</button>`}>
     <h3>${chosen?.words}</h3>
+    <${ErrorLine} error=${result?.warning ? sentence(result.warning) : undefined} />
     <${WishFields} values=${form.values} answer=${answer} mark=${mark} old=${old} onOld=${onOld} />
     <${ErrorLine} error=${refusal && sentence(refusal.description || refusal.message)} />
     <div class="after" hidden=${!result} aria-busy=${!after.isCurrent}>
       <p role="status"><strong>After</strong> ${result && figureOf(result.answer)}</p>
       <${SmallPlot} shown=${result} colour="var(--good)" label="The chart after the correction" />
       ${result?.corrections.map((each) => html`<p class="hint">${sentenceOf(each, name)}</p>`)}
-      <${ErrorLine} error=${result?.warning ? sentence(result.warning) : undefined} />
     </div>
   <//>`;
   return html`<${Dialog} title=${`Correct ${title}`}>
