@@ -70,6 +70,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
         own_service.OwnService, "status", lambda _: made.statuses.pop(0) if made.statuses else None
     )
     monkeypatch.setattr(own_service, "STATUS_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(own_service, "START_TIMEOUT_S", 0.01)
     monkeypatch.setattr(backup, "advertised_host", lambda: "pi-9.local")
     monkeypatch.setattr(login, "primary_address", lambda: "192.0.2.9")
     monkeypatch.setattr(login, "find_foreign", made.find_foreign)
