@@ -15,7 +15,7 @@ from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.spelled_globs import readable
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.names.spelling import kept_name
-from appliance.node.alarms.blind_spots import blinded_alarms
+from appliance.node.alarms.blind_spots import range_warning
 from appliance.node.reads.newest import first_result
 from appliance.node.reads.series_search import series_filter
 from appliance.node.standby import AnyNode
@@ -56,7 +56,7 @@ class CorrectionService(Service):
             correction=_message(state.corrections.by_id.get(correction.id, correction)),
             index=outcome.index,
             term=outcome.term,
-            warning=blinded_alarms(state.alarms, state.corrections.present.of_series(correction.names)),
+            warning=range_warning(state.alarms, state.corrections.present.of_series(correction.names)),
         )
 
     async def ListCorrections(

@@ -26,7 +26,7 @@ def is_placeholder(text: str) -> bool:
     return text.strip().casefold() in _PLACEHOLDERS
 
 
-def blinded_alarms(alarms: AlarmTable, series: SeriesCorrections) -> str:
+def range_warning(alarms: AlarmTable, series: SeriesCorrections) -> str:
     """Return a sentence about each alarm that the corrections of a series keep from ringing, or an empty text."""
     return "; ".join(
         f"alarm {name} {said}"
@@ -46,7 +46,8 @@ def _out_of_range(rule: Rule, series: SeriesCorrections) -> str:
         return ""
     return (
         f"cannot ring for {'/'.join(series.names)}, because a range correction hides its values "
-        f"{rule.condition.name.lower()} {edge:g}; widen the range, or change the alarm's limit"
+        f"{rule.condition.name.lower()} {edge:g}; "
+        "delete that range and set a wider one, or change the alarm's limit"
     )
 
 

@@ -172,6 +172,7 @@ async def test_a_preview_warns_of_an_alarm_that_may_never_ring(
     [
         ([{"max": 84}], {"above": 90}, "above 84"),
         ([{"max": 84}], {"above": 84}, "above 84"),
+        ([{"max": 84}, {"max": 120}], {"above": 90}, "above 84"),
         ([{"max": 84}], {"above": 83}, ""),
         ([{"max": 84}], {"below": 10}, ""),
         ([{"min": -40}], {"below": -50}, "below -40"),
@@ -191,8 +192,9 @@ async def test_an_alarm_and_a_range_that_hides_its_bad_values_warn_of_each_other
         added = await api.call(ADD_CORRECTION, correction={"kind": "KIND_RANGE", **names, **fields})
     (listed,) = (await api.call(LIST_ALARMS)).alarms
     remark = (await preview(api, "boiler", "t", **condition)).remark
+    expected = f"a range correction hides its values {hidden}; delete that range"
     for warning in (added.warning, listed.warning, remark):
-        assert f"a range correction hides its values {hidden};" in warning if hidden else not warning
+        assert expected in warning if hidden else not warning
 
 
 async def test_the_list_warns_of_alarms_that_may_never_ring(api: Api) -> None:

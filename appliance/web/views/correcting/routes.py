@@ -14,7 +14,7 @@ from appliance.api.services.correction import previewed
 from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument, PermissionDenied
-from appliance.node.alarms.blind_spots import blinded_alarms
+from appliance.node.alarms.blind_spots import range_warning
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS, Correction, CorrectionKind, SeriesCorrections
@@ -147,7 +147,7 @@ async def get_preview(request: Request) -> PreviewAnswer:
     parts = placed(wish, survey.node.state.corrections.present)
     messages = [reading_pb2.Correction(**part.message_fields()) for part in parts]
     corrections = await previewed(survey.node, messages)
-    warning = blinded_alarms(survey.node.state.alarms, corrections.of_series(survey.name))
+    warning = range_warning(survey.node.state.alarms, corrections.of_series(survey.name))
     with reading_with(corrections):
         return PreviewAnswer(list(map(_json, parts)), await get_chart(request), warning)
 
