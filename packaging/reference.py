@@ -111,9 +111,8 @@ def describe(file: FileDescriptorProto) -> Iterator[str]:
     for at, service in enumerate(file.service):
         yield f"### {service.name}\n"
         yield from paragraph(comments.get((_SERVICE, at), ""))
-        yield "| method | takes | answers | |\n|---|---|---|---|"
         for number, method in enumerate(service.method):
-            yield method_row(method, comments.get((_SERVICE, at, 2, number), ""))
+            yield method_item(method, comments.get((_SERVICE, at, 2, number), ""))
         yield ""
     for at, message in enumerate(file.message_type):
         yield from describe_message(message, (_MESSAGE, at), comments)
@@ -121,10 +120,10 @@ def describe(file: FileDescriptorProto) -> Iterator[str]:
         yield from describe_enum(enum, (_ENUM, at), comments)
 
 
-def method_row(method: MethodDescriptorProto, comment: str) -> str:
-    takes = f"{'stream of ' if method.client_streaming else ''}{linked(method.input_type)}"
-    answers = f"{'stream of ' if method.server_streaming else ''}{linked(method.output_type)}"
-    return f"| `{method.name}` | {takes} | {answers} | {one_line(comment)} |"
+def method_item(method: MethodDescriptorProto, comment: str) -> str:
+    takes = f"{'a stream of ' if method.client_streaming else ''}{linked(method.input_type)}"
+    answers = f"{'a stream of ' if method.server_streaming else ''}{linked(method.output_type)}"
+    return list_item(f"`{method.name}` takes {takes}, answers {answers}", comment)
 
 
 def describe_message(
