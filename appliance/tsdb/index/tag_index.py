@@ -23,6 +23,10 @@ from appliance.tsdb.series.stats import FIRST_TIME, KIND, LAST_TIME, REF, Series
 POSTINGS_PER_TURN: Final = 1_500
 """The postings after which a turn ends. They take some 3 ms."""
 
+ORIGIN_BYTES_PER_POSTING: Final = 400
+ESCAPES_PER_POSTING: Final = 3
+"""To decode so much of a series' origins, or so many escapes in its name, takes as long as a posting."""
+
 RETAGGED_MIN: Final = 10_000
 """The fewest changes of series for which the index is built anew, to get rid of the terms that they have lost."""
 
@@ -118,6 +122,8 @@ class TagIndex:
             pairs = series.tag_pairs(row, forms)
             tags.add([tag_term(key, value) for key, value in pairs], row)
             work += len(forms) + len(pairs)
+            work += len(series.origins[row]) // ORIGIN_BYTES_PER_POSTING
+            work += series.keys[row].count(b"%") // ESCAPES_PER_POSTING
         self._postings = tuple(
             postings.added(new.terms, new.rows) for postings, new in zip(self._postings, added, strict=True)
         )

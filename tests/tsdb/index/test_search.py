@@ -253,6 +253,16 @@ def outcome(store: Store, selector: Selector) -> object:
         return str(error)
 
 
+@pytest.mark.parametrize(
+    ("room", "is_one_turn"),
+    [("hall", True), ("ä?" * 25, False), ("a" * 3_900, False)],
+    ids=["short", "escaped", "long"],
+)
+def test_a_turn_reads_fewer_series_if_their_names_cost_more(room: str, is_one_turn: bool) -> None:
+    store = Store(*(f"m,room={number}{room} v=1" for number in range(tag_index.POSTINGS_PER_TURN // 5)))
+    assert store.state.tag_index.catch_up() is is_one_turn
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_an_index_that_was_kept_finds_what_a_look_at_every_series_finds(
     seed: int, monkeypatch: pytest.MonkeyPatch
