@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncIterator
 from dataclasses import fields, replace
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
@@ -171,15 +171,18 @@ async def test_a_transfer_and_a_change_of_members_are_given_up_before_the_caller
         assert begun_ns <= call.args[0] - UNARY_DEADLINE_DEFAULT_NS + RESPONSE_NS <= time.monotonic_ns()
 
 
-async def test_events_come_at_once_and_with_the_number_of_missed_ones(api: Api) -> None:
+async def test_events_come_at_once_and_with_the_number_of_missed_ones(api: Api, monkeypatch) -> None:
     events = api.node.core.events
+    # The node's own events, such as a checkpoint's, come at any time.
+    record = events.record
+    monkeypatch.setattr(events, "record", Mock())
     listener_count = len(events.listeners)
     call = api.stream(WATCH_EVENTS)
     await call.initial_metadata()
-    events.record("won_pre_vote", 1, 1, votes=2)
+    record("won_pre_vote", 1, 1, votes=2)
     assert [event.attributes["votes"] for event in (await call.read()).events] == ["2"]
     for _ in range(QUEUE_EVENTS_MAX + 3):
-        events.record("won_pre_vote", 1, 1)
+        record("won_pre_vote", 1, 1)
     response = await call.read()
     assert (len(response.events), response.missed_count) == (512, 3)
     call.cancel()
