@@ -22,6 +22,9 @@ class Probe(NamedTuple):
     """A series that gets warmer than this may pass `reset` one day, so no lasting range should hide that."""
 
     hot: float
+    """An alarm with such a limit watches for heat, so it takes `reset` as real."""
+
+    near_reset: float
     """A series that gets warmer than this may reach `reset` by right."""
 
     def is_lost(self, values: Any) -> Any:
@@ -30,6 +33,6 @@ class Probe(NamedTuple):
 
 
 PROBES: Final = {
-    "°C": Probe(lost=-127, lowest=-55, reset=85, warm=45, hot=65),
-    "°F": Probe(lost=-196.6, lowest=-67, reset=185, warm=113, hot=149),
+    "°C": Probe(lost=-127, lowest=-55, reset=85, warm=45, hot=65, near_reset=75),
+    "°F": Probe(lost=-196.6, lowest=-67, reset=185, warm=113, hot=149, near_reset=167),
 }

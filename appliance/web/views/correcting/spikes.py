@@ -50,7 +50,7 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
         neighbours = await survey.before(reset.time) + await survey.after(reset.time)
         usual = usual_top(others) if len(others) > 1 else -math.inf
         top = max([usual, *(each.value for each in neighbours if each.value != probe.reset)])
-        if probe.warm < top <= probe.hot:
+        if probe.warm < top <= probe.near_reset:
             found.append(_past_resets(survey, windows, reset))
         if top > probe.warm:
             reset = None

@@ -162,8 +162,9 @@ async def test_the_offered_correction_hides_only_the_wrong_values(node, http, fa
 
 
 @pytest.mark.parametrize("places", [[50], [50, 51, 52], range(20, 300, 15)], ids=["one", "a run", "many"])
-async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, places) -> None:
-    values = [85 if place in places else each for place, each in enumerate(wave(400, middle=60))]
+@pytest.mark.parametrize("middle", [50, 72])
+async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, places, middle) -> None:
+    values = [85 if place in places else each for place, each in enumerate(wave(400, middle))]
     span = await write(node, TEMPERATURE, hourly(values))
     assert await follow(node, http, TEMPERATURE, span) == ["error_value"]
     await write(node, TEMPERATURE, {span[1]: 95})
