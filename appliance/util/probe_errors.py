@@ -22,7 +22,7 @@ class Probe(NamedTuple):
     """A series that gets warmer than this may pass `reset` one day, so no lasting range should hide that."""
 
     hot: float
-    """An alarm with such a limit watches for heat, so it takes `reset` as real."""
+    """An alarm with this limit or a higher one watches for heat, so it takes `reset` as real."""
 
     near_reset: float
     """A series that gets warmer than this may reach `reset` by right."""

@@ -51,7 +51,7 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
         usual = usual_top(others) if len(others) > 1 else -math.inf
         top = max([usual, *(each.value for each in neighbours if each.value != probe.reset)])
         if probe.warm < top <= probe.near_reset:
-            found.append(_past_resets(survey, windows, reset))
+            found.append(_past_resets(survey, windows, reset, probe))
         if top > probe.warm:
             reset = None
     if reading := lost or reset:
@@ -61,11 +61,12 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
     return found
 
 
-def _past_resets(survey: Survey, windows: Windows, first: TimedValue) -> Suspect:
-    """Return a range from the first value of a reset to the last one. It ends before any higher value."""
+def _past_resets(survey: Survey, windows: Windows, first: TimedValue, probe: Probe) -> Suspect:
+    """Return a range from the first value of a reset to the last one. It ends before the series gets really hot."""
     place = bisect_right(windows.starts, first.time) - 1
     highs = windows.high[place:]
-    last = last_of(highs[: first_of(highs > first.value)] == first.value) or 0
+    is_reset = highs == probe.reset
+    last = last_of(is_reset[: first_of(~is_reset & (highs > probe.near_reset))]) or 0
     correction = Correction(
         *survey.name,
         CorrectionKind.RANGE,

@@ -162,7 +162,7 @@ async def test_the_offered_correction_hides_only_the_wrong_values(node, http, fa
 
 
 @pytest.mark.parametrize("places", [[50], [50, 51, 52], range(20, 300, 15)], ids=["one", "a run", "many"])
-@pytest.mark.parametrize("middle", [50, 72])
+@pytest.mark.parametrize("middle", [50, 73])
 async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, places, middle) -> None:
     values = [85 if place in places else each for place, each in enumerate(wave(400, middle))]
     span = await write(node, TEMPERATURE, hourly(values))
@@ -172,15 +172,20 @@ async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, 
     assert left == [*(each for each in values if each != 85), 95]
 
 
-async def test_the_offer_for_85_in_a_warm_series_ends_before_a_higher_value(node, http) -> None:
-    faults = {50: 85, 100: 95, 150: 85}
+@pytest.mark.parametrize("heat", [{100: 95}, {100: 80, 101: 83, 102: 85, 103: 82}], ids=["above", "up to 85"])
+async def test_the_offer_for_85_in_a_warm_series_ends_before_real_heat(node, http, heat) -> None:
+    faults = {50: 85, **heat, 150: 85}
     values = [faults.get(place, each) for place, each in enumerate(wave(400, middle=60))]
     (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values)))
     assert int(found["correction"]["end_time_unix_nano"]) < (NOW_S + 100 * HOUR_S) * 10**9
 
 
-async def test_a_boiler_may_reach_85(node, http) -> None:
-    values = [min(each, 85) for each in wave(400, middle=60, swing=26)]
+@pytest.mark.parametrize(
+    "values",
+    [[min(each, 85) for each in wave(400, middle=60, swing=26)], [*wave(200, 74), 85, *wave(200, 74)]],
+    ids=["slowly", "from 76"],
+)
+async def test_a_boiler_may_reach_85(node, http, values) -> None:
     assert await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values))) == []
 
 
