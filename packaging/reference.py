@@ -185,8 +185,8 @@ def paragraph(comment: str) -> Iterator[str]:
 
 
 def one_line(comment: str) -> str:
-    """Return the text as one line that fits a table cell."""
-    return " ".join(comment.split()).replace("|", "\\|").replace("*", "\\*").replace("<", "\\<")
+    """Return the text as one line of Markdown."""
+    return " ".join(comment.split()).replace("*", "\\*").replace("<", "\\<")
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ from appliance.tsdb.index.terms import tag_term
 from appliance.tsdb.series.stats import FIRST_TIME, KIND, LAST_TIME, REF, SeriesStats
 
 POSTINGS_PER_TURN: Final = 1_500
-"""The postings after which a turn ends. They take some 3 ms."""
+"""The work after which a turn ends, counted in postings. It takes some 3 ms."""
 
 ORIGIN_BYTES_PER_POSTING: Final = 400
 ESCAPES_PER_POSTING: Final = 3
