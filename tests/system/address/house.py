@@ -84,16 +84,8 @@ class House:
         (name,) = self.holders.now()
         return name
 
-    def leader(self) -> str:
-        leaders = [
-            name for name, node in self.nodes.items() if "leader of" in node.unit("StatusText")["StatusText"]
-        ]
-        assert len(leaders) == 1, leaders
-        return leaders[0]
-
     def make_leader(self, name: str) -> None:
-        if self.leader() != name:
-            self.nodes[name].sh("raftberry", "transfer", name)
+        self.nodes[name].sh("raftberry", "transfer", name)
         wait_until(f"{name} leads", lambda: "leader of" in self.nodes[name].unit("StatusText")["StatusText"])
 
     def wait_for_nodes(self) -> None:
