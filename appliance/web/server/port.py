@@ -14,6 +14,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Self, cast
 
@@ -141,13 +142,16 @@ class WebServer:
             task.cancel()
         await asyncio.gather(*self._beginning, return_exceptions=True)
         for connection in self._connections():
-            connection.shutdown()
+            if not connection.transport.is_closing():
+                connection.shutdown()
         if self._state.tasks:
             _, late = await asyncio.wait(self._state.tasks, timeout=STOP_S)
             for task in late:
                 task.cancel()
         for connection in self._connections():
-            connection.transport.abort()
+            # Python 3.11 cannot abort a TLS transport that was closed twice. Its shutdown times out after STOP_S.
+            with suppress(AttributeError):
+                connection.transport.abort()
         log.info("%s port closed address=%s port=%d", self._name, self._address, self.port)
 
     def _connections(self) -> list[PlainConnection | FullConnection]:

@@ -38,6 +38,13 @@ async def take_all(scope: Scope, receive: Receive, send: Send) -> None:
         await hello(scope, receive, send)
 
 
+def trusting_client() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
 async def test_a_port_in_use_is_a_configuration_error_that_says_what_to_do() -> None:
     first = WebServer(hello, "127.0.0.1:0")
     await first.start()
@@ -168,8 +175,7 @@ async def test_connections_count_before_their_handshake(
         with suppress(ConnectionError):
             assert await reader.read() == b""
         silent[0][1].close()
-        trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+        trusting = trusting_client()
         while True:
             try:
                 reader, writer = await asyncio.open_connection("127.0.0.1", web.port, ssl=trusting)
@@ -271,9 +277,7 @@ async def test_the_record_of_arrivals_tells_of_programs_whose_encryption_fails(t
         with pytest.raises(ssl.SSLCertVerificationError):
             await asyncio.to_thread(shake_hands, client, web.port)
         await reasons_become("certificate", "encryption")
-        client.check_hostname = False
-        client.verify_mode = ssl.CERT_NONE
-        _, writer = await asyncio.open_connection("127.0.0.1", web.port, ssl=client)
+        _, writer = await asyncio.open_connection("127.0.0.1", web.port, ssl=trusting_client())
         await reasons_become("encryption")
         writer.close()
     await web.stop()
@@ -282,3 +286,35 @@ async def test_the_record_of_arrivals_tells_of_programs_whose_encryption_fails(t
 def shake_hands(client: ssl.SSLContext, port: int) -> None:
     with socket.create_connection(("127.0.0.1", port), 60) as plain:
         client.wrap_socket(plain, server_hostname="pi-1").close()
+
+
+def read_answer_and_stay(port: int, request: bytes) -> socket.socket:
+    """Read until the server ends TLS, and do not reply to that. Return the plain socket."""
+    with trusting_client().wrap_socket(socket.create_connection(("127.0.0.1", port), 60)) as secured:
+        secured.sendall(request)
+        while secured.recv(4096):
+            pass
+        return socket.socket(fileno=secured.detach())
+
+
+async def test_stop_ends_a_tls_connection_that_is_closing(
+    tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server, "STOP_S", 600)  # also the time limit of a TLS shutdown
+    last_request = b"GET / HTTP/1.1\r\nhost: pi-1\r\nconnection: close\r\n\r\n"
+    async with WebServer(hello, "127.0.0.1:0", tls=lambda _: tls) as web, asyncio.timeout(60):
+        with await asyncio.to_thread(read_answer_and_stay, web.port, last_request) as plain:
+            await web.stop()
+            plain.setblocking(False)
+            assert await asyncio.get_running_loop().sock_recv(plain, 1) == b""
+
+
+async def test_stop_completes_though_parser_and_route_both_closed_a_tls_connection(
+    tls: ssl.SSLContext, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", server.log.name)
+    broken_request = b"POST / HTTP/1.1\r\nhost: pi-1\r\ntransfer-encoding: chunked\r\n\r\nno size\r\n"
+    async with WebServer(hello, "127.0.0.1:0", tls=lambda _: tls) as web:
+        with await asyncio.to_thread(read_answer_and_stay, web.port, broken_request):
+            await web.stop()
+    assert "web port closed" in caplog.text
