@@ -50,6 +50,8 @@ async def follower_of_broker(
         async with serving(nodes[1], ask_broker=calls[1].ask) as api:
             await api.call(SET_BROKER, settings={"on": True})
             await until(lambda: servers[0].describe()["serving"])
+            # The follower applies that entry later, and has no node to ask until then.
+            await until(lambda: nodes[1].state.settings.serving == nodes[0].state.settings.serving)
             yield api, servers[0], calls[1]
         for server in servers:
             await server.stop()
