@@ -43,6 +43,7 @@ class MessageStream(asyncio.Protocol):
         self._reader: asyncio.Future[None] | None = None
         self._take: Callable[[bytes], bool] | None = None
         self._tell_end: Callable[[], None] | None = None
+        self._abort_timer: asyncio.TimerHandle | None = None
         self.end_reason = "the peer closed the connection"
         """The reason of the end, once `read` has returned None."""
 
@@ -88,7 +89,7 @@ class MessageStream(asyncio.Protocol):
         transport = self._transport
         if transport is not None and not transport.is_closing():
             transport.close()
-            self._loop.call_later(CLOSING_S, transport.abort)
+            self._abort_timer = self._loop.call_later(CLOSING_S, transport.abort)
 
     def peer(self) -> str:
         """Return the other end's address."""
@@ -159,6 +160,8 @@ class MessageStream(asyncio.Protocol):
             return True
 
     def connection_lost(self, error: Exception | None) -> None:
+        if self._abort_timer is not None:
+            self._abort_timer.cancel()
         if error is not None:
             self.end_reason = str(error) or type(error).__name__
         self._has_ended = True

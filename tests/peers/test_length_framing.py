@@ -182,6 +182,17 @@ async def test_a_closing_connection_is_aborted_if_the_other_end_reads_nothing(
     await asyncio.wait_for(aborted.wait(), 60)
 
 
+async def test_a_connection_that_closed_in_time_is_not_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(length_framing, "CLOSING_S", 0)
+    stream, wire = opened()
+    aborted = asyncio.Event()
+    wire.abort = aborted.set  # type: ignore[method-assign]
+    stream.close()
+    stream.connection_lost(None)
+    await asyncio.sleep(0.001)  # The loop runs its timers in order.
+    assert not aborted.is_set()
+
+
 @given(chunks=st.lists(st.binary(max_size=300), max_size=20))
 def test_any_bytes_are_messages_or_a_bad_frame(chunks: Sequence[bytes]) -> None:
     async def receive() -> int:
