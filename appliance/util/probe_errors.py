@@ -21,11 +21,11 @@ class Probe(NamedTuple):
     warm: float
     """A series that gets warmer than this may pass `reset` one day, so no lasting range should hide that."""
 
-    hot: float
+    heat_limit_min: float
     """An alarm with this limit or a higher one watches for heat, so it takes `reset` as real."""
 
     near_reset: float
-    """A series that gets warmer than this may reach `reset` by right."""
+    """A series that gets warmer than this may really reach `reset`."""
 
     def is_lost(self, values: Any) -> Any:
         """Return whether a number, or each of a column, is the value of a loose cable after some calibration."""
@@ -33,6 +33,6 @@ class Probe(NamedTuple):
 
 
 PROBES: Final = {
-    "°C": Probe(lost=-127, lowest=-55, reset=85, warm=45, hot=65, near_reset=75),
-    "°F": Probe(lost=-196.6, lowest=-67, reset=185, warm=113, hot=149, near_reset=167),
+    "°C": Probe(lost=-127, lowest=-55, reset=85, warm=45, heat_limit_min=65, near_reset=75),
+    "°F": Probe(lost=-196.6, lowest=-67, reset=185, warm=113, heat_limit_min=149, near_reset=167),
 }

@@ -136,7 +136,7 @@ def is_probe_error(event: Event, wording: Wording | None = None) -> bool:
         return False
     number, limit = event.value or event.integer_value, event.rule.limit
     if number == probe.reset:
-        return bool(unit) and limit < probe.hot
+        return bool(unit) and limit < probe.heat_limit_min
     return number == probe.lost or (probe.is_lost(number) and limit >= probe.lowest)
 
 

@@ -7,7 +7,6 @@ range in one step and return in one, far beyond what the weeks around them show,
 from __future__ import annotations
 
 import math
-from bisect import bisect_right
 from itertools import takewhile
 from typing import Final, NamedTuple
 
@@ -51,7 +50,7 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
         usual = usual_top(others) if len(others) > 1 else -math.inf
         top = max([usual, *(each.value for each in neighbours if each.value != probe.reset)])
         if probe.warm < top <= probe.near_reset:
-            found.append(_past_resets(survey, windows, reset, probe))
+            found.append(await _past_resets(survey, windows, reset, probe))
         if top > probe.warm:
             reset = None
     if reading := lost or reset:
@@ -61,17 +60,23 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
     return found
 
 
-def _past_resets(survey: Survey, windows: Windows, first: TimedValue, probe: Probe) -> Suspect:
-    """Return a range from the first value of a reset to the last one. It ends before the series gets really hot."""
-    place = bisect_right(windows.starts, first.time) - 1
-    highs = windows.high[place:]
-    is_reset = highs == probe.reset
-    last = last_of(is_reset[: first_of(~is_reset & (highs > probe.near_reset))]) or 0
+async def _past_resets(survey: Survey, windows: Windows, first: TimedValue, probe: Probe) -> Suspect:
+    """Return a range from the first value of a reset to the last one before another value above `near_reset`."""
+    end = first.time + 1
+    for place in np.flatnonzero((windows.high > probe.near_reset) & (np.array(windows.ends) > first.time)):
+        # The value of a reset hides the lower ones of its window, which may be a real climb.
+        narrow = await survey.windows(max(windows.starts[place], first.time), windows.ends[place])
+        is_reset = narrow.high == probe.reset
+        heat = first_of(~is_reset & (narrow.high > probe.near_reset))
+        if (last := last_of(is_reset[:heat])) is not None:
+            end = narrow.ends[last]
+        if heat is not None:
+            break
     correction = Correction(
         *survey.name,
         CorrectionKind.RANGE,
         start_time_unix_nano=first.time,
-        end_time_unix_nano=windows.ends[place + last],
+        end_time_unix_nano=end,
         max=first.value - 1,
     )
     return Suspect("error_value", first, first.value, correction)

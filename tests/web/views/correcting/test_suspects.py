@@ -172,12 +172,20 @@ async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, 
     assert left == [*(each for each in values if each != 85), 95]
 
 
-@pytest.mark.parametrize("heat", [{100: 95}, {100: 80, 101: 83, 102: 85, 103: 82}], ids=["above", "up to 85"])
-async def test_the_offer_for_85_in_a_warm_series_ends_before_real_heat(node, http, heat) -> None:
+CLIMB = {100: 80, 101: 83, 102: 85, 103: 82}
+
+
+@pytest.mark.parametrize(
+    ("heat", "count"),
+    [({100: 95}, 400), (CLIMB, 400), (CLIMB, 8_000), (CLIMB, 60_000)],
+    ids=["above 85", "up to 85", "within one window", "in the window of the false 85"],
+)
+async def test_the_offer_for_85_in_a_warm_series_ends_before_real_heat(node, http, heat, count) -> None:
     faults = {50: 85, **heat, 150: 85}
-    values = [faults.get(place, each) for place, each in enumerate(wave(400, middle=60))]
+    values = [faults.get(place, each) for place, each in enumerate(wave(count, middle=60))]
     (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values)))
-    assert int(found["correction"]["end_time_unix_nano"]) < (NOW_S + 100 * HOUR_S) * 10**9
+    end_s = int(found["correction"]["end_time_unix_nano"]) // 10**9
+    assert NOW_S + 50 * HOUR_S <= end_s < NOW_S + 100 * HOUR_S
 
 
 @pytest.mark.parametrize(
