@@ -7,6 +7,7 @@ range in one step and return in one, far beyond what the weeks around them show,
 from __future__ import annotations
 
 import math
+from collections.abc import AsyncIterator, Iterator
 from itertools import takewhile
 from typing import Final, NamedTuple
 
@@ -15,7 +16,7 @@ import numpy as np
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from appliance.util.probe_errors import Probe
-from appliance.web.views.correcting.survey import CONTEXT_NS, Survey, Windows, first_of, last_of
+from appliance.web.views.correcting.survey import CONTEXT_NS, Survey, Windows, first_of
 from appliance.web.views.correcting.suspect import SUSPECTS_MAX, Suspect, possible, usual_top
 from appliance.web.views.history import TimedValue
 
@@ -63,15 +64,10 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
 async def _past_resets(survey: Survey, windows: Windows, first: TimedValue, probe: Probe) -> Suspect:
     """Return a range from the first value of a reset to the last one before another value above `near_reset`."""
     end = first.time + 1
-    for place in np.flatnonzero((windows.high > probe.near_reset) & (np.array(windows.ends) > first.time)):
-        # The value of a reset hides the lower ones of its window, which may be a real climb.
-        narrow = await survey.windows(max(windows.starts[place], first.time), windows.ends[place])
-        is_reset = narrow.high == probe.reset
-        heat = first_of(~is_reset & (narrow.high > probe.near_reset))
-        if (last := last_of(is_reset[:heat])) is not None:
-            end = narrow.ends[last]
-        if heat is not None:
+    async for high, until in _peaks(survey, windows, first.time, probe.near_reset):
+        if high != probe.reset:
             break
+        end = until
     correction = Correction(
         *survey.name,
         CorrectionKind.RANGE,
@@ -80,6 +76,23 @@ async def _past_resets(survey: Survey, windows: Windows, first: TimedValue, prob
         max=first.value - 1,
     )
     return Suspect("error_value", first, first.value, correction)
+
+
+async def _peaks(
+    survey: Survey, windows: Windows, start: int, limit: float
+) -> AsyncIterator[tuple[float, int]]:
+    """Yield the highest value and the end of each narrower window from `start` on that passes `limit`.
+
+    The highest value of a chart's window hides the lower ones, which may be a real climb.
+    """
+
+    def places(some: Windows) -> Iterator[int]:
+        return (place for place, end in enumerate(some.ends) if end > start and some.high[place] > limit)
+
+    for outer in places(windows):
+        narrower = await survey.within(windows, outer)
+        for inner in places(narrower):
+            yield narrower.high[inner], narrower.ends[inner]
 
 
 class _Side(NamedTuple):

@@ -105,6 +105,10 @@ class Survey:
     async def around(self, time: int, *, counts: bool = False) -> Windows:
         return await self.windows(time - CONTEXT_NS, time + CONTEXT_NS, counts=counts)
 
+    async def within(self, windows: Windows, place: int, *, counts: bool = False) -> Windows:
+        """Return narrower windows of one window, by a single query."""
+        return await self._windows(windows.starts[place], windows.ends[place], windows.before[place], counts)
+
     async def find(
         self, windows: Windows, place: int | None, choose: Choice, *, counts: bool = False
     ) -> TimedValue | None:
@@ -113,7 +117,7 @@ class Survey:
             start, end = windows.starts[place], windows.ends[place]
             if windows.readings[place] <= 1 or end - start <= 1:
                 return next(iter(await self.readings(start, end, 1)), None)
-            windows = await self._windows(start, end, windows.before[place], counts)
+            windows = await self.within(windows, place, counts=counts)
             place = choose(windows) if windows.starts else None
         return None
 

@@ -18,7 +18,7 @@ from raftberry.v1 import reading_pb2
 from tests.system.browser import old_house as old
 from tests.system.browser.cluster import DATA
 from tests.system.browser.old_house import DAY_S, HOUR_S, Name, OldHouse, Readings
-from tests.web.web_port import get, store
+from tests.web.web_port import get, spy_on_queries, store
 
 NOW_S = 1_750_000_000
 METER = ("zigbee2mqtt/Plug", "energy")
@@ -186,6 +186,15 @@ async def test_the_offer_for_85_in_a_warm_series_ends_before_real_heat(node, htt
     (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values)))
     end_s = int(found["correction"]["end_time_unix_nano"]) // 10**9
     assert NOW_S + 50 * HOUR_S <= end_s < NOW_S + 100 * HOUR_S
+
+
+async def test_each_85_in_a_warm_series_costs_one_query(node, http) -> None:
+    values = [85 if place % 40 == 7 else each for place, each in enumerate(wave(4_000, middle=60))]
+    span = await write(node, TEMPERATURE, hourly(values))
+    specs = spy_on_queries(node)
+    (found,) = await suspects(http, TEMPERATURE, span)
+    assert int(found["correction"]["end_time_unix_nano"]) > (NOW_S + 3_967 * HOUR_S) * 10**9
+    assert len(specs) < 1.5 * values.count(85)
 
 
 @pytest.mark.parametrize(
