@@ -73,7 +73,7 @@ class PeerLinks:
         self._server.route_exchange(None)
         tasks = set(self._ending)
         for link in self._links.values():
-            tasks |= link.close("this node stops", announce=False)
+            tasks |= link.close("the peer stops", announce=False)
         self._links.clear()
         await asyncio.gather(*tasks, return_exceptions=True)
 
@@ -151,7 +151,7 @@ class PeerLinks:
         """Serve a stream from the verdict to its end. Return the reason if this node ends it."""
         member_id = inbound.member_id
         if self._is_stopped:
-            return "this node stops"
+            return "the peer stops"
         # The Hello may tell the node of a new member or another address, and the node may then set the peers anew.
         refusal = tell_node(self._events.check_hello, hello)
         link = self._links.get(member_id)

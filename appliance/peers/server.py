@@ -178,7 +178,7 @@ class PeerServer:
 
     async def _serve_lane(self, lane: IncomingLane) -> None:
         if self._exchange is None:
-            lane.end("this node has not joined its cluster yet")
+            lane.end("the peer has not joined its cluster yet")
         else:
             await self._exchange(lane)
 

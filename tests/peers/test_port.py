@@ -312,7 +312,7 @@ async def test_the_dialler_learns_why_its_connection_was_ended(caplog: pytest.Lo
         while "not joined" not in caplog.text:
             await asyncio.sleep(0.01)
     assert "no link: peer=node-2" in caplog.text
-    assert "reason=this node has not joined its cluster yet" in caplog.text
+    assert "reason=the peer has not joined its cluster yet" in caplog.text
     back = PeerLinks(other, [address(1, server.port)], others, rng=random.Random(2))
     await back.start()
     await node.until(lambda: node.states() == ["up"])
