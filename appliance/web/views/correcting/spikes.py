@@ -28,6 +28,9 @@ LEVEL_FACTOR: Final = 3
 AMOUNT_FACTOR: Final = 10
 """The same for an amount, which idles near 0 and has peaks by its nature."""
 
+HOT_WINDOWS_MAX: Final = 20
+"""The search for a false 85 ends after so many windows with a real one."""
+
 HABIT_COUNT: Final = 3
 """So many like peaks of an amount are what the device does."""
 
@@ -41,8 +44,7 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
     lost = await survey.find(windows, place, lambda some: int(some.low.argmin()))
     if lost and lost.value != probe.lost and np.median(windows.high) < probe.lowest:
         lost = None
-    place = first_of(windows.high == probe.reset)
-    reset = await survey.find(windows, place, lambda some: int(some.high.argmax()))
+    reset = await _highest(survey, windows, first_of(windows.high == probe.reset))
     found = []
     if reset:
         highs = (await survey.windows(TIME_MIN // 2, TIME_MAX // 2)).high
@@ -50,15 +52,29 @@ async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[S
         neighbours = await survey.before(reset.time) + await survey.after(reset.time)
         usual = usual_top(others) if len(others) > 1 else -math.inf
         top = max([usual, *(each.value for each in neighbours if each.value != probe.reset)])
-        if probe.warm < top <= probe.near_reset:
-            found.append(await _past_resets(survey, windows, reset, probe))
         if top > probe.warm:
             reset = None
+            if usual <= probe.near_reset and (first := await _first_false_reset(survey, windows, probe)):
+                found.append(await _past_resets(survey, windows, first, probe))
     if reading := lost or reset:
         low, high = probe.lowest if lost else None, probe.reset - 1 if reset else None
         correction = Correction(*survey.name, CorrectionKind.RANGE, min=low, max=high)
         found.append(Suspect("error_value", reading, reading.value, correction))
     return found
+
+
+async def _highest(survey: Survey, windows: Windows, place: int | None) -> TimedValue | None:
+    return await survey.find(windows, place, lambda some: int(some.high.argmax()))
+
+
+async def _first_false_reset(survey: Survey, windows: Windows, probe: Probe) -> TimedValue | None:
+    """Return the first reading with the value of a reset that is no part of a real climb."""
+    for place in np.flatnonzero(windows.high == probe.reset)[:HOT_WINDOWS_MAX].tolist():
+        if reset := await _highest(survey, windows, place):
+            later = [each for each in await survey.after(reset.time) if each.value != probe.reset]
+            if all(each.value <= probe.near_reset for each in await survey.before(reset.time) + later):
+                return reset
+    return None
 
 
 async def _past_resets(survey: Survey, windows: Windows, first: TimedValue, probe: Probe) -> Suspect:

@@ -173,6 +173,7 @@ async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, 
 
 
 CLIMB = {100: 80, 101: 83, 102: 85, 103: 82}
+PLATEAU = {100: 80, **dict.fromkeys(range(101, 125), 85), 125: 82}
 
 
 @pytest.mark.parametrize(
@@ -186,6 +187,18 @@ async def test_the_offer_for_85_in_a_warm_series_ends_before_real_heat(node, htt
     (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values)))
     end_s = int(found["correction"]["end_time_unix_nano"]) // 10**9
     assert NOW_S + 50 * HOUR_S <= end_s < NOW_S + 100 * HOUR_S
+
+
+@pytest.mark.parametrize(
+    ("heat", "middle"), [(CLIMB, 60), (PLATEAU, 60), (PLATEAU, 20)], ids=["peak", "plateau", "cool series"]
+)
+async def test_false_85s_after_real_heat_get_an_offer(node, http, heat, middle) -> None:
+    faults = {**heat, 500: 85, 501: 85, 900: 85}
+    values = [faults.get(place, each) for place, each in enumerate(wave(1_000, middle))]
+    span = await write(node, TEMPERATURE, hourly(values))
+    assert await follow(node, http, TEMPERATURE, span) == ["error_value"]
+    left = [each for each in (await shown(http, TEMPERATURE, span))["values"] if each is not None]
+    assert left == [each for place, each in enumerate(values) if place in heat or place not in faults]
 
 
 async def test_each_85_in_a_warm_series_costs_one_query(node, http) -> None:
