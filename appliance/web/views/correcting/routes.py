@@ -21,9 +21,10 @@ from appliance.tsdb.corrections import NO_CORRECTIONS, Correction, CorrectionKin
 from appliance.util.probe_errors import PROBES
 from appliance.web.logins.sessions import Sessions
 from appliance.web.views.chart import ChartAnswer, get_chart
+from appliance.web.views.correcting.error_values import error_values
 from appliance.web.views.correcting.meter_steps import meter_steps
 from appliance.web.views.correcting.placing import placed
-from appliance.web.views.correcting.spikes import error_values, spikes
+from appliance.web.views.correcting.spikes import spikes
 from appliance.web.views.correcting.survey import Survey, marked_reading
 from appliance.web.views.correcting.suspect import Reason, Suspect
 from appliance.web.views.correcting.unit_steps import unit_steps

@@ -1,4 +1,4 @@
-"""Finds spikes and the error values of probes.
+"""Finds spikes.
 
 A kettle's run looks like a spike on the chart of an hour. So a spike must be a few readings that leave the usual
 range in one step and return in one, far beyond what the weeks around them show, and beyond what a house can do.
@@ -7,16 +7,13 @@ range in one step and return in one, far beyond what the weeks around them show,
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Iterator
 from itertools import takewhile
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, CorrectionKind
-from appliance.util.probe_errors import Probe
-from appliance.web.views.correcting.survey import CONTEXT_NS, Survey, Windows, first_of
+from appliance.web.views.correcting.survey import CONTEXT_NS, Survey, Windows
 from appliance.web.views.correcting.suspect import SUSPECTS_MAX, Suspect, possible, usual_top
 from appliance.web.views.history import TimedValue
 
@@ -28,87 +25,8 @@ LEVEL_FACTOR: Final = 3
 AMOUNT_FACTOR: Final = 10
 """The same for an amount, which idles near 0 and has peaks by its nature."""
 
-HOT_WINDOWS_MAX: Final = 20
-"""The search for a false 85 ends after so many windows with a real one."""
-
 HABIT_COUNT: Final = 3
 """So many like peaks of an amount are what the device does."""
-
-
-async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[Suspect]:
-    """Return one range for both error values of a temperature, which may be in every window.
-
-    A warm series, such as a boiler's, gets a range of its own for the value of a reset, and that range ends.
-    """
-    place = first_of(probe.is_lost(windows.low))
-    lost = await survey.find(windows, place, lambda some: int(some.low.argmin()))
-    if lost and lost.value != probe.lost and np.median(windows.high) < probe.lowest:
-        lost = None
-    reset = await _highest(survey, windows, first_of(windows.high == probe.reset))
-    found = []
-    if reset:
-        highs = (await survey.windows(TIME_MIN // 2, TIME_MAX // 2)).high
-        others = highs[highs != probe.reset]
-        neighbours = await survey.before(reset.time) + await survey.after(reset.time)
-        usual = usual_top(others) if len(others) > 1 else -math.inf
-        top = max([usual, *(each.value for each in neighbours if each.value != probe.reset)])
-        if top > probe.warm:
-            reset = None
-            if usual <= probe.near_reset and (first := await _first_false_reset(survey, windows, probe)):
-                found.append(await _past_resets(survey, windows, first, probe))
-    if reading := lost or reset:
-        low, high = probe.lowest if lost else None, probe.reset - 1 if reset else None
-        correction = Correction(*survey.name, CorrectionKind.RANGE, min=low, max=high)
-        found.append(Suspect("error_value", reading, reading.value, correction))
-    return found
-
-
-async def _highest(survey: Survey, windows: Windows, place: int | None) -> TimedValue | None:
-    return await survey.find(windows, place, lambda some: int(some.high.argmax()))
-
-
-async def _first_false_reset(survey: Survey, windows: Windows, probe: Probe) -> TimedValue | None:
-    """Return the first reading with the value of a reset that is no part of a real climb."""
-    for place in np.flatnonzero(windows.high == probe.reset)[:HOT_WINDOWS_MAX].tolist():
-        if reset := await _highest(survey, windows, place):
-            later = [each for each in await survey.after(reset.time) if each.value != probe.reset]
-            if all(each.value <= probe.near_reset for each in await survey.before(reset.time) + later):
-                return reset
-    return None
-
-
-async def _past_resets(survey: Survey, windows: Windows, first: TimedValue, probe: Probe) -> Suspect:
-    """Return a range from the first value of a reset to the last one before another value above `near_reset`."""
-    end = first.time + 1
-    async for high, until in _peaks(survey, windows, first.time, probe.near_reset):
-        if high != probe.reset:
-            break
-        end = until
-    correction = Correction(
-        *survey.name,
-        CorrectionKind.RANGE,
-        start_time_unix_nano=first.time,
-        end_time_unix_nano=end,
-        max=first.value - 1,
-    )
-    return Suspect("error_value", first, first.value, correction)
-
-
-async def _peaks(
-    survey: Survey, windows: Windows, start: int, limit: float
-) -> AsyncIterator[tuple[float, int]]:
-    """Yield the highest value and the end of each narrower window from `start` on that passes `limit`.
-
-    The highest value of a chart's window hides the lower ones, which may be a real climb.
-    """
-
-    def places(some: Windows) -> Iterator[int]:
-        return (place for place, end in enumerate(some.ends) if end > start and some.high[place] > limit)
-
-    for outer in places(windows):
-        narrower = await survey.within(windows, outer)
-        for inner in places(narrower):
-            yield narrower.high[inner], narrower.ends[inner]
 
 
 class _Side(NamedTuple):

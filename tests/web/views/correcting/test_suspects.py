@@ -14,6 +14,7 @@ from google.protobuf import json_format
 from appliance.node.access.logins import Logins
 from appliance.state.corrections import add_correction
 from appliance.tsdb.corrections import Correction
+from appliance.web.views.correcting import error_values
 from raftberry.v1 import reading_pb2
 from tests.system.browser import old_house as old
 from tests.system.browser.cluster import DATA
@@ -49,12 +50,16 @@ async def suspects(http, name: Name, span_s: tuple[int, int], per: str = "day") 
     return (await get(http, "suspects", **asked, per=per))["suspects"]
 
 
+async def accept(node, suspect: Any) -> None:
+    message = json_format.ParseDict(suspect["correction"], reading_pb2.Correction())
+    await node.commit(add_correction(Correction.of(message)))
+
+
 async def follow(node, http, name: Name, span_s: tuple[int, int], per: str = "day") -> list[str]:
     """Save the corrections that the suspects offer, which must leave no suspect. Return their reasons."""
     found = await suspects(http, name, span_s, per)
     for suspect in found:
-        message = json_format.ParseDict(suspect["correction"], reading_pb2.Correction())
-        await node.commit(add_correction(Correction.of(message)))
+        await accept(node, suspect)
     assert await suspects(http, name, span_s, per) == []
     return [suspect["reason"] for suspect in found]
 
@@ -199,6 +204,54 @@ async def test_false_85s_after_real_heat_get_an_offer(node, http, heat, middle) 
     assert await follow(node, http, TEMPERATURE, span) == ["error_value"]
     left = [each for each in (await shown(http, TEMPERATURE, span))["values"] if each is not None]
     assert left == [each for place, each in enumerate(values) if place in heat or place not in faults]
+
+
+@pytest.mark.parametrize("false_places", [[], [300]], ids=["alone", "after a false one"])
+@pytest.mark.parametrize(
+    "heat",
+    [{500: 85, 501: 82}, {500: 85, 501: 85, 502: 85, 503: 82}, {499: 82, 500: 85}],
+    ids=["then 82", "a run, then 82", "after 82"],
+)
+async def test_an_85_next_to_real_heat_is_not_hidden(node, http, heat, false_places) -> None:
+    faults = {**CLIMB, **heat, **dict.fromkeys(false_places, 85)}
+    values = [faults.get(place, each) for place, each in enumerate(wave(1_000, middle=60))]
+    span = await write(node, TEMPERATURE, hourly(values))
+    await follow(node, http, TEMPERATURE, span)
+    left = [each for each in (await shown(http, TEMPERATURE, span))["values"] if each is not None]
+    assert left == [each for place, each in enumerate(values) if place not in false_places]
+
+
+@pytest.mark.parametrize(
+    ("heat", "span_h"), [({49: 82}, (50, 400)), ({51: 82}, (0, 51))], ids=["before", "after"]
+)
+async def test_real_heat_just_outside_the_chart_confirms_an_85(node, http, heat, span_h) -> None:
+    faults = {50: 85, **heat}
+    await write(
+        node, TEMPERATURE, hourly([faults.get(place, each) for place, each in enumerate(wave(400, 60))])
+    )
+    assert await suspects(http, TEMPERATURE, (NOW_S + span_h[0] * HOUR_S, NOW_S + span_h[1] * HOUR_S)) == []
+
+
+async def test_a_climb_of_a_minute_ends_the_offer_in_a_chart_of_a_year(node, http) -> None:
+    readings = {NOW_S + 3 * place * DAY_S: each for place, each in enumerate(wave(122, middle=60))}
+    readings[NOW_S + 30 * DAY_S] = 85
+    readings |= {
+        NOW_S + 100 * DAY_S + 10 * place: each for place, each in enumerate([70, 78, 83, 85, 82, 74])
+    }
+    (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, readings))
+    assert int(found["correction"]["end_time_unix_nano"]) < (NOW_S + 100 * DAY_S) * 10**9
+
+
+@pytest.mark.parametrize(("count", "offer_count"), [(4, 1), (5, 1), (6, 2)])
+async def test_85s_beyond_one_search_get_the_next_offer(node, http, monkeypatch, count, offer_count) -> None:
+    monkeypatch.setattr(error_values, "NARROWINGS_MAX", 5)
+    places = range(107, 107 + 100 * count, 100)
+    values = [85 if place in places else each for place, each in enumerate(wave(4_000, middle=60))]
+    span = await write(node, TEMPERATURE, hourly(values))
+    for _ in range(offer_count):
+        (found,) = await suspects(http, TEMPERATURE, span)
+        await accept(node, found)
+    assert await suspects(http, TEMPERATURE, span) == []
 
 
 async def test_each_85_in_a_warm_series_costs_one_query(node, http) -> None:
