@@ -222,7 +222,9 @@ async def test_an_85_next_to_real_heat_is_not_hidden(node, http, heat, false_pla
 
 
 @pytest.mark.parametrize(
-    ("heat", "span_h"), [({49: 82}, (50, 400)), ({51: 82}, (0, 51))], ids=["before", "after"]
+    ("heat", "span_h"),
+    [({49: 82}, (50, 400)), ({51: 82}, (0, 51)), ({48: 82, 49: 85}, (50, 400)), ({51: 85, 52: 82}, (0, 51))],
+    ids=["before", "after", "before its run", "after its run"],
 )
 async def test_real_heat_just_outside_the_chart_confirms_an_85(node, http, heat, span_h) -> None:
     faults = {50: 85, **heat}
@@ -230,6 +232,18 @@ async def test_real_heat_just_outside_the_chart_confirms_an_85(node, http, heat,
         node, TEMPERATURE, hourly([faults.get(place, each) for place, each in enumerate(wave(400, 60))])
     )
     assert await suspects(http, TEMPERATURE, (NOW_S + span_h[0] * HOUR_S, NOW_S + span_h[1] * HOUR_S)) == []
+
+
+async def test_one_real_climb_in_a_cool_series_is_not_hidden_with_a_false_85(node, http) -> None:
+    climb = dict(enumerate([45, 55, 66, 74, 80, 83, 85, 85, 84, 81, 70, 60, 50], start=1_200))
+    values = [{300: 85, **climb}.get(place, each) for place, each in enumerate(wave(2_000, middle=35))]
+    (found,) = await suspects(http, TEMPERATURE, await write(node, TEMPERATURE, hourly(values)))
+    assert 0 < int(found["correction"]["end_time_unix_nano"]) < (NOW_S + 1_200 * HOUR_S) * 10**9
+
+
+async def test_a_cool_series_gets_its_offer_in_a_chart_of_nothing_but_85(node, http) -> None:
+    _, end = await write(node, TEMPERATURE, hourly([*wave(400), *[85] * 48]))
+    assert await follow(node, http, TEMPERATURE, (end - DAY_S, end)) == ["error_value"]
 
 
 async def test_a_climb_of_a_minute_ends_the_offer_in_a_chart_of_a_year(node, http) -> None:
