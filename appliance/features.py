@@ -175,7 +175,7 @@ SHARED_COMMITS: Final = 13
 SKIPPED_HASHES: Final = 13
 """A node tells the others that it will not hash an entry: see node/integrity/verification.py."""
 
-LEVEL: Final = 13
+LEVEL: Final = 14
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {
