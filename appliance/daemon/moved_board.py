@@ -17,7 +17,8 @@ from appliance.daemon.assembly import Serving
 from appliance.daemon.joining import read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent
 from appliance.errors import ConditionFailed, CorruptData, DataDirectoryRefused, WrittenByNewer
-from appliance.node.alarms.node_problems import TELL_AFTER_NS, DirectNotes
+from appliance.node.alarms.direct_notes import DirectNotes
+from appliance.node.alarms.node_problems import TELL_AFTER_NS
 from appliance.node.recovery.force_new_cluster import Holding, examine_moved
 from appliance.node.recovery.moved_member import MovedMember, Step, Verdict
 from appliance.node.recovery.stored_backup import state_with_log

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -140,6 +140,8 @@ class Node:
 
         self.other_fields: list[Callable[[NodeStatus], NodeStatus]] = []
         """Functions of other parts of the process that fill in their fields of the status."""
+
+        core.node_problems.told.sources.append(self._problems)
 
     # start and stop --------------------------------------------------------------------------------------
 
@@ -421,15 +423,19 @@ class Node:
         status = report(self._core, self, self.pace.per_second())
         for fill_in in self.other_fields:
             status = fill_in(status)
-        others = (problem for ask in self.other_problems for problem in ask())
         return replace(
-            with_problems(status, (*own_problems(self._core, self, security.problems), *others)),
+            with_problems(status, self._problems(security.problems)),
             secured=security.secured,
             certificate_expires_unix_nano=security.certificate_expires_unix_nano,
             authority_fingerprint=security.authority_fingerprint,
             shared_address=self.serving.address,
             address_holder=self.serving.holder_name(),
         )
+
+    def _problems(self, of_security: Iterable[Problem] = ()) -> Iterator[Problem]:
+        yield from own_problems(self._core, self, of_security)
+        for ask in self.other_problems:
+            yield from ask()
 
     def figures(self) -> NodeFigures:
         return figures(self._core, self.turns, watch_count=self.live_watches.count)

@@ -8,24 +8,21 @@ target wants to be told. Loop thread only.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, replace
-from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from appliance import features
 from appliance.model import Member, MemberId
-from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
-from appliance.node.alarms.notification_queue import TargetQueue
+from appliance.node.alarms.direct_notes import DirectNotes
+from appliance.node.alarms.interfaces import NotificationSender
+from appliance.node.alarms.told_problems import END_AFTER_NS, ToldProblems
 from appliance.node.clocks.problems import clock_faults
 from appliance.node.membership.copies import Copies
 from appliance.node.membership.superseding import Superseding
 from appliance.node.parts import NodeParts
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.status import Problem
-from appliance.state import StateMachine
 from appliance.state.alarms.node_problems import CLOCK, DOWN, FULL, UNHELD, ProblemKey, report_node
 from appliance.state.alarms.texts import duration_text
-from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 
 LOOK_EVERY_NS: Final = SECOND_NS
@@ -36,90 +33,8 @@ TELL_AFTER_NS: Final = 120 * SECOND_NS
 ANSWERS_WITHIN_NS: Final = 10 * SECOND_NS
 """The time in which a leader hears from each node that runs. A new leader listens for so long before it judges."""
 
-END_AFTER_NS: Final = 60 * SECOND_NS
-"""The time for which a disk must have space again, or a node must be no member. A rebuild removes one for a moment."""
-
 Change = tuple[ProblemKey, str, int]
 """A problem that may begin or end, the text of its message, and the time for which that must be true."""
-
-
-@dataclass(slots=True)
-class _Listener:
-    """One target. waiting: the note that it has not got yet. is_told: it knows of a problem that has not ended."""
-
-    queue: TargetQueue = field(default_factory=TargetQueue)
-    waiting: Message | None = None
-    is_told: bool = False
-    is_ending: bool = False
-    """True if `waiting` ends a problem. Whether the target knows of it is clear when no request runs."""
-
-
-class TargetSource(Protocol):
-    """A node, or a card that waits in another board: it knows the targets."""
-
-    state: StateMachine
-    clock: Clock
-
-
-class DirectNotes:
-    """The notes about one subject, which a node sends by itself. A new note replaces the one that still waits.
-
-    A target hears of the end of a problem only if it heard of its beginning. A restart forgets the notes.
-    """
-
-    def __init__(self, node: TargetSource, sender: NotificationSender) -> None:
-        self._node = node
-        self._sender = sender
-        self._listeners: dict[str, _Listener] = {}
-
-    def tell(self, text: str, *, is_problem: bool) -> None:
-        """Tell each target that wants problems of nodes.
-
-        A service that waits for heartbeats is left out: it would take the note for one.
-        """
-        for name, target in self._node.state.alarms.targets.items():
-            if target.wants_node_problems and not (target.heartbeat_ns and target.kind == "json"):
-                listener = self._listeners.setdefault(name, _Listener())
-                listener.waiting = Message(target, note=text, is_problem=is_problem)
-                listener.is_ending = False
-        self.cycle()
-
-    def end(self, text: str) -> None:
-        """Tell the end of a problem to the targets that know of it."""
-        for name, listener in self._listeners.items():
-            target = self._node.state.alarms.targets.get(name)
-            listener.waiting = None if target is None else Message(target, note=text)
-            listener.is_ending = True
-        self.cycle()
-
-    @property
-    def is_waiting(self) -> bool:
-        """Whether a target has not got its note yet."""
-        return any(listener.waiting is not None for listener in self._listeners.values())
-
-    def cycle(self) -> None:
-        """Send the notes that wait, also those that failed before."""
-        for name, listener in self._listeners.items():
-            message = listener.waiting
-            if message is None or not listener.queue.is_free(self._node.clock.monotonic_ns(), message):
-                continue
-            is_needless = listener.is_ending and not listener.is_told
-            if is_needless or self._node.state.alarms.targets.get(name) != message.target:
-                listener.waiting = None
-                continue
-            listener.queue.begin(message)
-            self._sender.send(message, lambda: True, partial(self._sent, listener, message))
-
-    def _sent(self, listener: _Listener, message: Message, delivery: Delivery) -> None:
-        listener.queue.ended(delivery, self._node.clock.monotonic_ns())
-        if delivery.verdict is DeliveryVerdict.SENT:
-            listener.is_told = message.is_problem
-            if listener.waiting is message:
-                listener.waiting = None
-        elif delivery.reached:
-            listener.is_told |= message.is_problem
-            if listener.waiting is message and delivery.reached != message.reached:
-                listener.waiting = replace(message, reached=delivery.reached)
 
 
 class NodeProblems:
@@ -146,6 +61,7 @@ class NodeProblems:
         self._superseding = superseding
         self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
         self._own = DirectNotes(node, sender)
+        self.told = ToldProblems(node, sender, is_leading)
         self._rebuilds = DirectNotes(node, sender)
         self._splits = DirectNotes(node, sender)
         self._is_split_told = False
@@ -174,6 +90,7 @@ class NodeProblems:
         was_paused = now_ns - self._looked_ns > self._answers_within_ns
         self._looked_ns = now_ns
         self._own.cycle()
+        self.told.cycle()
         if node.quarantine_reason:
             return
         self._rebuilds.cycle()
@@ -317,6 +234,7 @@ class NodeProblems:
         yield from self._changes_of_clocks()
         for key in sorted(begun):
             if key[0] not in members and key[1] != UNHELD:
+                # The delay matters here: a rebuild removes a node for a moment.
                 yield key, f"Node {key[0]} was removed from the cluster", END_AFTER_NS
         for name, member in sorted(members.items()):
             heard_ns = (

@@ -1,0 +1,93 @@
+"""Messages that a node sends to alarm targets by itself, since it may be unable to use the log. Loop thread only."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Protocol
+
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
+from appliance.node.alarms.notification_queue import TargetQueue
+from appliance.state import StateMachine
+from appliance.times.clock import Clock
+
+
+@dataclass(slots=True)
+class _Listener:
+    """One target. waiting: the note that it has not got yet. is_told: it knows of a problem that has not ended."""
+
+    queue: TargetQueue = field(default_factory=TargetQueue)
+    waiting: Message | None = None
+    is_told: bool = False
+    is_ending: bool = False
+    """True if `waiting` ends a problem. Whether the target knows of it is clear when no request runs."""
+
+
+class TargetSource(Protocol):
+    """A node, or a card that waits in another board: it knows the targets."""
+
+    state: StateMachine
+    clock: Clock
+
+
+class DirectNotes:
+    """The notes about one subject, which a node sends by itself. A new note replaces the one that still waits.
+
+    A target hears of the end of a problem only if it heard of its beginning. A restart forgets the notes.
+    """
+
+    def __init__(self, node: TargetSource, sender: NotificationSender) -> None:
+        self._node = node
+        self._sender = sender
+        self._listeners: dict[str, _Listener] = {}
+
+    def tell(self, text: str, *, is_problem: bool, except_for: Container[str] = ()) -> None:
+        """Tell each target that wants problems of nodes, unless `except_for` has its name.
+
+        A service that waits for heartbeats is left out: it would take the note for one.
+        """
+        for name, target in self._node.state.alarms.targets.items():
+            is_heartbeat_service = target.heartbeat_ns and target.kind == "json"
+            if target.wants_node_problems and not is_heartbeat_service and name not in except_for:
+                listener = self._listeners.setdefault(name, _Listener())
+                listener.waiting = Message(target, note=text, is_problem=is_problem)
+                listener.is_ending = False
+        self.cycle()
+
+    def end(self, text: str) -> None:
+        """Tell the end of a problem to the targets that know of it."""
+        for name, listener in self._listeners.items():
+            target = self._node.state.alarms.targets.get(name)
+            listener.waiting = None if target is None else Message(target, note=text)
+            listener.is_ending = True
+        self.cycle()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a target has not got its note yet."""
+        return any(listener.waiting is not None for listener in self._listeners.values())
+
+    def cycle(self) -> None:
+        """Send the notes that wait, also those that failed before."""
+        for name, listener in self._listeners.items():
+            message = listener.waiting
+            if message is None or not listener.queue.is_free(self._node.clock.monotonic_ns(), message):
+                continue
+            is_needless = listener.is_ending and not listener.is_told
+            if is_needless or self._node.state.alarms.targets.get(name) != message.target:
+                listener.waiting = None
+                continue
+            listener.queue.begin(message)
+            self._sender.send(message, lambda: True, partial(self._sent, listener, message))
+
+    def _sent(self, listener: _Listener, message: Message, delivery: Delivery) -> None:
+        listener.queue.ended(delivery, self._node.clock.monotonic_ns())
+        if delivery.verdict is DeliveryVerdict.SENT:
+            listener.is_told = message.is_problem
+            if listener.waiting is message:
+                listener.waiting = None
+        elif delivery.reached:
+            listener.is_told |= message.is_problem
+            if listener.waiting is message and delivery.reached != message.reached:
+                listener.waiting = replace(message, reached=delivery.reached)

@@ -1,0 +1,102 @@
+"""Targets hear once of each problem of the status that puts readings at risk, and of its end."""
+
+from dataclasses import replace
+
+import pytest
+
+from appliance.node.alarms import told_problems
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
+from appliance.node.alarms.told_problems import Telling
+from appliance.node.status.status import Problem
+from appliance.state.alarms.operations import set_alarm_target
+from appliance.times.nanoseconds import SECOND_NS
+from tests.memory_node import memory_node
+from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
+from tests.node.alarms.test_node_problems import told
+from tests.node.harness import RARE_HEARTBEATS, cluster
+
+
+@pytest.fixture
+def home(monkeypatch):
+    table = {
+        "hot": Telling("it is cool again"),
+        "slow": Telling("it is quick again", after_ns=120 * SECOND_NS),
+        "shared": Telling("that is over", by_leader=True),
+    }
+    monkeypatch.setattr(told_problems, "TOLD", table)
+    with cluster(consensus=RARE_HEARTBEATS) as made:
+        made.elect(MINUTE_MS)
+        made.run_for(20 * SECOND_MS)
+        submit(made, set_alarm_target(PHONE))
+        yield made
+
+
+def problems_of(*machines):
+    """Return a list whose content is what the machines report from now on."""
+    problems = []
+    for machine in machines:
+        machine.core.node_problems.told.sources.append(lambda: problems)
+    return problems
+
+
+def test_a_problem_that_flaps_or_changes_its_text_is_told_once_and_so_is_its_end(home):
+    name = home.followers[0].member.name
+    problems = problems_of(home.followers[0])
+    for degrees in (80, 81, 82):
+        problems[:] = [Problem("hot", f"it has {degrees} degrees"), Problem("untold", "a detail")]
+        home.run_for(15 * SECOND_MS)
+        problems[:] = [Problem("hot", "")]
+        home.run_for(30 * SECOND_MS)
+    assert told(home) == [(f"Node {name}: it has 80 degrees.", True)]
+    home.run_for(MINUTE_MS)
+    assert told(home)[1:] == [(f"Node {name}: it is cool again.", False)]
+    problems[:] = [Problem("hot", "it is hot again")]
+    home.run_for(15 * SECOND_MS)
+    assert told(home)[2:] == [(f"Node {name}: it is hot again.", True)]
+
+
+def test_a_problem_with_a_delay_must_last_without_a_break(home):
+    problems = problems_of(home.leader)
+    for _ in range(2):
+        problems[:] = [Problem("slow", "it is slow")]
+        home.run_for(90 * SECOND_MS)
+        problems.clear()
+        home.run_for(15 * SECOND_MS)
+    assert told(home) == []
+    problems[:] = [Problem("slow", "it is slow")]
+    home.run_for(140 * SECOND_MS)
+    assert told(home) == [(f"Node {home.leader.member.name}: it is slow.", True)]
+
+
+def test_only_the_leader_tells_a_problem_of_the_whole_cluster(home):
+    problems_of(home.leader, *home.followers).append(Problem("shared", "all have it"))
+    home.run_for(15 * SECOND_MS)
+    assert told(home) == [(f"Node {home.leader.member.name}: all have it.", True)]
+
+
+def test_a_target_that_is_added_later_hears_of_a_problem_that_still_holds(home):
+    problems_of(home.leader).append(Problem("hot", "it is hot"))
+    home.run_for(15 * SECOND_MS)
+    submit(home, set_alarm_target(replace(PHONE, name="tablet")))
+    submit(home, set_alarm_target(replace(PHONE, name="siren", wants_node_problems=False)))
+    home.run_for(30 * SECOND_MS)
+    assert [message.target.name for _, message in home.receiver.taken] == [PHONE.name, "tablet"]
+
+
+def test_a_quarantined_node_retries_until_the_target_answers(home):
+    machine = home.followers[0]
+    problems_of(machine).append(Problem("hot", "it is hot"))
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.FAILED)
+    machine.core.quarantine("a page is damaged")
+    home.run_for(15 * SECOND_MS)
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
+    home.run_for(MINUTE_MS)
+    assert told(home).count((f"Node {machine.member.name}: it is hot.", True)) == 1
+
+
+async def test_a_problem_of_another_part_of_the_process_is_told():
+    async with memory_node() as node:
+        await node.commit(set_alarm_target(PHONE))
+        node.other_problems.append(lambda: [Problem("spool_full", "the spool is full")])
+        await node.wait(told_problems.POLL_EVERY_NS)
+        assert [message.note for message in node.outbox.messages] == [f"Node {node.name}: the spool is full."]
