@@ -115,8 +115,9 @@ class LmdbStore:
     def open(cls, parent: Path, *, map_bytes: int = STORE_MAP_BYTES) -> LmdbStore:
         """Open the store. Raises DataDirectoryRefused if there is none, CorruptData if its file is damaged."""
         number = _read_current(parent)
-        _remove_others(parent, number)
         environment = open_environment(_directory(parent, number), map_bytes=map_bytes)
+        # Not earlier: CURRENT has no checksum, so only a store that opens proves the others needless.
+        _remove_others(parent, number)
         return cls(parent, number=number, environment=environment, map_bytes=map_bytes)
 
     def checkpoint(self) -> Position:
@@ -353,12 +354,20 @@ def _read_current(parent: Path) -> int:
     match = _STORE_NAME.fullmatch(content.decode("ascii", "replace").removesuffix("\n"))
     if match is None:
         raise CorruptData(CURRENT_FILE, f"holds {content[:40]!r}, names no store; {REBUILD_HINT}")
+    present = [path.name for path in _stores(parent)]
+    if present and match[0] not in present:
+        raise CorruptData(
+            CURRENT_FILE, f"names {match[0]}, but there is only {', '.join(present)}; {REBUILD_HINT}"
+        )
     return int(match[1])
 
 
 def _remove_others(parent: Path, number: int) -> None:
     """Remove what is left of an unfinished install, or of the store that an install replaced."""
-    for path in sorted(parent.iterdir()):
-        match = _STORE_NAME.fullmatch(path.name)
-        if match is not None and int(match[1]) != number:
+    for path in _stores(parent):
+        if path != _directory(parent, number):
             remove(path)
+
+
+def _stores(parent: Path) -> list[Path]:
+    return sorted(path for path in parent.iterdir() if _STORE_NAME.fullmatch(path.name))

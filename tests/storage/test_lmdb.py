@@ -341,6 +341,25 @@ def test_a_crash_during_an_install_leaves_the_old_or_the_new_store(tmp_path: Pat
     assert installed.checkpoint() == Position(40, 3)
 
 
+def test_a_flipped_bit_in_the_pointer_does_not_delete_the_store(tmp_path: Path) -> None:
+    LmdbStore.create(tmp_path, map_bytes=64 * MIB).close()
+    (tmp_path / "CURRENT").write_bytes(b"store.3\n")
+    with pytest.raises(CorruptData, match=r"CURRENT: names store.3, but there is only store.1"):
+        LmdbStore.open(tmp_path)
+    (tmp_path / "CURRENT").write_bytes(b"store.1\n")
+    LmdbStore.open(tmp_path).close()
+
+
+def test_another_store_stays_while_the_named_one_does_not_open(tmp_path: Path) -> None:
+    LmdbStore.create(tmp_path, map_bytes=64 * MIB).close()
+    (tmp_path / "store.2").mkdir()
+    (tmp_path / "store.2" / "data.mdb").write_bytes(bytes(16_384))
+    (tmp_path / "CURRENT").write_bytes(b"store.2\n")
+    with pytest.raises(CorruptData):
+        LmdbStore.open(tmp_path)
+    assert (tmp_path / "store.1" / "data.mdb").exists()
+
+
 def test_a_pointer_that_names_no_store_is_corrupt(tmp_path: Path) -> None:
     LmdbStore.create(tmp_path, map_bytes=64 * MIB).close()
     (tmp_path / "CURRENT").write_bytes(b"store.1/../../x\n")
