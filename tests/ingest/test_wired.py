@@ -15,7 +15,7 @@ import pytest
 from appliance.config.load import load
 from appliance.errors import ConfigurationError, CorruptData, NoLeader, NotApplied
 from appliance.ingest import named_rows
-from appliance.ingest.left_out import LeftOut, Losses
+from appliance.ingest.left_out import REFUSED, LeftOut, Losses
 from appliance.ingest.readings import Readings
 from appliance.ingest.wired import carried, sampler
 from appliance.ingest.wired.recorder import WiredRecorder
@@ -173,6 +173,21 @@ async def test_the_carried_file_stays_until_all_of_it_is_stored(cluster: Cluster
     async with one.storing(node(), LeftOut(), tmp_path):
         await until(lambda: not file.exists())
     assert cluster.stored == [1.5, 2] * 3
+
+
+async def test_a_carried_file_stays_if_the_cluster_refuses_some_of_it(cluster, tmp_path):
+    file = carried.path_of(tmp_path, 7)
+    file.write_bytes(GOLDEN)
+    one = WiredRecorder(tmp_path, 0, lambda: "pi-1", FakeClock(), memory_spool(FakeClock()))
+    cluster.losses.add(REFUSED, 1, "the cluster has 50000 series")
+    cluster.answers.put_nowait(None)
+    async with one.storing(node(), LeftOut(), tmp_path):
+        await until(one.problems)
+    assert [problem.text for problem in one.problems()] == [
+        "only 1 wired readings from before the join were stored: the cluster has 50000 series; "
+        f"{file} keeps all, and each start of this node tries again"
+    ]
+    assert file.exists()
 
 
 async def test_a_damaged_carried_file_is_kept_and_named(cluster: Cluster, tmp_path: Path) -> None:

@@ -24,9 +24,9 @@ SENSOR = f"wired/{PROBE}"
 PAST = [(1_750_000_000 * 10**9 + number * 30 * 10**9, 10 + number % 160 / 16) for number in range(20_000)]
 
 
-def write_past(node: SecuredNode, rows: list[tuple[int, float]]) -> None:
+def write_past(node: SecuredNode, rows: list[tuple[int, float]], sensor: str = SENSOR) -> None:
     times, values = zip(*rows, strict=True)
-    readings = reading_pb2.Readings(sensor=SENSOR, metric="temperature", time_unix_nano=times, value=values)
+    readings = reading_pb2.Readings(sensor=sensor, metric="temperature", time_unix_nano=times, value=values)
     reading_pb2_grpc.ReadingServiceStub(node.channel).Write(reading_pb2.WriteRequest(readings=[readings]))
 
 
@@ -95,7 +95,9 @@ def test_readings_that_no_checkpoint_holds_are_saved_and_survive_each_step_of_a_
         node.wait_serving()
         write_past(node, PAST[:15_000])
         node.checkpoint()
-        write_past(node, PAST[15_000:])
+        write_past(node, PAST[15_000:-1])
+        # A client's first reading can be acknowledged after `join` has found no data, while the node still stops.
+        write_past(node, PAST[-1:], "zone/1")
     config = load(path=None, environment={}, flags={"storage.data": str(node.data)}, directory=tmp_path)
     member = {"member_id": f"{7:016x}", "name": node.name, "number": 2, "peer_address": "127.0.0.1:1"}
     welcome = join_pb2.JoinResponse(cluster_id="9", members=[member], members_version=2)

@@ -19,7 +19,7 @@ from typing import BinaryIO, Final
 from google.protobuf.message import DecodeError
 
 from appliance.errors import CorruptData
-from appliance.host.wired.finding import PREFIX, is_wired
+from appliance.host.wired.finding import is_wired
 from appliance.limits import MIB
 from appliance.model import hex_id
 from appliance.state import StateMachine
@@ -106,7 +106,7 @@ def records(file: BinaryIO) -> Iterator[reading_pb2.Readings]:
 
 
 def _stored(directory: DataDirectory) -> Iterator[reading_pb2.Readings]:
-    """Yield the wired readings of store and journal. In a cluster of one, every entry of the journal is committed."""
+    """Yield the numbers of store and journal. In a cluster of one, every entry of the journal is committed."""
     _, plan = recover(directory.journal, directory.store)
     with directory.store.snapshot() as reader:
         state = StateMachine.restore(reader)
@@ -115,7 +115,8 @@ def _stored(directory: DataDirectory) -> Iterator[reading_pb2.Readings]:
         for entry, entry_index, term in entries:
             state.apply_entry(entry_index, term, entry)
         index = entries[-1][1] + 1
-    spec = QuerySpec(f"{PREFIX}*", "*", is_visible=is_wired).raw()
+    # A node joins only if all its series are wired. But it may have acknowledged another's reading while it stopped.
+    spec = QuerySpec("*", "*").raw()
     with directory.store.snapshot() as reader:
         for chunk in state.prepare_query(spec, reader).run():
             for start in range(0, len(chunk.times), CARRIED_READINGS_MAX):

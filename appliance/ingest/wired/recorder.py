@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from appliance.errors import CorruptData, NotApplied, StorageFailed
-from appliance.ingest.left_out import LeftOut, Losses
+from appliance.ingest.left_out import REFUSED, LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
 from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool
@@ -173,6 +173,7 @@ class WiredRecorder:
         names = NamedRows()
         for path in await asyncio.to_thread(carried.files_in, data):
             count = 0
+            obstacle = ""
             try:
                 with await asyncio.to_thread(path.open, "rb") as file:
                     records = carried.records(file)
@@ -180,13 +181,17 @@ class WiredRecorder:
                         series = record.sensor, record.metric
                         pairs = zip(record.time_unix_nano, record.value, strict=True)
                         rows = [(series, time_ns, value) for time_ns, value in pairs]
-                        self.count_losses(await names.store(node, rows))
-                        count += len(rows)
-                await asyncio.to_thread(remove, path)
+                        losses = await names.store(node, rows)
+                        count += len(rows) - losses.refused_count
+                        if refusal := losses.examples.get(REFUSED):
+                            obstacle = f"{refusal}; {path} keeps all, and each start of this node tries again"
+                if not obstacle:
+                    await asyncio.to_thread(remove, path)
             except (OSError, CorruptData, StorageFailed) as error:
+                obstacle = f"{path}: {error}; delete that file and restart this node"
+            if obstacle:
                 self._carry_problem = (
-                    f"only {count} wired readings from before the join were stored: {path}: {error}; "
-                    "delete that file and restart this node"
+                    f"only {count} wired readings from before the join were stored: {obstacle}"
                 )
                 log.error("%s", self._carry_problem)
             else:
