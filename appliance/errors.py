@@ -140,6 +140,10 @@ class CorruptData(Fatal):
         self.where = where
 
 
+class Diverged(Fatal):
+    """The leader's history contradicts an entry that is committed here. This node's data may be the only copy."""
+
+
 class DataDirectoryRefused(Fatal):
     """The data directory cannot be used: it is of another node, machine, cluster or format, or in use."""
 

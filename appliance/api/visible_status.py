@@ -25,6 +25,7 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "copy_off",
         "devices_port_closed",
         "disk_low",
+        "diverged",
         "founding",
         "insecure",
         "joining",

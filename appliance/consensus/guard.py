@@ -17,7 +17,7 @@ from appliance.consensus.promises import Promises
 from appliance.consensus.reads import Reads
 from appliance.consensus.reconcile import Accepted, Rejected, reconcile
 from appliance.consensus.replica import Replica
-from appliance.errors import Fatal
+from appliance.errors import Diverged
 from appliance.model import MemberId, Position, hex_id
 from raftberry.internal.v1 import peer_pb2
 
@@ -291,10 +291,7 @@ class Guard:
         if conflict is None:
             return
         if conflict <= max(self.core.raftCommitIndex, self.core.raftLastApplied):
-            raise Fatal(
-                f"leader {hex_id(member)} overrides committed entry {conflict} (commit index "
-                f"{self.core.raftCommitIndex}): this node's state can't be trusted; it stops"
-            )
+            raise Diverged(f"leader {hex_id(member)} lacks entry {conflict}, which is committed here")
         self._replica.record("truncated", conflict, member, last_index=self._replica.log.last_index)
         self._replica.log.truncate_from(conflict)
 

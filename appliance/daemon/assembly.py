@@ -110,13 +110,13 @@ def assemble(
     failpoints: Failpoints | None,
     *,
     on_quarantined: Callable[[str], None],
-    on_removed: Callable[[], None],
+    on_left: Callable[[], None],
     remedy: Callable[[], str],
 ) -> Parts:
     """Recover the data directory and assemble the node. Raises CorruptData.
 
-    `on_quarantined` and `on_removed` are called when that state is on disk. `remedy` returns what happens to a
-    quarantined node, for its status.
+    `on_quarantined` is called when that state is on disk, and `on_left` when a removal or a divergence is. `remedy`
+    returns what happens to a quarantined node, for its status.
     """
     config = serving.config
     directory = serving.directory
@@ -136,7 +136,11 @@ def assemble(
 
     def removed(reason: str) -> None:
         directory.mark_removed(reason)
-        on_removed()
+        on_left()
+
+    def diverged(reason: str) -> None:
+        directory.mark_diverged(reason)
+        on_left()
 
     hooks = NodeHooks(
         is_clock_synchronized=is_clock_synchronized,
@@ -150,6 +154,7 @@ def assemble(
         address_setter=UnitSetter(config),
         on_store_replaced=replaced,
         on_quarantined=quarantined,
+        on_diverged=diverged,
         on_removed=removed,
         # Only the committer writes the identity of a running node, so that no change undoes another.
         on_outlived=lambda cluster: workers.write(

@@ -30,6 +30,7 @@ from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
 from appliance.daemon.disk_watch import watching_disk
+from appliance.daemon.diverged import stand_by_diverged
 from appliance.daemon.joining import Intent, complete, forget_intent, read_intent, save_wired_readings
 from appliance.daemon.lifecycle import Life
 from appliance.daemon.own_addresses import AddressFollower, move_advertised
@@ -176,7 +177,10 @@ async def _serve_moved_card(life: Life, moved: OnOtherMachine) -> None:
     config, keyring = await _follow_machine(life)
     with DataDirectory.open_as_found(config.data) as directory:
         async with _serving(life, config, keyring, directory) as serving:
-            await wait_in_other_board(life, serving, moved)
+            if directory.diverged_reason:
+                await stand_by_diverged(life, serving)
+            else:
+                await wait_in_other_board(life, serving, moved)
 
 
 async def _follow_machine(life: Life) -> tuple[Config, Keyring]:
@@ -251,6 +255,9 @@ def _found_alone(config: Config, directory: DataDirectory, keyring: Keyring) -> 
 
 
 async def _run(life: Life, serving: Serving, failpoints: Failpoints | None) -> None:
+    if serving.directory.diverged_reason:
+        await stand_by_diverged(life, serving)
+        return
     if serving.directory.removed_reason:
         reason = _removed(serving, serving.directory.removed_reason)
         await stand_by(life, serving.config, standby_status(life, Role.REMOVED, reason))
@@ -266,8 +273,8 @@ async def _run(life: Life, serving: Serving, failpoints: Failpoints | None) -> N
                 life.spool_keeper.spool,
                 failpoints,
                 on_quarantined=life.rebuild_later,
-                # A removed node stands by without links, so it disturbs no member.
-                on_removed=life.restart,
+                # A removed or diverged node stands by without links, so it disturbs no member.
+                on_left=life.restart,
                 remedy=life.remedy,
             )
     except (CorruptData, DataDirectoryRefused) as error:

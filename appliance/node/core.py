@@ -16,7 +16,7 @@ from functools import partial
 
 from appliance import features
 from appliance.consensus import ConsensusOptions, Engine, EventLog
-from appliance.errors import NotApplied, Quarantined
+from appliance.errors import Diverged, NotApplied, Quarantined
 from appliance.model import Member, MemberId, Position, Role
 from appliance.node.alarms.heartbeats import Heartbeats
 from appliance.node.alarms.keeper import AlarmKeeper
@@ -316,6 +316,15 @@ class NodeCore:
             self._step_aside("quarantined", reason)
             self.node_problems.quarantined(reason)
 
+    def diverge(self, reason: str) -> None:
+        """Step aside for good, because the node holds committed entries that its cluster lacks.
+
+        Unlike a quarantine, no rebuild follows. A hook stores the reason for the next start.
+        """
+        if not self.quarantine_reason:
+            self._hooks.on_diverged(reason)
+            self._step_aside("diverged", reason)
+
     def remove(self, reason: str) -> None:
         """Take no part any more, because the node was removed. A hook stores the reason for the next start."""
         if not self.quarantine_reason:
@@ -345,6 +354,12 @@ class NodeCore:
     def on_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if self.quarantine_reason or not self.engine.is_plausible(member, frame):
             return
+        try:
+            self._dispatch(member, frame)
+        except Diverged as error:
+            self.diverge(str(error))
+
+    def _dispatch(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         kind = frame.WhichOneof("kind")
         if kind == "address_claim":
             self.serving.on_claim(member, frame)

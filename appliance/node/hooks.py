@@ -44,6 +44,9 @@ class NodeHooks:
     on_quarantined: Callable[[str], None] = _ignore
     """Called with the reason when the node enters quarantine. The next start needs it."""
 
+    on_diverged: Callable[[str], None] = _ignore
+    """Called with the reason when the node holds committed entries that its cluster lacks. The next start needs it."""
+
     on_removed: Callable[[str], None] = _ignore
     """Called with the reason when the node was removed from the cluster. The next start needs it."""
 

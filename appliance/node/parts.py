@@ -65,5 +65,8 @@ class NodeParts(Protocol):
     def quarantine(self, reason: str) -> None:
         """Take no part any more, because the node's data is in doubt."""
 
+    def diverge(self, reason: str) -> None:
+        """Take no part any more, and keep the data: it has committed entries that the cluster lacks."""
+
     def remove(self, reason: str) -> None:
         """Take no part any more, because the node was removed from the cluster."""

@@ -7,6 +7,7 @@
     store.N/   LMDB environment of the store
     spool      present while messages wait for a majority (spool_file.py)
     QUARANTINED  present once peers or damage have put this node in doubt; holds the reason
+    DIVERGED   present once this node was found to hold committed entries that its cluster lacks; holds the reason
     REMOVED    present once this node was removed from its cluster, or the cluster was superseded; holds the reason
     CREATING   present until the first start is finished; what an unfinished one left is deleted
 
@@ -43,8 +44,9 @@ IDENTITY_FILE: Final = "identity"
 JOURNAL_DIRECTORY: Final = "journal"
 CREATING_FILE: Final = "CREATING"
 QUARANTINE_FILE: Final = "QUARANTINED"
+DIVERGED_FILE: Final = "DIVERGED"
 REMOVED_FILE: Final = "REMOVED"
-_OURS: Final = (IDENTITY_FILE, JOURNAL_DIRECTORY, CURRENT_FILE, QUARANTINE_FILE, REMOVED_FILE)
+_OURS: Final = (IDENTITY_FILE, JOURNAL_DIRECTORY, CURRENT_FILE, QUARANTINE_FILE, DIVERGED_FILE, REMOVED_FILE)
 _REJOIN: Final = "to make it a new node, name an empty directory with --data and let it rejoin"
 _DOUBT: Final = "it takes no part, and what is there is kept"
 
@@ -172,8 +174,7 @@ class DataDirectory:
     @property
     def quarantine_reason(self) -> str:
         """Return the reason, found in an earlier run, why this directory must not vote, or "" if it may."""
-        path = self._path / QUARANTINE_FILE
-        return path.read_text(errors="replace").strip() if path.exists() else ""
+        return self._reason_in(QUARANTINE_FILE)
 
     def quarantine(self, reason: str) -> None:
         """Store the reason durably: if all nodes crash, the peers forget what they noticed, and this directory must
@@ -181,10 +182,25 @@ class DataDirectory:
         write_file(self._path / QUARANTINE_FILE, f"{reason}\n".encode())
 
     @property
+    def diverged_reason(self) -> str:
+        """Return why this directory may hold the only copy of acknowledged readings, or "" if nothing says so."""
+        return self._reason_in(DIVERGED_FILE)
+
+    def mark_diverged(self, reason: str) -> None:
+        """Store the reason durably: the cluster's log moves on, and may not show the contradiction again."""
+        write_file(self._path / DIVERGED_FILE, f"{reason}\n".encode())
+
+    @property
     def removed_reason(self) -> str:
         """Return the reason why this directory no longer takes part, or "" if it does."""
-        path = self._path / REMOVED_FILE
-        return path.read_text(errors="replace").strip() if path.exists() else ""
+        return self._reason_in(REMOVED_FILE)
+
+    def _reason_in(self, name: str) -> str:
+        path = self._path / name
+        if not path.exists():
+            return ""
+        # The file counts even if damage has wiped its text.
+        return path.read_text(errors="replace").strip("\0 \n") or f"{path} exists"
 
     def mark_removed(self, reason: str) -> None:
         """Store the reason durably, so that the node does not keep dialling its former peers after a restart."""
@@ -219,6 +235,7 @@ class DataDirectory:
     ) -> None:
         """Bind the node to a new cluster, on this machine. Members of the old one refuse it, and it tells them why."""
         remove(self._path / REMOVED_FILE)
+        remove(self._path / DIVERGED_FILE)
         superseded = (*self._identity.superseded, self._identity.cluster_id)[-SUPERSEDED_MAX:]
         self._write_identity(
             replace(

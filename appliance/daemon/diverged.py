@@ -1,0 +1,83 @@
+"""The serving phase of a diverged node: one that holds committed entries which its cluster lacks.
+
+Invariant: such a node may have the only copy of acknowledged readings. It has no vote and no links, and never asks for
+a rebuild. Only the owner's `join --discard-data` or `recover` ends that. Called by serve.py; loop thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import dataclass
+from typing import Final
+
+from appliance.daemon.assembly import Serving
+from appliance.daemon.lifecycle import Life
+from appliance.daemon.standing_by import stand_by, standby_status
+from appliance.errors import Fatal
+from appliance.host.start_timeout import more_time
+from appliance.model import Role
+from appliance.node.alarms.direct_notes import DirectNotes
+from appliance.node.recovery.stored_backup import state_with_log
+from appliance.node.status.status import Problem, with_problems
+from appliance.notify.sender import webhook_sender
+from appliance.state import StateMachine
+from appliance.storage.directory import DataDirectory
+from appliance.times.clock import Clock, system_clock
+
+log = logging.getLogger(__name__)
+
+RETRY_EVERY_S: Final = 1.0
+"""How often a note that waits is offered to its target's queue, which has its own retry delay."""
+
+
+@dataclass(slots=True)
+class _Targets:
+    state: StateMachine
+    clock: Clock
+
+
+def _problem_text(name: str, reason: str) -> str:
+    """Return the problem's text: what was seen, how to save the readings, and how to go on."""
+    return (
+        f"diverged: {reason}. {name} may hold readings that no other node has, so it keeps its data, does not vote, "
+        "and is not rebuilt. Save them here with `sudo raftberry backup --local FILE`. `sudo raftberry import FILE` "
+        "on a member adds what the cluster lacks; if the others have no majority, first `sudo raftberry recover` on "
+        f"one of them. Then `sudo raftberry invite --replace {name}` there, and here the line that it prints with "
+        "--discard-data (a plaintext cluster: another, empty data directory)"
+    )
+
+
+async def stand_by_diverged(life: Life, serving: Serving) -> None:
+    """Serve the status and a local backup until stopped, and tell the alarm targets."""
+    name = serving.config.node.name
+    text = _problem_text(name, serving.directory.diverged_reason)
+    log.critical("%s", text)
+    status = with_problems(
+        standby_status(life, Role.QUARANTINED, text), [Problem("diverged", text, stops_writes=True)]
+    )
+    with more_time(life.notifier, "reading the alarm targets"):
+        targets = _Targets(_state_of(serving.directory), system_clock)
+    addresses = [member.peer_address for member in serving.directory.identity.members]
+    notes = DirectNotes(targets, webhook_sender(asyncio.get_running_loop(), lambda: addresses, None))
+    notes.tell(f"Node {name} has {text}.", is_problem=True)
+    retrying = asyncio.create_task(_retry(notes))
+    try:
+        await stand_by(life, serving.config, status)
+    finally:
+        retrying.cancel()
+
+
+def _state_of(directory: DataDirectory) -> StateMachine:
+    try:
+        with directory.store.snapshot() as checkpoint:
+            return state_with_log(checkpoint, directory.journal, directory.store.page_bytes())
+    except Fatal as error:
+        log.error("the alarm targets cannot be told: %s", error)
+        return StateMachine()
+
+
+async def _retry(notes: DirectNotes) -> None:
+    while notes.is_waiting:
+        await asyncio.sleep(RETRY_EVERY_S)
+        notes.cycle()
