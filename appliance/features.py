@@ -175,6 +175,12 @@ SHARED_COMMITS: Final = 13
 SKIPPED_HASHES: Final = 13
 """A node tells the others that it will not hash an entry: see node/integrity/verification.py."""
 
+RETENTION_CLOCK: Final = 14
+"""Retention has a time of its own, and the owner can confirm the cluster's: see state/retention/clock.py."""
+
+GUARDED_DROPS: Final = 14
+"""A drop waits for the roll-ups of late history, and leaves what an alarm needs: see state/retention/policies.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 
@@ -185,6 +191,7 @@ REQUIRED: Final[Mapping[str, int]] = {
     "delete_readings": SEGMENTS,
     "delete_listed_series": IGNORE_RULES,
     "set_zone": CALENDAR_ROLL_UPS,
+    "confirm_time": RETENTION_CLOCK,
     "change_logins": LOGINS,
     "change_settings": SHARED_ADDRESS,
     "set_alarm": ALARMS,
