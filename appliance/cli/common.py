@@ -48,9 +48,9 @@ CONSISTENCIES: Final = {
 }
 
 
-def parse_bounded_duration(value: object) -> Duration:
-    """Return the duration of a text, as parse_duration does. It must be at most DURATION_MAX."""
-    duration = parse_duration(value)
+def parse_bounded_duration(value: object, parse: Callable[[object], Duration] = parse_duration) -> Duration:
+    """Return the duration of a text, as `parse` does. It must be at most DURATION_MAX."""
+    duration = parse(value)
     if duration > DURATION_MAX:
         raise ValueError(f"{value!r} is above {format_duration(DURATION_MAX)}, the longest there is")
     return duration

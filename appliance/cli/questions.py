@@ -29,6 +29,12 @@ def confirm(question: str) -> None:
         raise click.Abort
 
 
+def confirm_at_terminal(question: str, *, yes: bool) -> None:
+    """Ask a person, unless they gave --yes. A script goes on without a question, and has the warning in its log."""
+    if not yes and is_at_terminal():
+        confirm(question)
+
+
 def ask_password(prompt: str) -> bytes:
     """Return what the user types unseen, or the first line of standard input if that is no terminal."""
     if sys.stdin is None:

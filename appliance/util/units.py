@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from decimal import Decimal
+from string import ascii_lowercase
 from typing import Final
 
 
@@ -49,6 +50,8 @@ _DURATION_UNITS_WITH_WEEKS: Final = dict(
 )
 """Weeks are read but never written: the names of roll-ups hold `7d`."""
 
+_UNIT_WORDS: Final = {"s": "second", "m": "minute", "h": "hour", "d": "day", "y": "year"}
+
 _NUMBER: Final = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)\s*([A-Za-z]*)", re.ASCII)
 
 
@@ -66,6 +69,30 @@ def parse_duration(value: object, *, has_weeks: bool = True) -> Duration:
     """
     units = _DURATION_UNITS_WITH_WEEKS if has_weeks else DURATION_UNITS
     return Duration(_scaled(value, units, what="a duration", example="500ms"))
+
+
+def parse_keep(value: object) -> Duration:
+    """Return the nanoseconds of a time to keep readings, which may also be months: `6mo`.
+
+    Twelve months are a year of 365 days. Months are rounded up to whole days, so `1mo` keeps the longest month.
+    """
+    day_ns = DURATION_UNITS["d"]
+    units = _DURATION_UNITS_WITH_WEEKS | {"mo": DURATION_UNITS["y"] // 12}
+    keep_ns = _scaled(value, units, what="a duration", example="90d")
+    return Duration(-(-keep_ns // day_ns) * day_ns if str(value).strip().endswith("mo") else keep_ns)
+
+
+def spell_duration(duration_ns: int) -> str:
+    """Return a duration in words, such as `6 minutes`."""
+    text = format_duration(duration_ns)
+    count = text.rstrip(ascii_lowercase)
+    word = _UNIT_WORDS.get(text.removeprefix(count))
+    return f"{count} {word}{'s' * (count != '1')}" if word else text
+
+
+def spell_keep(keep_ns: int) -> str:
+    """Return a time to keep readings in words: `for 90 days`, or `for ever` for 0."""
+    return f"for {spell_duration(keep_ns)}" if keep_ns else "for ever"
 
 
 def format_duration(duration_ns: int) -> str:

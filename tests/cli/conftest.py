@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
@@ -21,6 +23,19 @@ class Result:
 
 
 Raftberry = Callable[..., Result]
+AtTerminal = Callable[[str], None]
+
+
+@pytest.fixture
+def at_terminal(monkeypatch: pytest.MonkeyPatch) -> AtTerminal:
+    """Return a function that makes standard input and output terminals, at which a person types an answer."""
+
+    def type_answer(answer: str) -> None:
+        monkeypatch.setattr(sys, "stdin", io.StringIO(f"{answer}\n"))
+        for stream in (sys.stdin, sys.stdout):
+            monkeypatch.setattr(stream, "isatty", lambda: True)
+
+    return type_answer
 
 
 @pytest.fixture

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from contextlib import aclosing
 from itertools import product
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
-from appliance.errors import InvalidArgument
+from appliance.errors import InvalidArgument, Overloaded
 from appliance.limits import ROLL_UPS_MAX
 from appliance.model import Position
 from appliance.names.roll_ups import CalendarWidth, Width
@@ -17,7 +19,12 @@ from appliance.names.spelling import spellings
 from appliance.node.standby import AnyNode
 from appliance.state.retention.policies import Policy, RollUp, check_policy, delete_policy, set_policy
 from appliance.state.retention.roll_up_forecast import RollUpForecast
+from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from raftberry.v1 import policy_pb2, reading_pb2
+
+Lost = policy_pb2.GetPolicyForecastResponse.Lost
 
 
 class PolicyService(Service):
@@ -43,9 +50,11 @@ class PolicyService(Service):
         self, request: policy_pb2.GetPolicyForecastRequest, context: Context
     ) -> policy_pb2.GetPolicyForecastResponse:
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
-        wanted = await self._spelled(request.policy)
+        wanted = [] if request.deletes else await self._spelled(request.policy)
+        deleted = self._stored_spellings(request.policy, "policy.") if request.deletes else []
         with await self._node.reserve_listing("*", "*"):
-            forecast = RollUpForecast(self._node.state.retention, wanted, self._node.cluster_clock.wall_ns())
+            now_ns = self._node.cluster_clock.wall_ns()
+            forecast = RollUpForecast(self._node.state.retention, wanted, now_ns, deleted)
             while not forecast.look_at_some():
                 await asyncio.sleep(0)
         return policy_pb2.GetPolicyForecastResponse(
@@ -56,6 +65,9 @@ class PolicyService(Service):
             first_refusal=forecast.first_refusal,
             losing_series_count=forecast.losing_series_count,
             oldest_lost_unix_nano=forecast.oldest_lost_unix_nano,
+            lost=await self._count_lost(forecast, context),
+            ended_roll_ups=[_roll_up_message(RollUp(width, 0)) for width in forecast.ended_widths],
+            successors=map(_message, forecast.successors),
         )
 
     async def ListPolicies(
@@ -75,16 +87,50 @@ class PolicyService(Service):
     async def DeletePolicy(
         self, request: policy_pb2.DeletePolicyRequest, context: Context
     ) -> policy_pb2.DeletePolicyResponse:
-        sensor = validate.required_pattern("sensor", request.sensor)
-        metric = validate.required_pattern("metric", request.metric)
-        *others, last = product(spellings(sensor), spellings(metric))
-        policies = self._node.state.retention.policies.policies
         response = policy_pb2.DeletePolicyResponse()
-        for globs in [globs for globs in (*others, last) if globs in policies] or [last]:
+        for globs in self._stored_spellings(request):
             outcome = await self._node.commit(delete_policy(*globs), deadline_ns=deadline_ns(context))
             response.index = outcome.index
             response.term = outcome.term
         return response
+
+    def _stored_spellings(
+        self, named: policy_pb2.Policy | policy_pb2.DeletePolicyRequest, path: str = ""
+    ) -> list[Names]:
+        """Return the spellings of some globs that have a policy, or else the composed one. Raises InvalidArgument."""
+        sensor = validate.required_pattern(f"{path}sensor", named.sensor)
+        metric = validate.required_pattern(f"{path}metric", named.metric)
+        *others, last = product(spellings(sensor), spellings(metric))
+        policies = self._node.state.retention.policies.policies
+        return [globs for globs in (*others, last) if globs in policies] or [last]
+
+    async def _count_lost(self, forecast: RollUpForecast, context: Context) -> Lost | None:
+        """Count what the series would lose. Years of readings may take too long, and the rest must still arrive."""
+        lost = Lost()
+        try:
+            async with asyncio.timeout((deadline_ns(context) - time.monotonic_ns()) / 2 / SECOND_NS):
+                for before, losing in forecast.losing.items():
+                    await self._count_before(before, losing, lost)
+        except (TimeoutError, Overloaded):
+            return None
+        return lost
+
+    async def _count_before(self, before: int, losing: set[Names], lost: Lost) -> None:
+        spec = QuerySpec(
+            "*",
+            "*",
+            end=before,
+            aggregations=(Aggregation.COUNT,),
+            is_visible=lambda *names: names in losing,
+            include_text=True,
+        )
+        async with aclosing(await self._node.query(spec.raw())) as result:
+            async for chunks in result:
+                for chunk in chunks:
+                    if self._node.state.retention.policies.rolled_from(chunk.metric)[1]:
+                        lost.roll_up_value_count += int(chunk.values.sum())
+                    else:
+                        lost.reading_count += int(chunk.values.sum())
 
     async def _spelled(self, wanted: policy_pb2.Policy) -> list[Policy]:
         """Return the policy in each spelling of its globs that is needed. Raises InvalidArgument."""
@@ -119,12 +165,16 @@ def _zone_name(policy: Policy) -> str:
 
 
 def _message(policy: Policy) -> policy_pb2.Policy:
-    message = policy_pb2.Policy(
-        sensor=policy.sensor, metric=policy.metric, keep_nano=policy.keep_ns, time_zone=_zone_name(policy)
+    return policy_pb2.Policy(
+        sensor=policy.sensor,
+        metric=policy.metric,
+        keep_nano=policy.keep_ns,
+        roll_ups=map(_roll_up_message, policy.roll_ups),
+        time_zone=_zone_name(policy),
     )
-    for one in policy.roll_ups:
-        if isinstance(one.width, int):
-            message.roll_ups.add(width_nano=one.width, keep_nano=one.keep_ns)
-        else:
-            message.roll_ups.add(step=str(one.width.step), keep_nano=one.keep_ns)
-    return message
+
+
+def _roll_up_message(one: RollUp) -> policy_pb2.RollUp:
+    if isinstance(one.width, int):
+        return policy_pb2.RollUp(width_nano=one.width, keep_nano=one.keep_ns)
+    return policy_pb2.RollUp(step=str(one.width.step), keep_nano=one.keep_ns)

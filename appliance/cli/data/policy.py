@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 from zoneinfo import ZoneInfo
 
 import click
 
 from appliance.cli.common import (
-    DurationType,
     connect,
     connection_options,
     note,
     output_option,
     parse_bounded_duration,
 )
+from appliance.cli.data.policy_forecast import describe, note_forecast, warn_of_deleting, warn_of_setting
 from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.questions import confirm_at_terminal
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.time_options import present_zone, zone_option
 from appliance.client.connection import Connection
-from appliance.client.failures import NotServed, Unanswered
-from appliance.errors import Overloaded, RaftberryError
-from appliance.names.roll_ups import ROLL_UP_FIGURES
+from appliance.errors import RaftberryError
 from appliance.rpc.methods import (
     DELETE_POLICY,
     GET_POLICY_FORECAST,
@@ -29,11 +29,25 @@ from appliance.rpc.methods import (
     SET_POLICY,
 )
 from appliance.times.calendar_windows import parse_step
-from appliance.util.units import Duration, format_duration
+from appliance.util.units import Duration, format_duration, parse_keep
 from raftberry.v1 import policy_pb2
 
 COLUMNS: Final = ("sensor", "metric", "keep", "roll_ups")
 FOR_EVER: Final = "for ever"
+
+_yes_option: Final = click.option("--yes", is_flag=True, help="Do not ask if readings will be deleted.")
+
+
+class KeepType(click.ParamType[Duration]):
+    """A time to keep readings, such as `90d`, `6mo` or `2y`."""
+
+    name = "DURATION"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Duration:
+        try:
+            return parse_bounded_duration(value, parse_keep)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
 
 
 class RollUpType(click.ParamType[policy_pb2.RollUp]):
@@ -49,7 +63,7 @@ class RollUpType(click.ParamType[policy_pb2.RollUp]):
     ) -> policy_pb2.RollUp:
         width, _, keep = str(value).partition(":")
         try:
-            keep_ns = parse_bounded_duration(keep) if keep else 0
+            keep_ns = parse_bounded_duration(keep, parse_keep) if keep else 0
             if present_zone() or width.strip().endswith(("w", "mo")):
                 return policy_pb2.RollUp(step=str(parse_step(width)), keep_nano=keep_ns)
             return policy_pb2.RollUp(width_nano=parse_bounded_duration(width), keep_nano=keep_ns)
@@ -71,7 +85,11 @@ def policy() -> None:
 
 @policy.command(name="set")
 @click.argument("series", metavar="SENSOR/METRIC")
-@click.option("--keep", type=DurationType(), help="Readings older than this are dropped.  [default: never]")
+@click.option(
+    "--keep",
+    type=KeepType(),
+    help="Readings older than this are dropped: 90d, 6mo, 2y. 6m is six minutes.  [default: never]",
+)
 @click.option(
     "--rollup",
     "roll_ups",
@@ -86,8 +104,9 @@ def policy() -> None:
     "--dry-run",
     "is_dry_run",
     is_flag=True,
-    help="Only say how many series would lose readings, and whether the roll-ups fit.",
+    help="Only say how many readings would be deleted, and whether the roll-ups fit.",
 )
+@_yes_option
 @connection_options
 @output_option
 def set_policy(
@@ -96,11 +115,14 @@ def set_policy(
     roll_ups: tuple[policy_pb2.RollUp, ...],
     zone: ZoneInfo | None,
     is_dry_run: bool,
+    yes: bool,
     endpoints: tuple[str, ...],
     timeout: Duration,
     output: str,
 ) -> None:
     """Set or replace the policy of a glob.
+
+    It first says how many readings the policy will delete. If there are any, it asks at a terminal.
 
     A roll-up summarises each window of time in the series METRIC@1m.mean, .min, .max and .count. Uneven readings
     also get METRIC@1m-Weighted.mean, weighted by time. Roll-ups by the calendar have their time zone in their name:
@@ -123,11 +145,12 @@ def set_policy(
     if any(one.step for one in roll_ups):
         wanted.time_zone = zone.key if zone else "UTC"
     with connect(endpoints, timeout) as connection:
+        note(f"this is {describe(wanted)}")
         if is_dry_run:
             emit_one(_row(wanted) | _forecast(connection, wanted), output)
             return
-        if roll_ups:
-            _warn(connection, wanted)
+        if warn_of_setting(connection, wanted):
+            confirm_at_terminal("Set the policy, and delete the older readings?", yes=yes)
         response = connection.call(SET_POLICY, policy_pb2.SetPolicyRequest(policy=wanted), is_repeatable=True)
         emit_one(_row(wanted) | {"index": response.index, "term": response.term}, output)
         _note_matching(connection, sensor, metric)
@@ -152,58 +175,39 @@ def list_policies(endpoints: tuple[str, ...], timeout: Duration, output: str) ->
 
 @policy.command()
 @click.argument("series", metavar="SENSOR/METRIC")
+@_yes_option
 @connection_options
 @output_option
-def delete(series: str, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+def delete(series: str, yes: bool, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     """Delete the policy of a glob. Its roll-ups stay. Readings that it has deleted do not come back.
+
+    Its series then follow the next policy that matches them. The command first says how many readings that one will
+    delete. If there are any, it asks at a terminal.
 
     \b
     Example: raftberry policy delete 'greenhouse/*'
     """
     with connect(endpoints, timeout) as connection:
-        sensor, metric = _find(connection, *split_globs(series))
-        request = policy_pb2.DeletePolicyRequest(sensor=sensor, metric=metric)
+        globs = split_globs(series)
+        policies = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest()).policies
+        found = _find(policies, *globs)
+        if warn_of_deleting(connection, found, [one for one in policies if one != found]):
+            confirm_at_terminal("Delete the policy, and the older readings?", yes=yes)
+        request = policy_pb2.DeletePolicyRequest(sensor=found.sensor, metric=found.metric)
         response = connection.call(DELETE_POLICY, request, is_repeatable=False)
-    emit_one({"deleted": f"{sensor}/{metric}", "index": response.index, "term": response.term}, output)
+    emit_one({"deleted": _series(found), "index": response.index, "term": response.term}, output)
 
 
 def _forecast(connection: Connection, wanted: policy_pb2.Policy) -> Row:
-    """Say which roll-ups will not fit, and return the counts."""
+    """Print the warnings of the forecast, and return its counts."""
     found = connection.call(GET_POLICY_FORECAST, policy_pb2.GetPolicyForecastRequest(policy=wanted))
-    lacking = found.new_series_count - found.free_series_count
-    if lacking > 0:
-        note(
-            f"warning: {-(-lacking // len(ROLL_UP_FIGURES))} of the roll-ups will not fit: {found.new_series_count} "
-            f"more series are needed, there is room for {found.free_series_count}; take fewer widths or a narrower glob"
-        )
-    if found.refused_count:
-        note(
-            f"warning: {found.refused_count} of the roll-ups cannot be written, such as {found.first_refusal}"
-        )
-    if found.losing_series_count:
-        note(f"{found.losing_series_count} series hold readings that are older than this policy keeps them")
-    if lacking > 0 or found.refused_count:
-        note("readings are kept until their roll-ups can be written, whatever the policy says")
+    note_forecast(found)
     return {
         "series_count": found.series_count,
         "new_series_count": found.new_series_count,
         "free_series_count": found.free_series_count,
         "refused_count": found.refused_count,
     }
-
-
-def _warn(connection: Connection, wanted: policy_pb2.Policy) -> None:
-    """Say which roll-ups will not fit.
-
-    The policy may still be set if the node is too slow to forecast. It may also be set on an older node without
-    forecasts, unless it has a zone.
-    """
-    try:
-        _forecast(connection, wanted)
-    except (NotServed, Overloaded, Unanswered) as error:
-        if wanted.time_zone and isinstance(error, NotServed):
-            raise
-        note(f"whether all roll-ups will fit is not known: {error}")
 
 
 def _note_matching(connection: Connection, sensor: str, metric: str) -> None:
@@ -217,11 +221,11 @@ def _note_matching(connection: Connection, sensor: str, metric: str) -> None:
         note(f"the policy is set; how many series it matches is not known: {error}")
 
 
-def _find(connection: Connection, sensor: str, metric: str) -> tuple[str, str]:
-    """Return the globs of the policy whose text this is. The API also makes policies of metrics with a slash."""
-    policies = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest()).policies
-    alike = [(one.sensor, one.metric) for one in policies if _series(one) == f"{sensor}/{metric}"]
-    return (sensor, metric) if (sensor, metric) in alike or not alike else alike[0]
+def _find(policies: Sequence[policy_pb2.Policy], sensor: str, metric: str) -> policy_pb2.Policy:
+    """Return the policy whose text this is, or the bare globs. The API also makes policies of metrics with a slash."""
+    alike = [one for one in policies if _series(one) == f"{sensor}/{metric}"]
+    exact = [one for one in alike if one.sensor == sensor]
+    return next(iter(exact or alike), policy_pb2.Policy(sensor=sensor, metric=metric))
 
 
 def _series(one: policy_pb2.Policy) -> str:

@@ -1,16 +1,18 @@
-"""Tells which roll-ups of a policy could not be written, and what it would drop, before the policy is set.
+"""Tells what a change of the policies would delete, and which roll-ups it would end or could not write.
 
 It looks at some series in each turn of the loop. Series that are created meanwhile are not counted. Loop thread only.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from appliance.names.roll_ups import format_width, is_roll_up
+from appliance.names.roll_ups import Width, format_width, is_roll_up
 from appliance.state.retention.policies import Policy, Retention
+from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.row import Series
 
 SERIES_AT_ONCE: Final = 200
@@ -19,13 +21,22 @@ SERIES_AT_ONCE: Final = 200
 class RollUpForecast:
     """The fields are those of raftberry.v1.GetPolicyForecastResponse."""
 
-    def __init__(self, retention: Retention, wanted: list[Policy], now_ns: int = 0) -> None:
-        """Begin a forecast. wanted: the policy in each spelling of its globs. Raises NotApplied."""
+    def __init__(
+        self, retention: Retention, wanted: list[Policy], now_ns: int = 0, deleted: Sequence[Names] = ()
+    ) -> None:
+        """Begin a forecast. Raises NotApplied.
+
+        wanted: the policy to set, in each spelling of its globs. deleted: the globs of the policies to delete.
+        """
         self._retention = retention
         self._wanted = wanted
         self._policies = retention.policies.copy()
+        self.ended_widths: dict[Width, None] = {}
         for policy in wanted:
             self._policies.set(policy)
+            self._note_ended(retention.policies.policies.get((policy.sensor, policy.metric)), policy)
+        for globs in deleted:
+            self._policies.delete(*globs)
         self._series: Iterator[Series | None] = retention.each_series()
         self.series_count = 0
         self.new_series_count = 0
@@ -34,6 +45,10 @@ class RollUpForecast:
         self.first_refusal = ""
         self.losing_series_count = 0
         self.oldest_lost_unix_nano = 0
+        self.losing: defaultdict[int, set[Names]] = defaultdict(set)
+        """The series that would lose readings, by the time before which they would."""
+
+        self.successors: dict[Policy, None] = {}
         self._now_ns = now_ns
 
     def look_at_some(self) -> bool:
@@ -49,23 +64,34 @@ class RollUpForecast:
             if not self.losing_series_count or series.first_time < self.oldest_lost_unix_nano:
                 self.oldest_lost_unix_nano = series.first_time
             self.losing_series_count += 1
+            self.losing[self._now_ns - keep_ns].add(series.names)
+
+    def _note_ended(self, before: Policy | None, after: Policy) -> None:
+        kept = {one.width for one in after.roll_ups}
+        for one in before.roll_ups if before else ():
+            if one.width not in kept:
+                self.ended_widths[one.width] = None
 
     def _look_at(self, series: Series) -> None:
         sensor, metric = series.names
         policy = self._policies.find(sensor, metric)
         if policy is None or series.value_type is None:
             return
-        is_wanted = policy in self._wanted
-        if is_wanted:
+        before = self._retention.policies.find(sensor, metric)
+        is_concerned = policy in self._wanted or policy != before
+        if is_concerned:
             self._count_loss(series, policy.keep_ns_of(self._policies.rolled_from(metric)[1]))
+            if not self._wanted:
+                self.successors[policy] = None
         if is_roll_up(metric):
             return
-        self.series_count += is_wanted
+        self.series_count += is_concerned
         if series.is_text:
             return
+        self._note_ended(before, policy)
         for one in policy.roll_ups:
             missing, obstacle = self._retention.roll_up_needs(series, one.width)
-            if not is_wanted:
+            if not is_concerned:
                 self.free_series_count = max(self.free_series_count - missing, 0)
             elif obstacle:
                 self.refused_count += 1

@@ -1,14 +1,17 @@
 // How long readings are kept: the policies, and how long the disk lasts.
 
 import { call, get, millisecondsOf } from "../call.js";
-import { bytes, count, counted, duration } from "../format.js";
+import { bytes, count, counted, duration, list } from "../format.js";
 import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select } from "../ui/forms.js";
 import { Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
+import { ChangeButton, Item, Items, section } from "./section.js";
 
-/** @import { Proto } from "#api" */
+/**
+ * @import { Proto } from "#api"
+ * @typedef {Proto.GetPolicyForecastResponse} Forecast
+ */
 
 const SECOND_NANO = 1_000_000_000n;
 const HOUR_NANO = 3600n * SECOND_NANO;
@@ -34,9 +37,11 @@ function span(nano) {
 
 const kept = (/** @type {string} */ nano) => (BigInt(nano) ? `for ${span(nano)}` : "for ever");
 
+const averagesOf = (/** @type {Proto.RollUp} */ one) => `averages of ${one.step || span(one.width_nano)}`;
+
 /** @param {Proto.Policy} policy */
 function describe({ keep_nano, roll_ups }) {
-  const windows = roll_ups.map((one) => `averages of ${one.step || span(one.width_nano)} ${kept(one.keep_nano)}`);
+  const windows = roll_ups.map((one) => `${averagesOf(one)} ${kept(one.keep_nano)}`);
   return [`Kept ${kept(keep_nano)}`, ...windows].join("; ");
 }
 
@@ -58,29 +63,44 @@ async function sensorsNamed(name) {
   return [...new Set(named.map((row) => row.sensor))];
 }
 
+/** Return the sentence about the readings that a change would delete, or "". @param {Forecast} forecast */
+function lossOf({ lost, losing_series_count, oldest_lost_unix_nano }) {
+  const readings = Number(lost?.reading_count);
+  const values = Number(lost?.roll_up_value_count);
+  const parts = [readings && counted(readings, "reading"), values && `${counted(values, "value")} of averages`];
+  const what = lost ? parts.filter(Boolean).join(" and ") : Number(losing_series_count) && "Older readings";
+  if (!what) return "";
+  const oldest = new Date(millisecondsOf(oldest_lost_unix_nano)).toLocaleDateString(undefined, { dateStyle: "long" });
+  return `${what} of ${count(Number(losing_series_count))} series, back to ${oldest}, will be deleted. Only a backup brings them back.`;
+}
+
+/** Return the sentences about averages that a change would end, or that would not fit. @param {Forecast} forecast */
+const averageWarnings = ({ ended_roll_ups, new_series_count, free_series_count, refused_count }) =>
+  [
+    ended_roll_ups.length > 0 &&
+      `The ${list(ended_roll_ups.map(averagesOf))} end: the stored ones stay, but newer readings get none.`,
+    (Number(new_series_count) > Number(free_series_count) || Number(refused_count) > 0) &&
+      "Not all averages fit the limits on series. Readings stay until their averages can be written.",
+  ].filter(Boolean);
+
 /**
  * Say what a policy would delete, and resolve to whether it was then set.
- * @param {Proto.Policy} policy @param {Proto.GetPolicyForecastResponse} forecast
+ * @param {Proto.Policy} policy @param {Forecast} forecast
  */
 function save(policy, forecast) {
   const set = () => call("PolicyService/SetPolicy", { policy });
-  const isShort =
-    Number(forecast.new_series_count) > Number(forecast.free_series_count) || Number(forecast.refused_count) > 0;
+  const warnings = averageWarnings(forecast);
   const isIdle = !Number(forecast.series_count) && !isAll(policy);
-  if (!isLimited(policy) && !isShort && !isIdle) return set();
-  const losing = Number(forecast.losing_series_count);
-  const oldest = new Date(millisecondsOf(forecast.oldest_lost_unix_nano)).toLocaleDateString(undefined, {
-    dateStyle: "long",
-  });
+  if (!isLimited(policy) && !warnings.length && !isIdle) return set();
+  const losing = lossOf(forecast);
   const text = [
     `${describe(policy)}: that applies to ${count(Number(forecast.series_count))} series.`,
-    isIdle
-      ? "Rules take stored names, as the page Sensors lists them, and no display names. This one would wait for new series."
-      : losing
-        ? `Older readings of ${count(losing)} series, back to ${oldest}, will be deleted. Only a backup brings them back.`
-        : isLimited(policy) && "No reading is that old yet.",
+    losing ||
+      (isIdle
+        ? "Rules take stored names, as the page Sensors lists them, and no display names. This one would wait for new series."
+        : isLimited(policy) && "No reading is that old yet."),
     isLimited(policy) && !isIdle && whenDeleted(policy),
-    isShort && "Not all averages fit the limits on series. Readings stay until their averages can be written.",
+    ...warnings,
   ];
   return confirm(losing ? "Delete old readings?" : "Set this rule?", text.filter(Boolean).join(" "), {
     action: losing ? "Delete old readings" : isIdle ? "Set it anyway" : "Set the rule",
@@ -125,19 +145,34 @@ async function edit(policies, policy) {
   return next?.();
 }
 
-/** @param {Proto.Policy} policy */
-const remove = ({ sensor, metric }) => call("PolicyService/DeletePolicy", { sensor, metric });
+/** Say what follows without a policy, and resolve to whether it was then removed. @param {Proto.Policy} policy */
+async function remove(policy) {
+  const { sensor, metric } = policy;
+  const forecast = await call("PolicyService/GetPolicyForecast", { policy: { sensor, metric }, deletes: true });
+  const onConfirm = () => call("PolicyService/DeletePolicy", { sensor, metric });
+  const rules = forecast.successors.map((one) => `${nameOf(one)}: ${describe(one).toLowerCase()}`).join(". ");
+  // The owner has chosen "for ever" in a form, and gets just that.
+  if (!rules && isAll(policy)) return onConfirm();
+  const losing = lossOf(forecast);
+  const text = [
+    rules
+      ? `${count(Number(forecast.series_count))} series will then follow the next rule that matches. ${rules}.`
+      : "Its readings are then kept for ever.",
+    losing,
+    ...averageWarnings(forecast),
+  ];
+  return confirm(`Remove the rule for ${nameOf(policy)}?`, text.filter(Boolean).join(" "), {
+    action: losing ? "Remove it and delete old readings" : "Remove the rule",
+    onConfirm,
+  });
+}
 
 /** @param {Proto.Policy} policy @param {Proto.Policy[]} policies */
 function policyRow(policy, policies) {
   const name = nameOf(policy);
-  const limiting = policies.filter((one) => one !== policy && isLimited(one));
-  const rules = limiting.map((one) => `${nameOf(one)}: ${describe(one).toLowerCase()}`).join(". ");
-  const text = limiting.length
-    ? `Its series then follow the next rule that matches them, which deletes their older readings. ${rules}.`
-    : "Its readings are then kept for ever.";
-  const removing = html`<${DeleteButton} verb="Remove" what=${name} title="Remove the rule for ${name}?"
-    action="Remove the rule" text=${text} onConfirm=${() => remove(policy)} />`;
+  const removing = html`<${ChangeButton} class="danger" aria-label="Remove ${name}" onPress=${() => remove(policy)}>
+    Remove
+  <//>`;
   return html`<${Item} key=${JSON.stringify([policy.sensor, policy.metric])} name=${name} about=${describe(policy)}>
     <${ChangeButton} aria-label="Change ${name}" onPress=${() => edit(policies, policy)}>Change<//>
     ${!isAll(policy) && removing}

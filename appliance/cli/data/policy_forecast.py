@@ -1,0 +1,103 @@
+"""Says what a change of the policies will delete, before it is made. The dashboard shows the same forecast."""
+
+from __future__ import annotations
+
+from appliance.cli.common import note
+from appliance.client.connection import Connection
+from appliance.client.failures import NotServed, Unanswered
+from appliance.errors import InvalidArgument, Overloaded
+from appliance.names.roll_ups import ROLL_UP_FIGURES
+from appliance.rpc.methods import GET_POLICY_FORECAST
+from appliance.times.text import format_time
+from appliance.util.units import spell_duration, spell_keep
+from raftberry.v1 import policy_pb2
+from raftberry.v1.policy_pb2 import GetPolicyForecastRequest, GetPolicyForecastResponse
+
+
+def warn_of_setting(connection: Connection, wanted: policy_pb2.Policy) -> bool:
+    """Print the forecast for a policy, and return whether readings may go.
+
+    The policy may still be set if the node is too slow to forecast. It may also be set on an older node without
+    forecasts, unless it has a zone.
+    """
+    try:
+        return note_forecast(connection.call(GET_POLICY_FORECAST, GetPolicyForecastRequest(policy=wanted)))
+    except (NotServed, Overloaded, Unanswered) as error:
+        if wanted.time_zone and isinstance(error, NotServed):
+            raise
+        note(f"what this policy will delete, and whether its roll-ups fit, is not known: {error}")
+        return _is_limited(wanted)
+
+
+def warn_of_deleting(
+    connection: Connection, policy: policy_pb2.Policy, others: list[policy_pb2.Policy]
+) -> bool:
+    """Print the forecast for the end of a policy, and return whether readings may go."""
+    request = GetPolicyForecastRequest(
+        policy={"sensor": policy.sensor, "metric": policy.metric}, deletes=True
+    )
+    try:
+        return note_forecast(connection.call(GET_POLICY_FORECAST, request))
+    except (InvalidArgument, NotServed, Overloaded, Unanswered):
+        # An older node does not know `deletes`, and refuses the bare globs as a policy to set.
+        limited = list(filter(_is_limited, others))
+    if limited:
+        note(
+            "warning: this node gave no forecast; older readings will be deleted if one of these takes over:"
+        )
+    for one in limited:
+        note(describe(one))
+    return bool(limited)
+
+
+def note_forecast(found: GetPolicyForecastResponse) -> bool:
+    """Print the warnings of a forecast, and return whether readings would go."""
+    for one in found.successors:
+        note(f"series then follow {describe(one)}")
+    for ended in found.ended_roll_ups:
+        note(
+            f"warning: the roll-up of {_spell_width(ended)} ends: its stored windows stay, but newer readings get "
+            "none; a policy has only the roll-ups that --rollup names"
+        )
+    lacking = found.new_series_count - found.free_series_count
+    if lacking > 0:
+        note(
+            f"warning: {-(-lacking // len(ROLL_UP_FIGURES))} of the roll-ups will not fit: {found.new_series_count} "
+            f"more series are needed, there is room for {found.free_series_count}; take fewer widths or a narrower glob"
+        )
+    if found.refused_count:
+        note(
+            f"warning: {found.refused_count} of the roll-ups cannot be written, such as {found.first_refusal}"
+        )
+    if lacking > 0 or found.refused_count:
+        note("readings are kept until their roll-ups can be written, whatever the policy says")
+    lost = _describe_lost(found)
+    if lost:
+        note(
+            f"warning: {lost} of {found.losing_series_count} series will be deleted, back to "
+            f"{format_time(found.oldest_lost_unix_nano)}; only a backup brings them back"
+        )
+    return bool(lost)
+
+
+def describe(policy: policy_pb2.Policy) -> str:
+    """Return a policy with its durations in words, because 6m is easily taken for six months."""
+    roll_ups = "".join(
+        f", and roll-ups of {_spell_width(one)} {spell_keep(one.keep_nano)}" for one in policy.roll_ups
+    )
+    return f"the policy {policy.sensor}/{policy.metric}, which keeps readings {spell_keep(policy.keep_nano)}{roll_ups}"
+
+
+def _describe_lost(found: GetPolicyForecastResponse) -> str:
+    if not found.HasField("lost"):
+        return "the older readings" if found.losing_series_count else ""
+    counts = ((found.lost.reading_count, "readings"), (found.lost.roll_up_value_count, "values of roll-ups"))
+    return " and ".join(f"{count} {what}" for count, what in counts if count)
+
+
+def _spell_width(roll_up: policy_pb2.RollUp) -> str:
+    return roll_up.step or spell_duration(roll_up.width_nano)
+
+
+def _is_limited(policy: policy_pb2.Policy) -> bool:
+    return bool(policy.keep_nano) or any(one.keep_nano for one in policy.roll_ups)
