@@ -67,7 +67,13 @@ class BeginLap(Struct, frozen=True):
     lap: int
 
 
-JournalOperation = Append | TruncateFrom | TrimTo | Reset | SetHardState | SetPeers | BeginLap
+class CloseLap(Struct, frozen=True):
+    """Record that no page of this lap is ever written. The record has no effect on a later lap."""
+
+    lap: int
+
+
+JournalOperation = Append | TruncateFrom | TrimTo | Reset | SetHardState | SetPeers | BeginLap | CloseLap
 
 
 class JournalState(Struct, frozen=True):
@@ -106,7 +112,7 @@ def advance(
             return JournalState(
                 state.anchor, state.last, _raise_high(hard_state, state.hard_state.high_index)
             )
-        case SetPeers() | BeginLap():
+        case SetPeers() | BeginLap() | CloseLap():
             return state
 
 

@@ -67,7 +67,7 @@ class NodeJournal(Journal, Protocol):
         """Check the ring's pages on the disk, which `read` does not touch. Any thread. Raises CorruptData."""
 
     def drain_ring(self) -> None:
-        """Commit the ring's pages to the journal behind it, if there are any. Committer's thread."""
+        """Move the ring's pages to the journal behind it, and record there that it has none. Committer's thread."""
 
 
 class BackingJournal(Journal, Protocol):
@@ -75,6 +75,9 @@ class BackingJournal(Journal, Protocol):
 
     def state_and_lap(self) -> tuple[JournalState, int]:
         """Return the state and the lap of the last BeginLap, or 0. Reads no entry. Raises CorruptData."""
+
+    def closed_lap(self) -> int:
+        """Return the lap of the last CloseLap, or 0. Raises CorruptData."""
 
     def reserve(self, size_bytes: int) -> bool:
         """Take the disk space to grow by this much. Return False if the disk refuses."""

@@ -3,6 +3,7 @@
     key               payload (big-endian)
     'e' >Q index      >Q term, then the command
     'f' 'boot'        >Q boot count
+    'f' 'closed'      >Q lap of the ring that an orderly stop left without pages; missing before the first
     'f' 'peers'       per peer, ids ascending: >QQQ member id, boot count, high index
     'f' 'ring'        >Q lap of the ring (ring_journal.py); missing before the first
     'f' 'state'       >QQ anchor, >QQ last, >QQQQ term, vote (0: none), commit index, high index
@@ -32,10 +33,11 @@ from appliance.storage.records import (
 )
 
 BOOT_KEY: Final = b"fboot"
+CLOSED_KEY: Final = b"fclosed"
 PEERS_KEY: Final = b"fpeers"
 LAP_KEY: Final = b"fring"
 STATE_KEY: Final = b"fstate"
-NAMES_BEHIND_ENTRIES: Final = (BOOT_KEY, PEERS_KEY, LAP_KEY, STATE_KEY)
+NAMES_BEHIND_ENTRIES: Final = (BOOT_KEY, CLOSED_KEY, PEERS_KEY, LAP_KEY, STATE_KEY)
 ENTRIES_START: Final = b"e"
 ENTRIES_STOP: Final = b"f"
 
@@ -155,6 +157,14 @@ def encode_lap(lap: int) -> bytes:
 
 def decode_lap(record: bytes | memoryview | None) -> int:
     return _decode_count(LAP_KEY, record, where="journal lap")
+
+
+def encode_closed_lap(lap: int) -> bytes:
+    return encode_record(CLOSED_KEY, _NUMBER.pack(lap))
+
+
+def decode_closed_lap(record: bytes | memoryview | None) -> int:
+    return _decode_count(CLOSED_KEY, record, where="journal closed lap")
 
 
 def _decode_count(key: bytes, record: bytes | memoryview | None, *, where: str) -> int:

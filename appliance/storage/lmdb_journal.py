@@ -24,6 +24,7 @@ from appliance.storage import layout
 from appliance.storage.batch import (
     Append,
     BeginLap,
+    CloseLap,
     JournalOperation,
     JournalState,
     Reset,
@@ -105,6 +106,10 @@ class LmdbJournal:
             state = layout.decode_state(transaction.get(layout.STATE_KEY))
             return state, layout.decode_lap(transaction.get(layout.LAP_KEY))
 
+    def closed_lap(self) -> int:
+        with lmdb_errors("journal"), self._begin() as transaction:
+            return layout.decode_closed_lap(transaction.get(layout.CLOSED_KEY))
+
     def reserve(self, size_bytes: int) -> bool:
         environment = self._environment
         assert environment is not None, "the journal is closed"
@@ -184,6 +189,8 @@ class LmdbJournal:
                 transaction.put(layout.PEERS_KEY, layout.encode_peers(peers))
             case BeginLap(lap):
                 transaction.put(layout.LAP_KEY, layout.encode_lap(lap))
+            case CloseLap(lap):
+                transaction.put(layout.CLOSED_KEY, layout.encode_closed_lap(lap))
 
     def _begin(self) -> _Transaction:
         assert self._environment is not None, "the journal is closed"

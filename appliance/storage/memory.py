@@ -20,6 +20,7 @@ from appliance.storage.batch import (
     LOG_START,
     Append,
     BeginLap,
+    CloseLap,
     JournalOperation,
     JournalState,
     Reset,
@@ -68,6 +69,7 @@ class MemoryDisk:
         self.peers: bytes | None = None
         self.boot_count: bytes | None = None
         self.lap: bytes | None = None
+        self.closed_lap: bytes | None = None
         self.image = StoreImage(LOG_START, {})
         self._decoded: tuple[bytes | None, JournalState] = (None, JournalState())
         self.fail_next_commit = False
@@ -92,6 +94,7 @@ class MemoryDisk:
         other.peers = self.peers
         other.boot_count = self.boot_count
         other.lap = self.lap
+        other.closed_lap = self.closed_lap
         other.image = self.image
         return other
 
@@ -139,6 +142,9 @@ class MemoryJournal:
     def state_and_lap(self) -> tuple[JournalState, int]:
         return self._disk.journal_state(), layout.decode_lap(self._disk.lap)
 
+    def closed_lap(self) -> int:
+        return layout.decode_closed_lap(self._disk.closed_lap)
+
     def reserve(self, size_bytes: int) -> bool:
         return not self._disk.is_full
 
@@ -161,6 +167,7 @@ class MemoryJournal:
             entries = dict(entries)
         peers = self._disk.peers
         lap = self._disk.lap
+        closed_lap = self._disk.closed_lap
         for operation in operations:
             before = state
             state = advance(state, operation, term_at=partial(_term_at, entries))
@@ -177,10 +184,13 @@ class MemoryJournal:
                     peers = layout.encode_peers(remembered)
                 case BeginLap(number):
                     lap = layout.encode_lap(number)
+                case CloseLap(number):
+                    closed_lap = layout.encode_closed_lap(number)
         self._disk.entries = entries
         self._disk.state = layout.encode_state(state)
         self._disk.peers = peers
         self._disk.lap = lap
+        self._disk.closed_lap = closed_lap
 
     def read(self, first_index: int, *, count_max: int, bytes_max: int) -> list[Entry]:
         state = self._disk.journal_state()

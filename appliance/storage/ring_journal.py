@@ -21,6 +21,7 @@ from appliance.model import Entry, HardState, MemberId, PeerMemory, Position
 from appliance.storage.batch import (
     Append,
     BeginLap,
+    CloseLap,
     JournalOperation,
     JournalState,
     SetHardState,
@@ -30,7 +31,14 @@ from appliance.storage.batch import (
 from appliance.storage.journal import BackingJournal, RecoveredJournal
 from appliance.storage.layout import ENTRY_OVERHEAD
 from appliance.storage.records import REBUILD_HINT
-from appliance.storage.ring_pages import RingPage, blank_page, damaged_page, encode_page, pages_of_lap
+from appliance.storage.ring_pages import (
+    RingPage,
+    blank_page,
+    damaged_page,
+    encode_page,
+    is_ring_sound,
+    pages_of_lap,
+)
 
 LAP_ENTRIES_MAX: Final = 1_000
 """The number of entries at which the ring counts as full. It bounds the time of a drain."""
@@ -87,8 +95,26 @@ class RingJournal:
 
         self._may_create_ring = False
         self._commits_until_retry = 0
-        lap = self._empty_lap()
-        contents = ring.read()
+        self._pages_to_blank: list[int] = []
+        self._lap = self._empty_lap()
+        self._has_ring = self._lap.number > 0
+        """False before the first lap, and from the loss of an empty ring until a new one is made."""
+
+        if self._has_ring and backing.closed_lap() == self._lap.number:
+            self._has_ring = self._is_empty_ring_sound()
+        else:
+            self._read_pages()
+
+    def _is_empty_ring_sound(self) -> bool:
+        try:
+            contents = self._ring.read()
+        except CorruptData:
+            return False
+        return is_ring_sound(contents, self._lap.number)
+
+    def _read_pages(self) -> None:
+        lap = self._lap
+        contents = self._ring.read()
         if lap.number and not contents:
             raise CorruptData("journal/ring", f"is missing; {REBUILD_HINT}")
         pages, self._pages_to_blank = pages_of_lap(contents, lap.number)
@@ -112,7 +138,7 @@ class RingJournal:
 
     def begin_boot(self) -> int:
         boot_count = self._backing.begin_boot()
-        if self._lap.number and not self._owns_lap:
+        if self._has_ring and not self._owns_lap:
             # The node will acknowledge the entries that it found, so they must be durable.
             self.commit(())
         return boot_count
@@ -121,8 +147,10 @@ class RingJournal:
         self._may_create_ring = True
 
     def drain_ring(self) -> None:
-        if self._lap.page_count:
-            self._commit(None, ())
+        if self._owns_lap:
+            self._commit(None, [CloseLap(self._lap.number + 1)])
+            # Only a process that began a lap writes its pages. So the next page follows a commit that ends this lap.
+            self._owns_lap = False
 
     def commit(self, operations: Sequence[JournalOperation]) -> None:
         self._commit(_as_page(self._lap, operations) if self._may_add_page(self._lap) else None, operations)
@@ -187,7 +215,8 @@ class RingJournal:
 
     def _drain(self, lap: _Lap, operations: Sequence[JournalOperation]) -> None:
         """Commit the ring's content and the operations to the backing journal, and begin the next lap with them."""
-        if lap.number or self._try_to_create_ring():
+        self._has_ring = self._has_ring or self._try_to_create_ring()
+        if self._has_ring:
             self._backing.commit([*_operations_of(lap), *operations, BeginLap(lap.number + 1)])
             self._owns_lap = True
             # A bad sector that a later torn write did not reach would look like damage. No page counts at this moment.

@@ -92,14 +92,12 @@ def pages_of_lap(contents: Sequence[bytes], lap: int) -> tuple[list[RingPage], l
     pages: list[RingPage] = []
     with_bad_sector: list[int] = []
     for number, content in enumerate(contents):
-        sectors = [_decode_sector(number, sector, content) for sector in range(_SECTOR_COUNT)]
+        sectors = _decode_sectors(number, content)
         laps = {sector.lap for sector in sectors if sector is not None}
         if any(sector is None for sector in sectors):
             with_bad_sector.append(number)
         if max(laps, default=0) > lap:
-            raise damaged_page(
-                number, f"is of lap {max(laps)}, but data.mdb ends in lap {lap} and has lost commits"
-            )
+            raise _lost_commits(number, max(laps), lap)
         if not lap:
             continue
         if number > len(pages):
@@ -110,6 +108,22 @@ def pages_of_lap(contents: Sequence[bytes], lap: int) -> tuple[list[RingPage], l
         elif laps <= {lap}:
             raise damaged_page(number, "has a wrong checksum, and may have been acknowledged")
     return pages, with_bad_sector
+
+
+def is_ring_sound(contents: Sequence[bytes], closed_lap: int) -> bool:
+    """Return whether a ring in which no page counts has all its sectors. Raises CorruptData if a page should count."""
+    is_sound = bool(contents)
+    for number, content in enumerate(contents):
+        for sector in _decode_sectors(number, content):
+            if sector is None:
+                is_sound = False
+            elif sector.lap >= closed_lap:
+                raise _lost_commits(number, sector.lap, closed_lap)
+    return is_sound
+
+
+def _lost_commits(number: int, found_lap: int, lap: int) -> CorruptData:
+    return damaged_page(number, f"is of lap {found_lap}, but data.mdb ends in lap {lap} and has lost commits")
 
 
 def damaged_page(number: int, problem: str) -> CorruptData:
@@ -123,6 +137,10 @@ def _where(number: int) -> str:
 
 def _key(number: int, sector: int) -> bytes:
     return b"ring" + _U16.pack(number) + bytes([sector])
+
+
+def _decode_sectors(number: int, content: bytes) -> list[_Sector | None]:
+    return [_decode_sector(number, sector, content) for sector in range(_SECTOR_COUNT)]
 
 
 def _decode_sector(number: int, sector: int, content: bytes) -> _Sector | None:

@@ -194,7 +194,7 @@ def test_an_empty_directory_of_a_known_member_does_not_vote(cluster: Cluster) ->
     assert_does_not_vote(cluster, node)
 
 
-def test_an_orderly_stop_leaves_no_entry_in_the_ring(make_cluster: Callable[..., Cluster]) -> None:
+def test_an_orderly_stop_leaves_nothing_that_counts_in_the_ring(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(size=1)
     cluster.start()
     (node,) = cluster
@@ -207,3 +207,7 @@ def test_an_orderly_stop_leaves_no_entry_in_the_ring(make_cluster: Callable[...,
     wait_for("a page of the ring", has_page, timeout_s=60)
     assert node.terminate() == 0
     assert not entries_in_ring(node)
+    ring.write_bytes(bytes(ring.stat().st_size))
+    node.start()
+    node.wait_serving()
+    assert key_of(node.channel, "mark").value == MARK

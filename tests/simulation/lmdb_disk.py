@@ -152,6 +152,9 @@ class _Journal:
     def state_and_lap(self) -> tuple[JournalState, int]:
         return self._lmdb.state_and_lap()
 
+    def closed_lap(self) -> int:
+        return self._lmdb.closed_lap()
+
     def is_sweeping(self) -> bool:
         """Return False, as in memory: the course of a seed must not depend on the disk's form."""
         return False

@@ -480,6 +480,70 @@ def test_a_drained_ring_holds_nothing_that_counts(card: Card) -> None:
     assert card.reopen(lambda: card.put_page(1, bytes(RING_PAGE_BYTES))) == card.log
 
 
+def test_the_closed_lap_has_golden_bytes() -> None:
+    record = bytes.fromhex("01 d3c1cf36 0000000000000007")
+    assert (layout.CLOSED_KEY, layout.encode_closed_lap(7)) == (b"fclosed", record)
+    assert layout.decode_closed_lap(record) == 7
+
+
+SPOILS: dict[str, Callable[[Card], object]] = {
+    "first page zeroed": lambda card: card.put_page(0, bytes(RING_PAGE_BYTES)),
+    "all zeroed": lambda card: card.ring.write_bytes(bytes(FILE_BYTES)),
+    "cut short": lambda card: os.truncate(card.ring, 100),
+    "missing": lambda card: card.ring.unlink(),
+}
+
+
+@pytest.mark.parametrize("spoil", SPOILS.values(), ids=SPOILS)
+def test_damage_to_the_ring_after_an_orderly_stop_costs_nothing(
+    card: Card, spoil: Callable[[Card], object]
+) -> None:
+    card.journal.drain_ring()
+    assert card.reopen(lambda: spoil(card)) == card.log
+    # The power may fail at any step of the next start.
+    card.journal.begin_boot()
+    card.append()
+    assert card.reopen() == card.log
+    card.journal.allow_ring()
+    card.journal.commit(())
+    assert card.reopen() == card.log
+    card.journal.begin_boot()
+    assert card.writes(card.append) == "ring"
+    assert card.reopen() == card.log
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_page_that_follows_an_orderly_stop_is_protected_again(card: Card, is_restarted: bool) -> None:
+    card.journal.drain_ring()
+    if is_restarted:
+        card.reopen()
+    assert [card.writes(card.append) for _ in range(2)] == ["data.mdb", "ring"]
+    with pytest.raises(CorruptData, match="page 0: has a wrong checksum"):
+        card.reopen(lambda: card.put_page(0, bytes(RING_PAGE_BYTES)))
+
+
+def test_a_release_that_ignores_the_closed_lap_ends_it_too(
+    card: Card, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    card.journal.drain_ring()
+    with monkeypatch.context() as older:
+        older.setattr(LmdbJournal, "closed_lap", lambda _: 0)
+        card.reopen()
+        card.journal.begin_boot()
+        assert card.writes(card.append) == "ring"
+    assert card.reopen() == card.log
+    with pytest.raises(CorruptData, match="page 0: has a wrong checksum"):
+        card.reopen(lambda: card.put_page(0, bytes(RING_PAGE_BYTES)))
+
+
+def test_an_lmdb_that_fell_back_to_an_orderly_stop_is_damage(card: Card) -> None:
+    card.journal.drain_ring()
+    stopped = card.lmdb.read_bytes()
+    card.append(2)
+    with pytest.raises(CorruptData, match="has lost commits"):
+        card.reopen(lambda: card.lmdb.write_bytes(stopped))
+
+
 def test_the_directory_keeps_format_1_until_the_ring_is_allowed(tmp_path: Path) -> None:
     card = Card(tmp_path / "data")
     card.journal.begin_boot()
