@@ -215,6 +215,7 @@ class NodeCore:
             with_names=self._with_names,
             wall_ns=lambda: self.housekeeping.clocks.entry_time_ns(),  # noqa: PLW0108 - the same
             is_time_known=lambda: self.housekeeping.clocks.is_time_known,
+            synchronized_for_ns=self.cluster_clock.synchronized_for_ns,
         )
 
     def _with_names(self, operation: command_pb2.Operation) -> command_pb2.Operation | None:

@@ -29,6 +29,7 @@ from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, ca
 from appliance.node.reads.watches import Watches
 from appliance.node.recovery.backup_file import encode_backup
 from appliance.node.recovery.stored_backup import NewestReading, backup_with_log, newest_reading, replay
+from appliance.node.retention.lag import lag_problem
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.arrival_reports import ArrivalReports
 from appliance.node.status.arrivals import Arrivals
@@ -464,7 +465,7 @@ class Node:
         return found
 
     def retention_doubt(self) -> str:
-        return self._core.housekeeping.retention.doubt
+        return lag_problem(self._core)
 
     def commit_busy_ns(self) -> int:
         """Return the time that the running commit has taken, for the watchdog. 0 if none is running."""

@@ -22,6 +22,7 @@ from appliance.state.configuration import CONFIGURATION_KEY, decode_record, enco
 from appliance.state.layouts import (
     DELETES_KEY,
     FEATURES_KEY,
+    RETENTION_KEY,
     STATE_KEY,
     TIMES_KEY,
     Meta,
@@ -32,6 +33,7 @@ from appliance.state.layouts import (
     decode_meta,
     decode_outcome,
     decode_producer,
+    decode_retention,
     decode_times,
     encode_deletes,
     encode_features,
@@ -40,10 +42,12 @@ from appliance.state.layouts import (
     encode_meta,
     encode_outcome,
     encode_producer,
+    encode_retention,
     encode_times,
 )
 from appliance.state.producers import Producer
 from appliance.state.results import EntryOutcome, KeyRecord, StateOptions
+from appliance.state.retention.clock import RetentionClock
 from appliance.state.tables import Tables
 from appliance.storage.store import Record, StoreBatch, StoreReader
 from appliance.tsdb.compaction.flush import SeriesCapture
@@ -52,6 +56,7 @@ from appliance.tsdb.format.deleted_series import gone_record
 from appliance.tsdb.format.ids import decode_id, encode_id
 from appliance.tsdb.format.load import load_series
 from appliance.tsdb.format.texts import load_last_texts
+from appliance.tsdb.series.stats import LAST_TIME
 from appliance.util.capture import Capture, sorted_in_runs
 
 
@@ -193,6 +198,9 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
         puts.append(("meta", FEATURES_KEY, encode_features(tables.feature_level)))
     if tables.feature_level >= features.LOG_TIMES:
         puts.append(("meta", TIMES_KEY, encode_times(tables.times)))
+    # Also below its feature level, so that no restart during an upgrade confirms a clock. Earlier versions ignore it.
+    if tables.retention.clock.time_ns:
+        puts.append(("meta", RETENTION_KEY, encode_retention(tables.retention.clock)))
     if counters := series.delete_counts.stored():
         puts.append(("meta", DELETES_KEY, encode_deletes(counters)))
     policy_puts, policy_deletes = tables.retention.policies.take_changes()
@@ -283,6 +291,18 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     tables.series.load(loaded.columns, loaded.keys, loaded.extras, has_stats=loaded.has_stats)
     tables.origins.load(loaded.origins)
     tables.series.last_texts.load(load_last_texts(reader, loaded.columns))
+    record = reader.get("meta", RETENTION_KEY)
+    tables.retention.clock = _first_retention_clock(tables) if record is None else decode_retention(record)
+
+
+def _first_retention_clock(tables: Tables) -> RetentionClock:
+    """Return the clock for the store of an earlier version. The clock of this start may be wrong, so it is not asked.
+
+    Below features.LOG_TIMES, the newest reading stands in for the newest entry.
+    """
+    stats = tables.series.stats
+    newest_ns = int(stats.array[LAST_TIME][: stats.count].max(initial=0))
+    return RetentionClock(tables.times.last_ns or newest_ns)
 
 
 def read_outcome(reader: StoreReader, index: int) -> EntryOutcome:

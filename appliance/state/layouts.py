@@ -8,6 +8,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
                'features'                     >H feature level; no record: 1
                'deletes'                      32 >Q counters of deleted spans; no record: all 0
                'times'                        >qq time of the newest entry, highest time; no record: both 0
+               'retention'                    >q?qq time, is in use, lag on probation, its running time
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address
     producers  producer id                    >QQHB highest, used, details, has results; 129 bytes of bits;
                                               details indexes >Q, then fingerprints >I, then results >Q
@@ -34,6 +35,7 @@ from appliance.model import Member, MemberId
 from appliance.state.log_times import LogTimes
 from appliance.state.producers import DETAILS_MAX, Producer
 from appliance.state.results import EntryOutcome, KeyChange, KeyRecord
+from appliance.state.retention.clock import RetentionClock
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.tsdb.format.ids import decode_id
 from appliance.tsdb.series.delete_counts import COUNTERS
@@ -42,6 +44,7 @@ STATE_KEY: Final = b"state"
 FEATURES_KEY: Final = b"features"
 DELETES_KEY: Final = b"deletes"
 TIMES_KEY: Final = b"times"
+RETENTION_KEY: Final = b"retention"
 
 _FORMAT: Final = bytes([FORMAT])
 _META: Final = struct.Struct(">QQQQ")
@@ -55,6 +58,7 @@ _PRODUCER_WITH_SUBJECTS: Final = 2
 _LEVEL: Final = struct.Struct(">H")
 _DELETE_COUNT: Final = struct.Struct(">Q")
 _TIMES: Final = struct.Struct(">qq")
+_RETENTION: Final = struct.Struct(">q?qq")
 _ORDINAL: Final = struct.Struct(">I")
 
 _BITS_BYTES: Final = limits.PRODUCER_WINDOW // 8 + 1
@@ -114,6 +118,14 @@ def encode_times(times: LogTimes) -> bytes:
 
 def decode_times(record: bytes) -> LogTimes:
     return decode("meta", TIMES_KEY, record, lambda cursor: LogTimes(*cursor.unpack(_TIMES)))
+
+
+def encode_retention(clock: RetentionClock) -> bytes:
+    return _FORMAT + _RETENTION.pack(*clock)
+
+
+def decode_retention(record: bytes) -> RetentionClock:
+    return decode("meta", RETENTION_KEY, record, lambda cursor: RetentionClock(*cursor.unpack(_RETENTION)))
 
 
 def encode_member(member: Member) -> bytes:

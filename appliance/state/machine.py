@@ -43,6 +43,7 @@ from appliance.state.producers import check_sequence
 from appliance.state.reading_writes import ReadingWrites, Writer
 from appliance.state.reads import StateReads
 from appliance.state.results import Applied, EntryOutcome, KeyChange, OperationResult, StateOptions
+from appliance.state.retention.clock import RetentionClock, RunningTime
 from appliance.state.retention.policies import RETENTION_KINDS
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
@@ -91,6 +92,7 @@ class StateMachine(StateReads):
             "delete_listed_series": self._delete_listed_series,
             "delete_readings": self._delete_readings,
             "found": self._found,
+            "confirm_time": self._confirm_time,
             "change_settings": self._change_settings,
             "change_corrections": self._change_corrections,
             **dict.fromkeys(ACCESS_KINDS, self._change_access),
@@ -147,6 +149,8 @@ class StateMachine(StateReads):
         tables.elapsed_ns = min(tables.elapsed_ns + message.elapsed_nano, ELAPSED_MAX)
         self._now = Now(tables.elapsed_ns, message.time_unix_nano)
         tables.times.note_entry(message.time_unix_nano)
+        running = RunningTime(message.running_nano or message.elapsed_nano, message.synchronized_nano)
+        tables.retention.clock = tables.retention.clock_after(message.time_unix_nano, running)
         tables.series.present.begin_entry(message.time_unix_nano)
         plain = OperationResult(Verdict.APPLIED, index, term)
         results: list[OperationResult] = []
@@ -497,6 +501,12 @@ class StateMachine(StateReads):
             self._tables.alarms.series_deleted(sensors, self._now)
         return self._took_effect()
 
+    def _confirm_time(self, operation: command_pb2.Operation) -> OperationResult:
+        retention = self._tables.retention
+        time_ns = min(operation.confirm_time.time_unix_nano, self._now.unix_ns)
+        retention.clock = retention.clock.confirmed(time_ns)
+        return self._took_effect()
+
     def _change_access(self, operation: command_pb2.Operation) -> OperationResult:
         self._tables.access.apply(operation, elapsed_ns=self._tables.elapsed_ns)
         return self._took_effect()
@@ -538,6 +548,9 @@ class StateMachine(StateReads):
             # Each node remembers the entries since its own start.
             self._tables.times = LogTimes()
             self._tables.times.note_entry(self._now.unix_ns)
+        if level_before < features.RETENTION_CLOCK <= level:
+            # Until now each node has kept its own.
+            self._tables.retention.clock = RetentionClock(operation.raise_feature_level.retention_unix_nano)
         if level_before < features.SERIES_FEEDS <= level and self._tables.series.count:
             self._tables.descriptions.feeds.begin(self._tables.series.next_ref)
         return self._took_effect()

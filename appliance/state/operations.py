@@ -11,9 +11,11 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from appliance import features
 from appliance.errors import Fatal
 from appliance.model import Member
 from appliance.state.configuration import from_member
+from appliance.state.retention.clock import NOT_MEASURED, RunningTime
 from appliance.tsdb.encoding.columns import decode_columns, encode_columns
 from raftberry.internal.v1 import command_pb2
 
@@ -39,7 +41,11 @@ __all__ = [
 
 
 def encode_command(
-    operations: Iterable[command_pb2.Operation], *, time_unix_nano: int, elapsed_nano: int
+    operations: Iterable[command_pb2.Operation],
+    *,
+    time_unix_nano: int,
+    elapsed_nano: int,
+    running: RunningTime = NOT_MEASURED,
 ) -> bytes:
     """Return the bytes of a regular entry, without PySyncObj's type byte."""
     command = command_pb2.Command(
@@ -47,6 +53,8 @@ def encode_command(
         time_unix_nano=time_unix_nano,
         elapsed_nano=elapsed_nano,
         operations=operations,
+        running_nano=running.total_ns,
+        synchronized_nano=running.synchronized_ns,
     )
     return command.SerializeToString()
 
@@ -148,8 +156,12 @@ def verify_state() -> command_pb2.Operation:
     return command_pb2.Operation(verify_state=command_pb2.VerifyState())
 
 
-def raise_feature_level(level: int) -> command_pb2.Operation:
-    return command_pb2.Operation(raise_feature_level=command_pb2.RaiseFeatureLevel(level=level))
+def raise_feature_level(level: int, retention_ns: int = 0) -> command_pb2.Operation:
+    """Return an operation that raises the level. retention_ns: the time that retention uses on the leader."""
+    raised = command_pb2.RaiseFeatureLevel(level=level)
+    if level >= features.RETENTION_CLOCK:
+        raised.retention_unix_nano = retention_ns
+    return command_pb2.Operation(raise_feature_level=raised)
 
 
 def found_cluster(members: Iterable[Member]) -> command_pb2.Operation:

@@ -39,6 +39,7 @@ class Telling:
 
 
 TOLD: Final[Mapping[str, Telling]] = {
+    "retention_held": Telling("retention is no longer held", by_leader=True),
     "spool_damaged": Telling("its spool no longer reports damage"),
     "spool_failed": Telling("its spool works again"),
     "spool_full": Telling("its spool has space again"),

@@ -88,9 +88,11 @@ class ClusterClock:
 
         self.source = TimeSource.PROVISIONAL
         self.own = MemberClock(clock.wall_ns() - clock.monotonic_ns(), False, False)
-        self.jump_ns = 0
-        self.jumped_ns: int | None = None
-        """The size and the moment of the last jump of this machine's clock."""
+        self._jumped_ns: int | None = None
+        """The moment of the last jump of this machine's clock."""
+
+        self._synchronized_ns = 0
+        """The moment since which the cluster's time is synchronised, if it is, and has not jumped."""
 
         self.log_time_ns = 0
         self._log_index = 0
@@ -123,6 +125,10 @@ class ClusterClock:
     @property
     def is_synchronized(self) -> bool:
         return self.source in (TimeSource.OWN_CLOCK, TimeSource.OTHER_CLOCK)
+
+    def synchronized_for_ns(self) -> int:
+        """Return for how long the time has been synchronised without a jump, as of the last call of `wall_ns`."""
+        return self._clock.monotonic_ns() - self._synchronized_ns if self.is_synchronized else 0
 
     def clocks(self) -> dict[MemberId, MemberClock]:
         """Return this node's clock, and those of the members that were heard lately."""
@@ -199,12 +205,11 @@ class ClusterClock:
         now_ns = self._watched_ns = self._clock.monotonic_ns()
         offset_ns = wall_ns - now_ns
         if not agree(offset_ns, self.own.offset_ns):
-            self.jump_ns = offset_ns - self.own.offset_ns
-            self.jumped_ns = now_ns
+            self._jumped_ns = now_ns
             if self._answer is not None and not self._answer.sample.HasField("cluster_unix_nano"):
                 # An earlier version answers with a correction of the clock as it was.
                 self._answer = None
-        is_unsteady = self.jumped_ns is not None and now_ns - self.jumped_ns < UNSTEADY_NS
+        is_unsteady = self._jumped_ns is not None and now_ns - self._jumped_ns < UNSTEADY_NS
         self.own = MemberClock(offset_ns, bool(self._is_synchronized()), is_unsteady)
         self._provisional_ns = max(self._provisional_ns, offset_ns)
         if self._answer is not None and now_ns - self._answer.monotonic_ns <= SAMPLE_AGE_MAX_NS:
@@ -268,11 +273,13 @@ class ClusterClock:
             self.source = TimeSource.CARRIED
 
     def _take_own(self) -> None:
+        self._take(TimeSource.OWN_CLOCK, self.own.offset_ns)
         self._offset_ns = self.own.offset_ns
-        self._take(TimeSource.OWN_CLOCK, self._offset_ns)
 
     def _take(self, source: TimeSource, offset_ns: int) -> None:
         """Take a time. One that is a little behind was only delayed on its way, and sets nothing back."""
+        if not (self.is_synchronized and agree(offset_ns, self._offset_ns)):
+            self._synchronized_ns = self._clock.monotonic_ns()
         self.source = source
         self._was_synchronized |= self.is_synchronized
         if offset_ns > self._offset_ns or not agree(offset_ns, self._offset_ns):

@@ -1,4 +1,4 @@
-"""Sentences about the members' clocks: which are off, and why retention must wait.
+"""Sentences about the members' clocks that are off.
 
 Invariant: a clock is judged by the cluster's time, and the owner is told to set it only if a synchronised clock
 contradicts it. Loop thread only.
@@ -9,17 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from appliance.limits import CLOCK_AGREEMENT_NS, CLOCK_EARLIEST_UNIX_NANO
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Member, MemberId
-from appliance.node.clocks.cluster_clock import UNSTEADY_NS, ClusterClock, MemberClock, TimeSource, agree
+from appliance.node.clocks.cluster_clock import ClusterClock, MemberClock, TimeSource, agree
 from appliance.node.status.status import Problem
 from appliance.state.alarms.texts import duration_text
 from appliance.times.nanoseconds import SECOND_NS
-
-HOLD_AFTER_JUMP_NS: Final = UNSTEADY_NS
-HOLD_AFTER_JUMP_ALONE_NS: Final = 24 * HOLD_AFTER_JUMP_NS
-"""Wait after a clock jump in a cluster of one node. No other clock can contradict it, so the operator gets a day to
-see the problem."""
 
 _MINUTE_NS: Final = 60 * SECOND_NS
 _DAY_NS: Final = 24 * 60 * _MINUTE_NS
@@ -79,30 +74,3 @@ def clock_problems(
     for member, text in clock_faults(time, members).items():
         if text and (is_leader or member == own):
             yield Problem("clock_off", text, node=members[member].name)
-
-
-def retention_doubt(time: ClusterClock, members: Mapping[MemberId, Member]) -> str:
-    """Return why nothing may be deleted because of its age now. Empty if it may."""
-    if time.wall_ns() < CLOCK_EARLIEST_UNIX_NANO:
-        return "this node's clock is not set"
-    voters = [member for member in members.values() if member.is_voter]
-    hold_ns = HOLD_AFTER_JUMP_ALONE_NS if len(voters) <= 1 else HOLD_AFTER_JUMP_NS
-    if time.jumped_ns is not None and time.monotonic_ns() - time.jumped_ns < hold_ns:
-        hours = hold_ns // HOLD_AFTER_JUMP_NS
-        return f"this node's clock jumped by {time.jump_ns // SECOND_NS:,} s less than {hours} h ago"
-    clocks = time.clocks()
-    if off := sorted(
-        members[member].name
-        for member, clock in clocks.items()
-        if member in members and not agree(clock.offset_ns, time.offset_ns)
-    ):
-        return f"not all clocks are within {CLOCK_AGREEMENT_NS // SECOND_NS} s of the cluster's time ({', '.join(off)})"
-    faults = {
-        voter.name: "not heard" if clock is None else "jumped lately"
-        for voter in voters
-        if (clock := clocks.get(voter.member_id)) is None or clock.is_unsteady
-    }
-    if 2 * (len(voters) - len(faults)) > len(voters):
-        return ""
-    told = "; ".join(f"{name}: {fault}" for name, fault in sorted(faults.items()))
-    return f"no majority of the voters' clocks agrees within {CLOCK_AGREEMENT_NS // SECOND_NS} s ({told})"

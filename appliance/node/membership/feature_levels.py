@@ -13,6 +13,7 @@ from appliance import features
 from appliance.errors import ConditionFailed
 from appliance.model import MemberId
 from appliance.node.parts import NodeParts
+from appliance.node.retention.lag import retention_now_ns
 from appliance.state.alarms.rules import LATER_TARGET_KINDS
 from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1 import command_pb2, peer_pb2
@@ -136,7 +137,7 @@ class Levels:
         proposed = (node.engine.term, common)
         if common > node.state.feature_level and self._proposed != proposed:
             self._proposed = proposed
-            node.writes.propose_own([raise_feature_level(common)])
+            node.writes.propose_own([raise_feature_level(common, retention_now_ns(node))])
 
     def _common(self) -> int:
         """Return the highest level that all members know, or FIRST as long as one of them has not said its own."""

@@ -1,6 +1,6 @@
 """The leader's part of retention: it finds readings that are too old, or too many, and proposes to drop them.
 
-Invariant: while clocks are in doubt, no readings are dropped because of their age. One proposal is pending at a time,
+Invariant: the age of readings is judged by retention's own time (lag.py). One proposal is pending at a time,
 and one turn of the loop examines SERIES_AT_ONCE series. The log decides each proposal, so a new leader simply starts
 its search again. An idle cluster writes nothing, because a search that finds nothing proposes nothing.
 
@@ -15,9 +15,11 @@ from collections.abc import Iterator
 from enum import Enum, auto
 from typing import Final
 
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Verdict
 from appliance.names.roll_ups import format_width
 from appliance.node.parts import NodeParts
+from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.node.retention.roll_ups import RollUpJob, RollUpPhase, compute, prepare
 from appliance.node.retention.zone_rules import amended
@@ -107,22 +109,17 @@ class RetentionKeeper:
         self._job: RollUpJob | None = None
         self._generation = 0
         self.refusals = RollUpRefusals(node.clock)
-        self.doubt = ""
-        """Reason why nothing is dropped because of its age or rolled up now. Empty if it may be, or without a
-        policy."""
 
-    def cycle(self, doubt: str) -> None:
-        """Do the next step. doubt: the result of `retention_doubt` for the present members."""
+    def cycle(self) -> None:
+        """Do the next step."""
         node = self._node
-        self.doubt = doubt if node.state.retention.policies.policies else ""
         if not node.engine.has_committed_in_term or node.writes.is_held:
             self._forget()
             return
         if self.is_waiting:
             return
-        if self.doubt:
-            self._drops = []
         if len(self._drops) >= DROPS_PER_ENTRY or (self._drops and self._names is None):
+            self._log_drops(self._drops[:DROPS_PER_ENTRY])
             self._drops = self._propose_drops(self._drops)
         elif self._oldest:
             self._oldest = self._propose_drops(self._oldest)
@@ -130,7 +127,7 @@ class RetentionKeeper:
             self._go_on_rolling()
         elif self._space.wants_less() and not self._is_paused():
             self._drop_oldest()
-        elif self._zones and not doubt:
+        elif self._zones and node.cluster_clock.wall_ns() >= CLOCK_EARLIEST_UNIX_NANO:
             self._look_at_zone(self._zones.pop(), node.cluster_clock.wall_ns())
         elif self._names is not None:
             self._look_on()
@@ -175,22 +172,21 @@ class RetentionKeeper:
 
     def _look_on(self) -> None:
         assert self._names is not None
-        if self.doubt:
-            self._forget()
-            return
-        now = self._node.cluster_clock.wall_ns()
+        # A window that is rolled up too early is computed again, so roll-ups need not wait for retention's time.
+        limit_ns = self._node.cluster_clock.wall_ns() - ROLL_UP_DELAY_NS
+        now = retention_now_ns(self._node)
         for _ in range(SERIES_AT_ONCE):
             key = next(self._names, None)
             if key is None:
                 self._names = None
                 break
-            self._look_at(key, now)
+            self._look_at(key, now, limit_ns)
             if len(self._drops) >= DROPS_PER_ENTRY or len(self._rolling) >= ROLL_UPS_AT_ONCE:
                 break
         if self._rolling and (self._names is None or len(self._rolling) >= ROLL_UPS_AT_ONCE):
             names = self._rolling
             self._rolling = []
-            self._job = RollUpJob(names, now - ROLL_UP_DELAY_NS)
+            self._job = RollUpJob(names, limit_ns, now)
             self._propose([mark_roll_ups(names)])
             return
         self._node.request_wake()
@@ -201,7 +197,7 @@ class RetentionKeeper:
             self._propose([set_zone(zone, replaces=True)])
         self._node.request_wake()
 
-    def _look_at(self, key: SeriesKey, now: int) -> None:
+    def _look_at(self, key: SeriesKey, now: int, limit_ns: int) -> None:
         state = self._node.state
         name = names_of(key)
         series = state.find_series(*name, is_text=is_text_key(key))
@@ -209,7 +205,7 @@ class RetentionKeeper:
         if series is None or policy is None or series.value_type is None:
             return
         width = state.retention.policies.rolled_from(name[1])[1]
-        if width is None and not series.is_text and self._can_roll_up(series, policy, now - ROLL_UP_DELAY_NS):
+        if width is None and not series.is_text and self._can_roll_up(series, policy, limit_ns):
             self._rolling.append(name)
         keep_ns = policy.keep_ns_of(width)
         if keep_ns:
@@ -219,6 +215,12 @@ class RetentionKeeper:
                 width is not None or series.first_time < state.retention.droppable_before(series)
             ):
                 self._drops.append(Drop(*name, before, series.is_text))
+
+    def _log_drops(self, drops: list[Drop]) -> None:
+        """Log the drops of one entry. Series that share a time share a line, which spares the SD card."""
+        for before in sorted({drop.before for drop in drops}):
+            names = [f"{drop.sensor}/{drop.metric}" for drop in drops if drop.before == before]
+            log.info("dropping readings by policy: before=%s series=%s", format_time(before), names)
 
     # roll-ups --------------------------------------------------------------------------------------------
 

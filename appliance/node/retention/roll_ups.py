@@ -82,6 +82,8 @@ class RollUpJob:
 
     names: list[tuple[str, str]]
     limit_ns: int
+    retention_ns: int = TIME_MAX
+    """The time by which windows are too old to be kept."""
     phase: RollUpPhase = RollUpPhase.MARKING
     results: list[command_pb2.Operation] = field(default_factory=list)
     again: list[tuple[str, str]] = field(default_factory=list)
@@ -165,12 +167,12 @@ def prepare(job: RollUpJob, state: StateMachine, store: Store, refusals: RollUpR
         for roll_up in policy.roll_ups:
             job.widths[width_key(roll_up.width)] = roll_up.width
             is_refused = refusals.holds(RollUpName(*name, format_width(roll_up.width)))
-            if not is_refused and (one := _prepare(state, series, roll_up, job.limit_ns)):
+            if not is_refused and (one := _prepare(state, series, roll_up, job)):
                 prepared.append(one)
     return prepared
 
 
-def _prepare(state: StateMachine, series: Series, roll_up: RollUp, limit_ns: int) -> Prepared | None:
+def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJob) -> Prepared | None:
     """Capture one width of a series. Return None if it is not marked, or no window is due."""
     sensor, metric = series.names
     width = roll_up.width
@@ -183,9 +185,10 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, limit_ns: int
         if (found := state.find_series(sensor, roll_up_metric(metric, width, figure)))
     }
     windows = state.retention.policies.zones.windows_of(width)
-    end = windows.begin_of(limit_ns)
+    end = windows.begin_of(job.limit_ns)
     if roll_up.keep_ns:
-        start = max(start, _kept_from(windows, written.get(Aggregation.COUNT), roll_up.keep_ns, end))
+        oldest = min(end, job.retention_ns) - roll_up.keep_ns
+        start = max(start, _kept_from(windows, written.get(Aggregation.COUNT), oldest, end))
     if start >= end:
         return None
     rolled = command_pb2.RollUpReadings(
@@ -216,10 +219,10 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, limit_ns: int
     return one
 
 
-def _kept_from(windows: RollUpWindows, counts: Series | None, keep_ns: int, end: int) -> int:
+def _kept_from(windows: RollUpWindows, counts: Series | None, oldest: int, end: int) -> int:
     """Return the window before which new ones would be dropped at once. It is the last window at the latest."""
     dropped_before = counts.dropped_before if counts is not None else TIME_MIN
-    return windows.begin_of(min(max(end - keep_ns, first_whole(windows, dropped_before)), end - 1))
+    return windows.begin_of(min(max(oldest, first_whole(windows, dropped_before)), end - 1))
 
 
 def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operation]:

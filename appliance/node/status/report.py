@@ -10,6 +10,7 @@ from appliance.model import MemberId, Role, hex_id
 from appliance.node.clocks.problems import clock_problems
 from appliance.node.core import NodeCore
 from appliance.node.reads.watches import Watches
+from appliance.node.retention.lag import lag_problem
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.device_problems import device_problems
 from appliance.node.status.origin_problems import OriginProblems
@@ -153,11 +154,8 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     yield from clock_problems(
         core.cluster_clock, core.me.member_id, core.members, is_leader=core.role is Role.LEADER
     )
-    if doubt := house.retention.doubt:
-        yield Problem(
-            "retention_held",
-            f"retention is held: {doubt}; nothing is dropped by age or rolled up until the clocks agree",
-        )
+    if core.role is Role.LEADER and (lag := lag_problem(core)):
+        yield Problem("retention_held", f"retention is held: {lag}")
     yield Problem("roll_up_refused", house.retention.refusals.problem())
     yield from running.series_problems.problems(core.state)
     yield from running.origin_problems.problems(core.state.origins, core.clock.monotonic_ns())

@@ -10,7 +10,6 @@ from __future__ import annotations
 from appliance.errors import OutOfSpace, Overloaded
 from appliance.model import MemberId, Position
 from appliance.node.clocks.exchange import ClockExchange
-from appliance.node.clocks.problems import retention_doubt
 from appliance.node.disk_space import DISK_KEY
 from appliance.node.integrity.scrub import Scrub
 from appliance.node.parts import NodeParts
@@ -101,7 +100,7 @@ class Housekeeping:
         self.space.waits_for_compaction = (
             self.checkpoints.compactions.is_active or self.checkpoints.has_drop_pending
         )
-        self.retention.cycle(self._clock_doubt())
+        self.retention.cycle()
         self._judge_space()
 
     def _own_records(self) -> list[Record]:
@@ -126,16 +125,6 @@ class Housekeeping:
         node = self._node
         lacks_majority = node.engine.is_leader and self.members_with_space.lacks_majority(node.members)
         return self.space.is_quota_full or self.space.disk.is_full, lacks_majority, needs_drop
-
-    def _clock_doubt(self) -> str:
-        """Return why the clocks are in doubt.
-
-        Empty on followers and without retention policies, where it does not matter.
-        """
-        node = self._node
-        if not node.engine.is_leader or not node.state.retention.policies.policies:
-            return ""
-        return retention_doubt(node.cluster_clock, node.members)
 
     def heard_sample(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
         self.members_with_space.heard(member, sample)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from appliance.limits import BATCH_BYTES_TARGET, ENTRY_OPERATIONS_MAX, KIB
 from appliance.state.entry import encode_entry
 from appliance.state.operations import encode_command
+from appliance.state.retention.clock import NOT_MEASURED, RunningTime
 from appliance.tsdb.encoding.series_keys import varint
 
 BULK_BYTES = 2 * KIB
@@ -40,7 +41,14 @@ class NextEntry:
         self._parts.append(_OPERATION_TAG + varint(len(operation)) + operation)
         self._size += len(operation)
 
-    def encode(self, *, time_unix_nano: int, elapsed_ns: int, may_deflate: bool = False) -> bytes:
+    def encode(
+        self,
+        *,
+        time_unix_nano: int,
+        elapsed_ns: int,
+        running: RunningTime = NOT_MEASURED,
+        may_deflate: bool = False,
+    ) -> bytes:
         """Return the entry, with PySyncObj's type byte."""
-        header = encode_command((), time_unix_nano=time_unix_nano, elapsed_nano=elapsed_ns)
+        header = encode_command((), time_unix_nano=time_unix_nano, elapsed_nano=elapsed_ns, running=running)
         return encode_entry(b"".join((header, *self._parts)), may_deflate=may_deflate)

@@ -23,6 +23,7 @@ from appliance.node.writes.sharing import WAIT_NS_MAX, WaitingWrites
 from appliance.node.writes.window import Window
 from appliance.state import Applied
 from appliance.state.operations import found_cluster
+from appliance.state.retention.clock import NOT_MEASURED, RunningTime
 from appliance.times.clock import Clock
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
@@ -52,6 +53,7 @@ class WritePath:
         with_names: WithNames,
         wall_ns: Callable[[], int],
         is_time_known: Callable[[], bool],
+        synchronized_for_ns: Callable[[], int],
     ) -> None:
         """Take the parts of the node that a write passes, and functions that return what limits it.
 
@@ -59,6 +61,7 @@ class WritePath:
         disk space is taken; empty: there is space. pace_ns: the least time between two entries that the checkpoints
         allow. with_names: returns a write by series number as one by series name. wall_ns: the time of an entry.
         is_time_known: false while a write may carry a wrong time of arrival, and must not be forwarded.
+        synchronized_for_ns: for how long the cluster's time has been synchronised.
         """
         self._me = me
         self._engine = engine
@@ -76,6 +79,11 @@ class WritePath:
         self._pace_ns = pace_ns
         self._wall_ns = wall_ns
         self._is_time_known = is_time_known
+        self._synchronized_for_ns = synchronized_for_ns
+        self._proposed_term = 0
+        self._proposed_ns = 0
+        """The term and the moment of this node's last entry."""
+
         self._last_count: int | None = None
         """The number of operations in the entry that was sent, until it is committed. Those that waited to share it
         do not count, because their senders will not write again soon."""
@@ -180,6 +188,15 @@ class WritePath:
         engine = self._engine
         until_ns = engine.had_majority_until_ns() if engine.is_leader else self._clock.monotonic_ns()
         return max(0, until_ns - self._last_command_ns)
+
+    def running_time(self) -> RunningTime:
+        """Return the time since the last command, which the next one adds to retention's clock.
+
+        The idle time leaves out the commits, which fill nearly all the time of a busy leader.
+        """
+        is_own = self._engine.is_leader and self._proposed_term == self._engine.term
+        total_ns = self._clock.monotonic_ns() - self._proposed_ns if is_own else self.idle_ns()
+        return RunningTime(total_ns, min(total_ns, self._synchronized_for_ns()))
 
     def confirmed_idle_ns(self) -> int:
         """Return the idle time up to the last time that a majority confirmed the leader."""
@@ -296,15 +313,21 @@ class WritePath:
         return entry if len(entry) else None
 
     def _propose(self, entry: NextEntry) -> None:
+        time_ns = self._wall_ns()
         elapsed = self.idle_ns()
+        running = self.running_time() if self._feature_level() >= features.RETENTION_CLOCK else NOT_MEASURED
         self._set_idle_time(0)
+        self._proposed_term = self._engine.term
+        self._proposed_ns = self._clock.monotonic_ns()
         may_deflate = self._feature_level() >= features.DEFLATED_ENTRIES
         if entry.is_bulk:
             now_ns = self._clock.monotonic_ns()
             may_deflate = may_deflate and now_ns >= self._bulk_deflated_ns + BULK_DEFLATE_PAUSE_NS
             if may_deflate:
                 self._bulk_deflated_ns = now_ns
-        encoded = entry.encode(time_unix_nano=self._wall_ns(), elapsed_ns=elapsed, may_deflate=may_deflate)
+        encoded = entry.encode(
+            time_unix_nano=time_ns, elapsed_ns=elapsed, running=running, may_deflate=may_deflate
+        )
         self._engine.propose(encoded, may_defer=True)
 
     def _found(self) -> None:

@@ -43,6 +43,7 @@ from appliance.names.roll_ups import (
     width_key,
 )
 from appliance.state.record_format import check_format, record_of
+from appliance.state.retention.clock import RetentionClock, RunningTime
 from appliance.state.retention.roll_up_windows import first_whole
 from appliance.state.retention.zones import ZoneTable, zone_message, zone_of
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
@@ -249,7 +250,12 @@ class Retention:
 
     def __init__(self, series: SeriesTable) -> None:
         self.policies = PolicyTable()
+        self.clock = RetentionClock()
         self._series = series
+
+    def clock_after(self, cluster_ns: int, running: RunningTime) -> RetentionClock:
+        """Return the clock as an entry with these times would leave it."""
+        return self.clock.advanced(cluster_ns, running, has_policies=bool(self.policies.policies))
 
     def apply(self, operation: command_pb2.Operation, *, index: int, feature_level: int) -> None:
         """Apply an operation. Raises NotApplied, with nothing changed. feature_level: that of the state."""

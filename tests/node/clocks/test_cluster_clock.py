@@ -7,12 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from appliance.model import MemberId
-from appliance.node.clocks.cluster_clock import SAMPLE_AGE_MAX_NS, SPOOL_LEAD_NS_MAX
+from appliance.node.clocks.cluster_clock import SPOOL_LEAD_NS_MAX
 from appliance.node.clocks.problems import (
-    HOLD_AFTER_JUMP_ALONE_NS,
-    HOLD_AFTER_JUMP_NS,
     clock_problems,
-    retention_doubt,
 )
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
@@ -62,10 +59,6 @@ def problems(machine: Machine) -> list[str]:
     return [problem.text for problem in found]
 
 
-def doubt(made: Cluster) -> str:
-    return retention_doubt(made.leader.core.cluster_clock, made.leader.core.members)
-
-
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("error_s", [-20, -3 * DAY_S, NEVER_SET_S])
 @pytest.mark.parametrize("is_trimmed", [False, True])
@@ -95,7 +88,6 @@ def test_one_synchronized_clock_counts_before_two_others(home: Cluster, right: i
     assert errors_s(home) == [0, 0, 0]
     assert [text.split()[3] for text in problems(home.leader)] == [f"n{n}" for n in (1, 2, 3) if n != right]
     assert not any(f"n{right}" in text for one in home.machines.values() for text in problems(one))
-    assert "not all clocks are within 60 s" in doubt(home)
 
 
 def test_the_time_of_a_synchronized_clock_outlasts_its_node(home: Cluster) -> None:
@@ -114,7 +106,6 @@ def test_synchronized_clocks_go_by_majority(home: Cluster, wrong: int) -> None:
     assert errors_s(home) == [0, 0, 0]
     text = f"the clock of n{wrong} is synchronised, but 1 d ahead of another: check the nodes' time servers"
     assert problems(home.leader) == problems(home.machines[MemberId(wrong)]) == [text]
-    assert doubt(home)
 
 
 def test_a_time_far_ahead_ends_with_a_synchronized_clock_and_no_power_cut_brings_it_back(
@@ -126,7 +117,6 @@ def test_a_time_far_ahead_ends_with_a_synchronized_clock_and_no_power_cut_brings
     set_clocks(home, 0, 0, 0)
     home.run_for(MINUTE_MS)
     assert errors_s(home) == [10 * YEAR_S] * 3
-    assert doubt(home)
     index = home.leader.core.log.last_index
     set_clocks(home, 0, 0, 0, synchronized=(home.followers[0].member.number,))
     home.run_for(MINUTE_MS)
@@ -167,48 +157,18 @@ def test_one_clock_that_is_ahead_does_not_move_a_house_without_a_time_server(
     assert f"the clock of n{broken} is 365 d ahead" in text
 
 
-def test_clocks_that_are_set_by_hand_move_the_time_forward_and_retention_resumes(home: Cluster) -> None:
+def test_clocks_that_are_set_by_hand_move_the_time_forward(home: Cluster) -> None:
     cut_power(home, 0, 0, 0)
     home.elect(MINUTE_MS)
-    assert (problems(home.leader), doubt(home)) == ([], "")
+    assert problems(home.leader) == []
     set_clocks(home, DAY_S, DAY_S + 5, 0)
     home.run_for(5 * SECOND_MS)
     assert errors_s(home) == [DAY_S] * 3
     set_clocks(home, DAY_S, DAY_S + 5, DAY_S)
     home.run_for(5 * SECOND_MS)
-    assert "this node's clock jumped by 86,4" in doubt(home)
-    home.clock.now_ns += HOLD_AFTER_JUMP_NS
     index = home.elect(MINUTE_MS).core.log.last_index
     home.run_for(2 * MINUTE_MS)
-    assert (problems(home.leader), doubt(home), home.leader.core.log.last_index) == ([], "", index)
-
-
-@pytest.mark.parametrize(("error_s", "is_held"), [(60, False), (-60, False), (61, True), (-61, True)])
-def test_retention_is_held_while_any_clock_is_off_by_more_than_a_minute(
-    home: Cluster, error_s: int, is_held: bool
-) -> None:
-    cut_power(home, 0, 0, error_s, synchronized=(1, 2))
-    home.elect(MINUTE_MS)
-    assert bool(doubt(home)) == is_held
-
-
-def test_retention_needs_the_steady_clocks_of_a_majority(home: Cluster) -> None:
-    for follower in home.followers:
-        sample = peer_pb2.ClockSample(wall_unix_nano=home.clock.wall_ns(), unsteady=True)
-        home.leader.core.cluster_clock.hear(follower.member.member_id, sample)
-    assert doubt(home).count("jumped lately") == 2
-    home.clock.now_ns += SAMPLE_AGE_MAX_NS + 1
-    assert doubt(home).count("not heard") == 2
-
-
-def test_a_cluster_of_one_holds_retention_for_a_day_after_a_jump() -> None:
-    with cluster(1) as made:
-        made.elect()
-        set_clocks(made, YEAR_S, synchronized=(1,))
-        assert "jumped by 31,536,000 s less than 24 h ago" in doubt(made)
-        made.clock.now_ns += HOLD_AFTER_JUMP_ALONE_NS
-        made.run_for(SECOND_MS)
-        assert doubt(made) == ""
+    assert (problems(home.leader), home.leader.core.log.last_index) == ([], index)
 
 
 def test_a_new_cluster_takes_the_only_clock_that_is_set() -> None:
@@ -217,7 +177,6 @@ def test_a_new_cluster_takes_the_only_clock_that_is_set() -> None:
         for member in list(made.machines):
             made.restart(member)
         made.elect(MINUTE_MS)
-        assert doubt(made) == "this node's clock is not set"
         set_clocks(made, NEVER_SET_S, 0, NEVER_SET_S)
         made.run_for(5 * SECOND_MS)
         assert errors_s(made) == [0, 0, 0]

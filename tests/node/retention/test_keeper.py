@@ -341,22 +341,6 @@ def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[in
         assert len(hashes) == 1
 
 
-def test_retention_is_held_and_says_so_while_a_clock_is_in_doubt() -> None:
-    with cluster(size=1, options=OPTIONS) as made:
-        leader = made.elect()
-        old = [made.clock.wall_ns() - 100 * HOUR_NS, made.clock.wall_ns()]
-        submit(made, leader, write(old, [1.0, 2.0]))
-        clocks = leader.core.cluster_clock
-        clocks.jumped_ns = made.clock.now_ns
-        submit(made, leader, set_policy(Policy("*", "*", HOUR_NS)))
-        made.run_for(5_000)
-        assert times_of(leader, "t") == old
-        assert alarms_of(leader, "retention is held: this node's clock jumped")
-        clocks.jumped_ns = None
-        made.run_for(5_000)
-        assert times_of(leader, "t") == old[1:]
-
-
 class _Serving:
     started_ns = 0
     origin_problems = OriginProblems()

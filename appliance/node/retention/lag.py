@@ -1,0 +1,39 @@
+"""The time that retention uses on this node, and the sentence about its lag. See state/retention/clock.py."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance.node.parts import NodeParts
+from appliance.state.alarms.texts import duration_text
+from appliance.state.retention.clock import UNCONFIRMED_LAG_NS_MAX
+from appliance.times.nanoseconds import DAY_NS
+from appliance.times.text import format_time
+
+REPORTED_LAG_NS: Final = 7 * DAY_NS
+"""A Pi that is switched off every night lags by up to a few days, which is no problem."""
+
+
+def retention_now_ns(node: NodeParts) -> int:
+    """Return the time by which policies judge the age of readings. An entry that is proposed now would store it."""
+    cluster_ns = node.cluster_clock.wall_ns()
+    return node.state.retention.clock_after(cluster_ns, node.writes.running_time()).time_ns
+
+
+def lag_problem(node: NodeParts) -> str:
+    """Return why readings stay much longer than a policy says, and what to do. Empty if they do not."""
+    policies = node.state.retention.policies.policies.values()
+    keeps_ns = [part.keep_ns for policy in policies for part in (policy, *policy.roll_ups) if part.keep_ns]
+    cluster_ns = node.cluster_clock.wall_ns()
+    lag_ns = cluster_ns - retention_now_ns(node)
+    if not keeps_ns or lag_ns <= min(*keeps_ns, REPORTED_LAG_NS):
+        return ""
+    if lag_ns > UNCONFIRMED_LAG_NS_MAX:
+        until = "you confirm the date"
+    else:
+        until = "a time server has kept the clock for a day, or you confirm the date"
+    return (
+        f"the cluster was off for {duration_text(lag_ns)}, or its clock jumped ahead by that much, and now says "
+        f"{format_time(cluster_ns)[:10]}; old readings stay that much longer until {until}. If it is wrong, set the "
+        f"clock (timedatectl). If it is right, type `{node.options.own_command} policy confirm-time`"
+    )

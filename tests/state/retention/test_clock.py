@@ -1,0 +1,55 @@
+"""The limits of retention's own time, and its record."""
+
+from __future__ import annotations
+
+import pytest
+
+from appliance.state.layouts import decode_retention, encode_retention
+from appliance.state.retention.clock import PROBATION_NS, UNCONFIRMED_LAG_NS_MAX, RetentionClock, RunningTime
+from appliance.times.nanoseconds import DAY_NS
+
+START_NS = 1_800_000_000 * 10**9
+HOUR_NS = DAY_NS // 24
+
+
+def lag_after(*steps: tuple[int, int, int]) -> int:
+    """Return the lag after entries. Each has a jump of the cluster's time, a running time and its synchronised part."""
+    clock = RetentionClock(START_NS)
+    cluster_ns = START_NS
+    for jump_ns, total_ns, synchronized_ns in steps:
+        cluster_ns += jump_ns + total_ns
+        clock = clock.advanced(cluster_ns, RunningTime(total_ns, synchronized_ns), has_policies=True)
+    return cluster_ns - clock.time_ns
+
+
+@pytest.mark.parametrize(("excess_ns", "is_made_up"), [(-1, True), (0, True), (1, False)])
+def test_a_lag_of_more_than_30_days_is_not_made_up(excess_ns: int, is_made_up: bool) -> None:
+    lag_ns = UNCONFIRMED_LAG_NS_MAX + excess_ns
+    assert lag_after((lag_ns, 9 * DAY_NS, 9 * DAY_NS)) == (0 if is_made_up else lag_ns)
+
+
+@pytest.mark.parametrize(("excess_ns", "lag_ns"), [(-1, DAY_NS), (0, 0), (1, 0)])
+def test_a_lag_is_made_up_when_the_synchronised_times_sum_to_a_day(excess_ns: int, lag_ns: int) -> None:
+    half_ns = PROBATION_NS // 2
+    assert lag_after((DAY_NS, DAY_NS, half_ns), (0, DAY_NS, 0), (0, DAY_NS, half_ns + excess_ns)) == lag_ns
+
+
+def test_a_jump_does_not_profit_from_the_day_of_an_earlier_lag() -> None:
+    steps = (8 * HOUR_NS, 23 * HOUR_NS, 23 * HOUR_NS), (20 * DAY_NS, 2 * HOUR_NS, 2 * HOUR_NS)
+    assert lag_after(*steps) == 20 * DAY_NS
+
+
+def test_a_jump_that_is_taken_back_is_not_made_up() -> None:
+    steps = (20 * DAY_NS, HOUR_NS, HOUR_NS), (-20 * DAY_NS, HOUR_NS, HOUR_NS), (20 * DAY_NS, HOUR_NS, 0)
+    assert lag_after(*steps, (0, 23 * HOUR_NS, 23 * HOUR_NS)) == 20 * DAY_NS
+
+
+def test_it_follows_a_clock_back_but_not_forward_again() -> None:
+    assert lag_after((-40 * DAY_NS, 1, 1)) == 0
+    assert lag_after((-40 * DAY_NS, 1, 1), (40 * DAY_NS, 1, 1)) == 40 * DAY_NS
+
+
+def test_its_record_has_golden_bytes() -> None:
+    clock = RetentionClock(START_NS, True, 2, 3)
+    record = bytes.fromhex("01 18fae27693b40000 01 0000000000000002 0000000000000003")
+    assert (encode_retention(clock), decode_retention(record)) == (record, clock)
