@@ -10,9 +10,10 @@ import os
 import sys
 
 from tests.simulation.failure import CheckFailed
+from tests.simulation.keeping.world import world_of
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.swarm import run_swarm, shrink
-from tests.simulation.world import Plan, World
+from tests.simulation.world import Plan
 
 SWARM_MIN = 200
 """The smallest number of seeds for which every kind of event must have happened."""
@@ -41,6 +42,11 @@ def main() -> int:
         command.add_argument(
             "--years", action="store_true", help="cards, addresses, votes and clocks change in every seed"
         )
+        command.add_argument(
+            "--keeping",
+            action="store_true",
+            help="with policies, deletes, small disks and clocks that are ahead",
+        )
         command.add_argument("--alarms", action="store_true", help="with a household that has alarms")
         command.add_argument("--broker", action="store_true", help="with the MQTT broker and its clients")
         command.add_argument("--upgrading", action="store_true", help="from an earlier version, node by node")
@@ -58,13 +64,14 @@ def _plan(arguments: argparse.Namespace, seed: int) -> Plan:
         has_broker=arguments.broker,
         is_upgrading=arguments.upgrading,
         has_years=arguments.years,
+        is_keeping=arguments.keeping,
         is_changing=arguments.changing,
     )
 
 
 def _run(arguments: argparse.Namespace) -> int:
     first, end = map(int, arguments.seeds.split(".."))
-    is_default = arguments.size is None and not (arguments.changing or arguments.years)
+    is_default = arguments.size is None and not (arguments.changing or arguments.years or arguments.keeping)
     needs_all_events = end - first >= SWARM_MIN and is_default
     last_end = end + FURTHER_SEEDS_MAX if needs_all_events else end
     plans = [_plan(arguments, seed) for seed in range(first, last_end)]
@@ -88,7 +95,7 @@ def _run(arguments: argparse.Namespace) -> int:
 
 
 def _replay(arguments: argparse.Namespace) -> int:
-    world = World(_plan(arguments, arguments.seed), trace=_print if arguments.trace else None)
+    world = world_of(_plan(arguments, arguments.seed), trace=_print if arguments.trace else None)
     try:
         report = world.run()
     except CheckFailed as failed:

@@ -45,8 +45,12 @@ class Faults:
         members: MemberFaults,
         certain: Sequence[str],
         only: frozenset[str] | None,
+        further: Callable[[Scene], Family] | None = None,
     ) -> None:
-        """Draw the faults, and add the `certain` kinds. `only` names the kinds that a shrunk seed still has."""
+        """Draw the faults, and add the `certain` kinds. `only` names the kinds that a shrunk seed still has.
+
+        `further` makes a family of faults that only this world has.
+        """
         self._certain = certain
         self._member_kinds = members.kinds
         self._machines = machines
@@ -61,6 +65,8 @@ class Faults:
         self.mishaps = Mishaps(self._scene)
         self.losses = Losses(self._scene, copy)
         families: tuple[Family, ...] = (self.mishaps, self.losses, WrongClocks(self._scene))
+        if further is not None:
+            families = (*families, further(self._scene))
         self._families = families
         self._strikes: dict[str, tuple[int, Strike]] = dict(self._own_kinds())
         for family in families:

@@ -24,6 +24,10 @@ class Schedule:
         self._queue: list[tuple[int, int, Action]] = []
         self._count = 0
 
+    def true_ns(self) -> int:
+        """Return the time that a right wall clock shows."""
+        return EPOCH_NS + self.now_ns
+
     def at(self, when_ns: int, action: Action) -> None:
         self._count += 1
         heapq.heappush(self._queue, (when_ns if when_ns > self.now_ns else self.now_ns, self._count, action))
@@ -59,7 +63,7 @@ class MachineClock:
         return now_ns + self._offset_ns
 
     def wall_ns(self) -> int:
-        return EPOCH_NS + self._schedule.now_ns + self.wall_offset_ns
+        return self._schedule.true_ns() + self.wall_offset_ns
 
     def set_rate(self, ppm: int) -> None:
         """Let the monotonic clock run `ppm` millionths faster from now on. It never goes back."""

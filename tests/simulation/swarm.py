@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 
 from tests.simulation.failure import CheckFailed
 from tests.simulation.guards import RULES
+from tests.simulation.keeping.world import world_of
 from tests.simulation.world import Plan, Report, World
 
 EXPECTED = (
@@ -132,7 +133,7 @@ def fault_kinds() -> list[str]:
 
 
 def run_seed(plan: Plan) -> Report:
-    world = World(plan)
+    world = world_of(plan)
     try:
         return world.run()
     except CheckFailed as failed:
@@ -153,7 +154,7 @@ def shrink(plan: Plan) -> tuple[frozenset[str], str] | None:
     if failure is None:
         return None
     check = failure.partition(":")[0]
-    kinds = frozenset(World(plan).faults.kinds)
+    kinds = frozenset(world_of(plan).faults.kinds)
     for kind in sorted(kinds):
         fewer = dataclasses.replace(plan, kinds=kinds - {kind})
         found = run_seed(fewer).failure

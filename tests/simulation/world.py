@@ -138,6 +138,9 @@ class Plan:
     has_years: bool = False
     """Each kind of fault in YEARS strikes, beside those that the seed draws."""
 
+    is_keeping: bool = False
+    """An owner sets policies and deletes, on small disks and with clocks that are ahead (keeping/world.py)."""
+
     is_changing: bool = False
     """True forces membership changes. If False, the seed decides."""
 
@@ -155,7 +158,9 @@ class Report:
 
 
 class World:
-    def __init__(self, plan: Plan, trace: Callable[[str], None] | None = None) -> None:
+    def __init__(
+        self, plan: Plan, trace: Callable[[str], None] | None = None, *, reference: Reference | None = None
+    ) -> None:
         self.plan = plan
         is_drawn = plan.is_tiny is None and plan.seed % REAL_LIMITS_EVERY == REAL_LIMITS_EVERY - 1
         self.has_real_limits = is_drawn if plan.has_real_limits is None else plan.has_real_limits
@@ -181,7 +186,7 @@ class World:
 
         self.machines = [self._machine(member, cluster, rng) for member in cluster.members]
         self._by_id = {machine.member_id: machine for machine in self.machines}
-        self.reference = Reference()
+        self.reference = reference or Reference()
         self.views = {machine.station: DiskView(machine) for machine in self.machines}
         self.copies: list[Machine] = []
         self.raft = RaftChecker(self._by_id, self.views)
@@ -594,9 +599,7 @@ class World:
     def _probe(self) -> None:
         """Check that the cluster takes a new write within a few seconds."""
         require(bool(self._voters()), "liveness", f"no member runs; cards: {self.boards.describe()}")
-        probe = Client(
-            999, self._voters(), self.history, self.schedule, self._rng("probe"), think_ns_max=SECOND_NS // 20
-        )
+        probe = self._new_probe()
         acknowledged = self.history.counts["acknowledged"]
         self.clients.append(probe)
         probe.start()
@@ -608,6 +611,11 @@ class World:
             self.history.counts["acknowledged"] > acknowledged,
             "liveness",
             "everything was mended, and no write is taken; " + self.describe(),
+        )
+
+    def _new_probe(self) -> Client:
+        return Client(
+            999, self._voters(), self.history, self.schedule, self._rng("probe"), think_ns_max=SECOND_NS // 20
         )
 
     def describe(self) -> str:

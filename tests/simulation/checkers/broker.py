@@ -50,6 +50,12 @@ class BrokerChecker(Checker):
         self._retained_least: dict[str, int] = {}
         """The last message of each topic that a new subscriber must get, unless it gets a later one."""
 
+        self.own_times_ns: dict[int, int] = {}
+        """The times that devices have put into their messages."""
+
+        self.dated_on_arrival: set[int] = set()
+        """The messages that a broker has given their time of arrival, because their own time looked wrong."""
+
         self.counts: Counter[str] = Counter()
         self.order = DeviceOrder(self._sent, self._retained_at, self.counts)
 
@@ -115,9 +121,14 @@ class BrokerChecker(Checker):
     ) -> None:
         """Note that a broker has made a reading of a message. has_waived: whether it has acknowledged alone."""
         self._takers.setdefault(number, []).append((process.machine, has_waived))
+        if time_ns != self.own_times_ns.get(number, time_ns):
+            self.dated_on_arrival.add(number)
         if is_stand_in:
             self._taken_by_stand_in.add(number)
         self.order.note_taken(self._sent[number], process, time_ns)
+
+    def topic_of(self, number: int) -> str:
+        return self._sent[number].topic
 
     def retained(self, number: int, process: Process) -> None:
         self.order.note_retained(self._sent[number], process.machine)

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
-from unittest.mock import Mock
 
 from appliance.errors import NotApplied
 from appliance.ingest.left_out import LeftOut
@@ -18,9 +17,11 @@ from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.message import Publication, Steps
+from appliance.mqtt.messages.payload_times import is_plausible
 from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
 from appliance.node.writes.outcome import Outcome
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
+from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from tests.ingest.spool.memory import MemorySpoolFile, memory_spool
 from tests.simulation.checkers.broker import BrokerChecker
@@ -104,7 +105,7 @@ class Period:
         self._timer_ns: int | None = None
         self._is_work_due = False
         self._arrival_times = ArrivalTimes(core.clock.monotonic_ns)
-        self._own_times = OwnTimes(self._newest, Mock())
+        self._own_times = OwnTimes(self._newest, self._number_at)
         self.committer = _ObservedCommitter(
             lambda number: checker.retained(number, process),
             core,
@@ -154,7 +155,7 @@ class Period:
         self.is_over = True
 
     def _convert(self, message: Publication) -> Steps[list[Row]]:
-        """Make the number in a payload a reading at its time of arrival, at once or a little later."""
+        """Make the number in a payload a reading at its own time or that of its arrival, at once or a little later."""
         if self._rng.random() < 0.3:
             # Unlike asyncio's, this future needs no loop.
             pending: Any = Future()
@@ -162,10 +163,19 @@ class Period:
             yield pending
         series, number = series_of(message.topic), float(message.payload)
         arrival_ns = self._arrival_times.time_of(message, self.process.core.cluster_clock.wall_ns())
+        own_ns = self._checker.own_times_ns.get(int(number))
+        if own_ns is not None and not is_plausible(own_ns, arrival_ns):
+            self._checker.dated_on_arrival.add(int(number))
+            own_ns = None
         time_ns = yield from self._own_times.time_of(
-            key_of(*series), None, number, arrival_ns, is_repeated=False
+            key_of(*series),
+            own_ns,
+            number,
+            arrival_ns,
+            is_repeated=own_ns is not None and message.is_repeated,
         )
-        assert time_ns is not None
+        if time_ns is None:
+            return []
         self._checker.taken(
             int(number),
             self.process,
@@ -178,6 +188,13 @@ class Period:
     def _newest(self, key: SeriesKey) -> TimedNumber | None:
         stored = self.process.core.state.find_series(*names_of(key))
         return TimedNumber(stored.last_time, stored.last_value) if stored and stored.reading_count else None
+
+    def _number_at(self, key: SeriesKey, time_ns: int) -> Steps[float | None]:
+        yield None
+        core = self.process.core
+        spec = QuerySpec(*names_of(key), start=time_ns, end=time_ns + 1).raw()
+        chunks = list(core.state.prepare_query(spec, core.store.snapshot()).run())
+        return next((float(value) for chunk in chunks for value in chunk.values), None)
 
     def _wake_sessions(self) -> None:
         if not self._is_work_due:

@@ -1,0 +1,264 @@
+"""The ledger: the readings that the cluster owes, and the only reasons for which one may be absent.
+
+Invariant: an acknowledged reading is absent only for a reason in `Reason`, and a stored time never changes. The log
+gives only the order in which requests took effect. What the leader decided to drop is never read: the ledger queries
+the state, and judges each missing reading by the simulator's true time and the true use of the disks.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from enum import Enum
+from fnmatch import fnmatchcase
+from typing import Final
+
+import numpy as np
+
+from appliance.limits import CLOCK_AGREEMENT_NS
+from appliance.model import Verdict
+from appliance.names.roll_ups import is_roll_up, roll_up_metric
+from appliance.state import Applied, StateMachine
+from appliance.state.retention.policies import Policy
+from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.batch_codec import decode_batch
+from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
+from appliance.tsdb.query.spec import QuerySpec
+from raftberry.internal.v1 import command_pb2
+from tests.simulation.checkers.base import Checker
+from tests.simulation.checkers.series_numbers import Value
+from tests.simulation.failure import CheckFailed, require
+from tests.simulation.keeping.disks import Disks
+from tests.simulation.keeping.meters import Meters
+from tests.simulation.keeping.requests import (
+    DeletePolicy,
+    DeleteSeries,
+    DeleteSpan,
+    Request,
+    SetPolicy,
+    Store,
+)
+from tests.simulation.node import Process
+from tests.simulation.schedule import SECOND_NS, Schedule
+
+Content = dict[SeriesKey, dict[int, Value]]
+
+UNDER_WAY_NS: Final = 20 * SECOND_NS
+"""A drop that a leader has proposed may take effect this much later, through elections and restarts."""
+
+READ_EVERY: Final = 101
+"""The most entries between two queries of all readings. A query costs more than all other checks."""
+
+_QUIET_KINDS: Final = frozenset(
+    {"write", "write_batch", "write_one", "change_broker", "mark_roll_ups", "roll_up"}
+)
+"""The operations after which the query can wait. If one of them loses a reading, the next query finds that."""
+
+
+class Reason(Enum):
+    """Why an acknowledged reading may be absent. Each value is the passage of docs/promises.md that allows it."""
+
+    DELETE = "a delete"
+    POLICY = "a policy"
+    DROP_OLDEST = "`drop_oldest`"
+    SAME_TIME = "**Keeping two readings of one series with the same time.**"
+    OLD_IMAGE = "**Noticing an old disk image without a witness.**"
+    NOT_ON_REPLICA = "**A second disk, if one machine votes and the other is"
+
+
+def content_of(state: StateMachine, reader: StoreReader) -> Content:
+    """Query all readings, with the roll-ups."""
+    content: Content = defaultdict(dict)
+    for chunk in state.prepare_query(QuerySpec("", "", include_text=True).raw(), reader).run():
+        key = key_of(chunk.sensor, chunk.metric)
+        content[text_key(key) if chunk.is_text else key].update(
+            zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
+        )
+    return content
+
+
+class Ledger(Checker):
+    def __init__(
+        self,
+        schedule: Schedule,
+        requests: Mapping[tuple[str, int], Request],
+        disks: Disks,
+        meters: Meters | None,
+        counts: Counter[str],
+    ) -> None:
+        """Begin empty. requests: the owner's, by producer and sequence."""
+        self._schedule = schedule
+        self._requests = requests
+        self._disks = disks
+        self._meters = meters
+        self._counts = counts
+        self.index = 1
+        self.owed: Content = defaultdict(dict)
+        self._policies: dict[tuple[str, str], Policy] = {}
+        self._expired_until_ns: dict[tuple[SeriesKey, int], int] = {}
+        """The readings that had expired when their policy changed, and until when a drop of them may be under way."""
+
+    def fork(self) -> Ledger:
+        """Return the ledger of a disk image that is taken now."""
+        other = copy.copy(self)
+        other.owed = defaultdict(dict, {key: dict(readings) for key, readings in self.owed.items()})
+        other._policies = dict(self._policies)
+        other._expired_until_ns = dict(self._expired_until_ns)
+        return other
+
+    def allow(self, reason: Reason, count: int) -> None:
+        self._counts[f"absent_by_{reason.name.lower()}"] += count
+
+    # what is owed ----------------------------------------------------------------------------------------
+
+    def applied(self, process: Process, applied: Applied) -> None:
+        if applied.index <= self.index:
+            return
+        self.index = applied.index
+        if applied.command is None:
+            return
+        is_quiet = applied.index % READ_EVERY != 0
+        for operation, result in zip(applied.command.operations, applied.results, strict=True):
+            is_quiet &= operation.WhichOneof("kind") in _QUIET_KINDS
+            if result.verdict is Verdict.APPLIED:
+                self._take(operation, applied.index)
+        if not is_quiet:
+            self.check(process)
+
+    def _take(self, operation: command_pb2.Operation, index: int) -> None:
+        if operation.WhichOneof("kind") in _QUIET_KINDS:
+            self._disks.note_arrival(index, operation.ByteSize())
+        if operation.change_broker.HasField("readings"):
+            self._take_messages(operation)
+        match self._requests.get((operation.producer_id, operation.sequence)):
+            case Store(readings):
+                for reading in readings:
+                    self._store(reading.key, reading.time, reading.value)
+            case DeleteSeries(sensor, metric):
+                for key in (key_of(sensor, metric), text_key(key_of(sensor, metric))):
+                    self.allow(Reason.DELETE, len(self.owed.pop(key, ())))
+            case DeleteSpan(sensor, metric, is_text, span):
+                key = text_key(key_of(sensor, metric)) if is_text else key_of(sensor, metric)
+                self._forget(key, [time for time in self.owed[key] if time in span], Reason.DELETE)
+            case SetPolicy(policy):
+                self._note_expired()
+                self._policies[policy.sensor, policy.metric] = policy
+            case DeletePolicy(sensor, metric):
+                self._note_expired()
+                del self._policies[sensor, metric]
+
+    def _take_messages(self, operation: command_pb2.Operation) -> None:
+        """Owe the readings of MQTT messages. The broker's checker requires that each acknowledged one gets here."""
+        assert self._meters is not None
+        batch = decode_batch(operation.change_broker.readings).batch
+        for time_ns, value in zip(batch.times.tolist(), batch.bits.view(np.float64).tolist(), strict=True):
+            key, own_ns = self._meters.reading_of(int(value))
+            if own_ns is not None:
+                self._counts["own_times_merged"] += operation.change_broker.HasField("spool")
+                require(
+                    time_ns == own_ns,
+                    "time_changed",
+                    f"{key!r}: the device dated message {value:.0f} {own_ns}, and it is stored at {time_ns}",
+                )
+            self._store(key, time_ns, value)
+
+    def _store(self, key: SeriesKey, time_ns: int, value: Value) -> None:
+        self.allow(Reason.SAME_TIME, self.owed[key].get(time_ns, value) != value)
+        self.owed[key][time_ns] = value
+
+    def _forget(self, key: SeriesKey, times: list[int], reason: Reason) -> None:
+        self.allow(reason, len(times))
+        for time_ns in times:
+            del self.owed[key][time_ns]
+
+    # what is there ---------------------------------------------------------------------------------------
+
+    def check(self, process: Process) -> None:
+        """Compare the readings of a node that has applied the same entries."""
+        core = process.core
+        assert core.state.position.index == self.index
+        self._counts["checked_ledger"] += 1
+        content = content_of(core.state, core.store.snapshot())
+        where = f"{process.machine.name} at entry {self.index}"
+        for key in sorted({*content, *self.owed}):
+            held, owed = content[key], self.owed[key]
+            if held == owed or is_roll_up(names_of(key)[1]):
+                continue
+            if strange := sorted(held.items() - owed.items()):
+                raise CheckFailed(
+                    "time_changed", f"{where}: nobody wrote {strange[0]} to {key!r}, or it was deleted"
+                )
+            missing = sorted(owed.keys() - held.keys())
+            self._check_rolled_up(key, missing, content, where)
+            self._forget(key, list(self._expired(key, missing)), Reason.POLICY)
+            if missing := [time_ns for time_ns in missing if time_ns in owed]:
+                self._drop_oldest(key, missing, where)
+
+    def _drop_oldest(self, key: SeriesKey, missing: list[int], where: str) -> None:
+        """Accept that `drop_oldest` took these readings, or fail: no other reason is left."""
+        owed = self.owed[key]
+        age_days = (self._schedule.true_ns() - missing[-1]) / (86_400 * SECOND_NS)
+        lost = (
+            f"{where}: {len(missing)} of {len(owed)} readings of {key!r} are gone, the newest {age_days:.1f} days old, "
+            f"under {self._policy_of(key)}"
+        )
+        require(missing == sorted(owed)[: len(missing)], "reading_lost", f"{lost}; older ones are there")
+        require(self._disks.may_drop(), "reading_lost", f"{lost}; no store with drop_oldest is full")
+        size_bytes = sum(len(value) if isinstance(value, str) else 8 for value in map(owed.get, missing))
+        if excess := self._disks.note_drop(size_bytes):
+            raise CheckFailed("dropped_too_much", f"{lost}; {excess}")
+        self._forget(key, missing, Reason.DROP_OLDEST)
+
+    # policies --------------------------------------------------------------------------------------------
+
+    def _policy_of(self, key: SeriesKey) -> Policy | None:
+        """Return the policy with the longest patterns that match."""
+        sensor, metric = names_of(key)
+        matching = [
+            policy
+            for policy in self._policies.values()
+            if fnmatchcase(sensor, policy.sensor) and fnmatchcase(metric, policy.metric)
+        ]
+        return min(
+            matching, key=lambda one: (-len(one.sensor + one.metric), one.sensor, one.metric), default=None
+        )
+
+    def _kept_from_ns(self, key: SeriesKey) -> int:
+        """Return the time before which the present policy lets readings go. Clocks within a minute count as right."""
+        policy = self._policy_of(key)
+        if policy is None or not policy.keep_ns:
+            return 0
+        return self._schedule.true_ns() + CLOCK_AGREEMENT_NS - policy.keep_ns
+
+    def _expired(self, key: SeriesKey, times: list[int]) -> Iterator[int]:
+        kept_from_ns = self._kept_from_ns(key)
+        for time_ns in times:
+            if time_ns < kept_from_ns or self._schedule.now_ns < self._expired_until_ns.get(
+                (key, time_ns), 0
+            ):
+                yield time_ns
+
+    def _note_expired(self) -> None:
+        until_ns = self._schedule.now_ns + UNDER_WAY_NS
+        for key, readings in self.owed.items():
+            kept_from_ns = self._kept_from_ns(key)
+            self._expired_until_ns.update(
+                {(key, time_ns): until_ns for time_ns in readings if time_ns < kept_from_ns}
+            )
+
+    def _check_rolled_up(self, key: SeriesKey, missing: list[int], content: Content, where: str) -> None:
+        """Check that the windows of these readings have the roll-ups that their policy keeps for ever."""
+        policy = self._policy_of(key)
+        # A full store drops old roll-ups, too.
+        if policy is None or is_text_key(key) or self._disks.may_drop():
+            return
+        sensor, metric = names_of(key)
+        for width in (one.width for one in policy.roll_ups if not one.keep_ns):
+            assert isinstance(width, int)
+            counts = content[key_of(sensor, roll_up_metric(metric, width, "count"))]
+            bare = [time_ns for time_ns in missing if time_ns // width * width not in counts]
+            require(
+                not bare, "roll_up_lost", f"{where}: {len(bare)} readings of {key!r} went without a roll-up"
+            )
+            self._counts["checked_roll_ups"] += len(missing)
