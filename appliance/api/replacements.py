@@ -150,7 +150,9 @@ async def plan_replacement(node: AnyNode, ids: tuple[str, str], wanted: Replacem
         record.series.add(sensor=one.names[0], metric=one.names[1])
     taken = set(successors.values())
     message.unpaired.extend(_series_message(one) for one in news if one.names not in taken)
-    message.notes.extend(plan.notes)
+    message.warnings.extend(plan.warnings)
+    # Earlier commands show only the notes.
+    message.notes.extend([*plan.notes, *message.warnings])
     return PlannedReplacement(record, message)
 
 

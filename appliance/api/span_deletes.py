@@ -45,7 +45,7 @@ async def delete_span(
     """Delete the numbers and texts of matching series, and their roll-ups. The caller has passed a read barrier."""
     series_count = 0
     reading_count = 0
-    for info, its_span, is_matched in await _spans(node, sensor, metric, span):
+    for info, its_span, is_matched in await spans_to_delete(node, sensor, metric, span):
         count = await _delete(node, info, its_span, deadline_ns=deadline_ns)
         if count and is_matched:
             series_count += 1
@@ -53,7 +53,9 @@ async def delete_span(
     return Deleted(node.state.position, series_count, reading_count)
 
 
-async def _spans(node: AnyNode, sensor: str, metric: str, span: Span) -> list[tuple[SeriesInfo, Span, bool]]:
+async def spans_to_delete(
+    node: AnyNode, sensor: str, metric: str, span: Span
+) -> list[tuple[SeriesInfo, Span, bool]]:
     """Return the matching series that have readings in the span (True), and their roll-ups (False).
 
     Roll-up windows that lie wholly in the span are deleted; the others are computed again. All series are listed

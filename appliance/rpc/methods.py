@@ -92,6 +92,7 @@ LIST_SERIES = Method(reading.ListSeriesRequest, reading.ListSeriesResponse, Toke
 SET_SERIES = Method(reading.SetSeriesRequest, reading.SetSeriesResponse, Token.ANY, page=Page.OWNER)
 DELETE_SERIES = Method(reading.DeleteSeriesRequest, reading.DeleteSeriesResponse, page=Page.OWNER)
 DELETE_READINGS = Method(reading.DeleteReadingsRequest, reading.DeleteReadingsResponse)
+PREVIEW_DELETE = Method(reading.PreviewDeleteRequest, reading.PreviewDeleteResponse)
 GET_PRODUCER = Method(reading.GetProducerRequest, reading.GetProducerResponse, Token.ANY)
 
 LIST_DESCRIPTIONS = Method(
@@ -129,6 +130,7 @@ GET_POLICY_FORECAST = Method(
     policy.GetPolicyForecastRequest, policy.GetPolicyForecastResponse, page=Page.OWNER
 )
 LIST_POLICIES = Method(policy.ListPoliciesRequest, policy.ListPoliciesResponse, page=Page.OWNER)
+ADD_TIME_ZONE = Method(policy.AddTimeZoneRequest, policy.AddTimeZoneResponse)
 DELETE_POLICY = Method(policy.DeletePolicyRequest, policy.DeletePolicyResponse, page=Page.OWNER)
 
 ADD_CORRECTION = Method(correction.AddCorrectionRequest, correction.AddCorrectionResponse, page=Page.OWNER)

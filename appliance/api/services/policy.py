@@ -94,6 +94,14 @@ class PolicyService(Service):
             response.term = outcome.term
         return response
 
+    async def AddTimeZone(
+        self, request: policy_pb2.AddTimeZoneRequest, context: Context
+    ) -> policy_pb2.AddTimeZoneResponse:
+        calendar = validate.step("1d", request.time_zone)
+        assert calendar is not None
+        await ensure_zone(self._node, calendar.zone.key, context)
+        return policy_pb2.AddTimeZoneResponse()
+
     def _stored_spellings(
         self, named: policy_pb2.Policy | policy_pb2.DeletePolicyRequest, path: str = ""
     ) -> list[Names]:

@@ -25,6 +25,7 @@ from appliance.api.calls import (
     immediate_stream,
 )
 from appliance.api.columns import grouped
+from appliance.api.delete_preview import add_only_copies
 from appliance.api.services.correction import previewed
 from appliance.api.slices import in_slices, unchanged
 from appliance.api.span_deletes import delete_span
@@ -301,15 +302,12 @@ class ReadingService(Service):
     ) -> reading_pb2.DeleteReadingsResponse:
         sensor = validate.required_pattern("sensor", request.sensor)
         metric = validate.required_pattern("metric", request.metric)
-        start = request.start_time_unix_nano if request.HasField("start_time_unix_nano") else None
-        end = request.end_time_unix_nano if request.HasField("end_time_unix_nano") else None
-        if start is None and end is None:
+        span = _span_to_delete(request)
+        if span is None:
             raise InvalidArgument(
                 "start_time_unix_nano", "neither start nor end is set; DeleteSeries takes all"
             )
-        validate.time_range(start, end)
         await self._barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, context)
-        span = Span(TIME_MIN if start is None else start, TIME_MAX if end is None else end - 1)
         response = reading_pb2.DeleteReadingsResponse()
         for globs in await stored_globs(self._node, sensor, metric):
             deleted = await delete_span(self._node, *globs, span, deadline_ns=deadline_ns(context))
@@ -317,6 +315,18 @@ class ReadingService(Service):
             response.term = deleted.position.term
             response.series_count += deleted.series_count
             response.reading_count += deleted.reading_count
+        return response
+
+    async def PreviewDelete(
+        self, request: reading_pb2.PreviewDeleteRequest, context: Context
+    ) -> reading_pb2.PreviewDeleteResponse:
+        sensor = validate.required_pattern("sensor", request.sensor)
+        metric = validate.required_pattern("metric", request.metric)
+        span = _span_to_delete(request)
+        await self._barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, context)
+        response = reading_pb2.PreviewDeleteResponse()
+        for globs in await stored_globs(self._node, sensor, metric):
+            await add_only_copies(response, self._node, *globs, span)
         return response
 
     async def GetProducer(
@@ -338,6 +348,18 @@ class ReadingService(Service):
 
     async def _barrier(self, consistency: int, context: Context) -> None:
         await self._node.read_barrier(validate.consistency(consistency), deadline_ns=deadline_ns(context))
+
+
+def _span_to_delete(
+    request: reading_pb2.DeleteReadingsRequest | reading_pb2.PreviewDeleteRequest,
+) -> Span | None:
+    """Return the span of a request, or None if it has neither start nor end. Raises InvalidArgument."""
+    start = request.start_time_unix_nano if request.HasField("start_time_unix_nano") else None
+    end = request.end_time_unix_nano if request.HasField("end_time_unix_nano") else None
+    if start is None and end is None:
+        return None
+    validate.time_range(start, end)
+    return Span(TIME_MIN if start is None else start, TIME_MAX if end is None else end - 1)
 
 
 def _delete_series(sensor: str, metric: str) -> command_pb2.Operation:

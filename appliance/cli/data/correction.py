@@ -10,8 +10,10 @@ import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType, present_zone, zone_option
 from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, LIST_CORRECTIONS
+from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.times.text import Instant, format_local_time
 from appliance.util.units import Duration
 from raftberry.v1 import correction_pb2
@@ -63,6 +65,10 @@ def _adding(name: str) -> Callable[[Callable[..., Correction]], click.Command]:
             wanted.sensor = sensor
             wanted.metric = metric
             with connect(endpoints, timeout) as connection:
+                if wanted.kind == Correction.KIND_CONTINUE:
+                    pair = (wanted.old_sensor, wanted.old_metric), (sensor, metric)
+                    for text in describe_shorter_keeping(read_policies(connection), [pair]):
+                        note(f"warning: {text}")
                 request = correction_pb2.AddCorrectionRequest(correction=wanted)
                 response = connection.call(ADD_CORRECTION, request, is_repeatable=False)
             emit_one(_fields(response.correction) | {"index": response.index, "term": response.term}, output)

@@ -8,7 +8,9 @@ import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.questions import confirm_at_terminal
 from appliance.cli.time_options import TimeType, zone_option
+from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     APPLY_DEVICE_CHANGE,
     LIST_DEVICE_CHANGES,
@@ -24,6 +26,9 @@ PAIR_COLUMNS: Final = ("old", "new", "detail")
 CHANGE_COLUMNS: Final = ("id", "time", "kind", "state", "device", "text")
 
 _id_argument: Final = click.argument("change_id", metavar="ID", type=click.IntRange(0, 2**64 - 1))
+_yes_option: Final = click.option(
+    "--yes", is_flag=True, help="Do not ask if a policy keeps the new device's readings less long."
+)
 
 
 @click.command()
@@ -46,6 +51,7 @@ _id_argument: Final = click.argument("change_id", metavar="ID", type=click.IntRa
     "--at", type=TimeType(), help="The time of the change.  [default: each new series' first reading]"
 )
 @click.option("--dry-run", is_flag=True, help="Only show the pairs.")
+@_yes_option
 @zone_option("Time zone of --at, such as Europe/Rome.  [default: UTC]")
 @connection_options
 @output_option
@@ -56,6 +62,7 @@ def replace(
     same_meter: bool | None,
     at: int | None,
     dry_run: bool,
+    yes: bool,
     zone: object,
     endpoints: tuple[str, ...],
     timeout: Duration,
@@ -78,10 +85,12 @@ def replace(
             PREVIEW_REPLACEMENT, messages.PreviewReplacementRequest(replacement=wanted)
         ).plan
         emit(map(_pair_row, plan.pairs), PAIR_COLUMNS, output)
+        _warn(plan, yes=yes or dry_run)
         if not dry_run:
             change_id = connection.call(REPLACE_DEVICE, messages.ReplaceDeviceRequest(replacement=wanted)).id
     for text in plan.notes:
-        note(text)
+        if text not in plan.warnings:
+            note(text)
     if plan.unpaired and any(one.reason for one in plan.pairs):
         note(f"new series without a pair, for --pair: {', '.join(one.series for one in plan.unpaired)}")
     note("nothing was changed" if dry_run else f"to undo it: raftberry device undo {change_id}")
@@ -100,9 +109,12 @@ def changes(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
 @click.command()
 @_id_argument
 @click.option("--alarms", is_flag=True, help="Also convert the limits of alarms to the new unit.")
+@_yes_option
 @connection_options
 @output_option
-def apply(change_id: int, alarms: bool, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+def apply(
+    change_id: int, alarms: bool, yes: bool, endpoints: tuple[str, ...], timeout: Duration, output: str
+) -> None:
     """Apply a hint: join a renamed device, or convert readings to a new unit. It also finishes an unfinished change.
 
     \b
@@ -110,10 +122,13 @@ def apply(change_id: int, alarms: bool, endpoints: tuple[str, ...], timeout: Dur
     """
     request = messages.ApplyDeviceChangeRequest(id=change_id, convert_alarms=alarms)
     with connect(endpoints, timeout) as connection:
+        plan = _preview_rename(connection, change_id)
+        _warn(plan, yes=yes)
         response = connection.call(APPLY_DEVICE_CHANGE, request)
     emit_one({"applied": change_id}, output)
     for text in (*response.notes, f"to undo it: raftberry device undo {change_id}"):
-        note(text)
+        if text not in plan.warnings:
+            note(text)
 
 
 @click.command()
@@ -154,6 +169,24 @@ def undo(change_id: int, endpoints: tuple[str, ...], timeout: Duration, output: 
 
 
 COMMANDS: Final = (replace, changes, apply, dismiss, undo)
+
+
+def _preview_rename(connection: Connection, change_id: int) -> messages.ReplacementPlan:
+    """Return the plan of a hint that is a rename. Other changes have an empty one."""
+    for one in connection.call(LIST_DEVICE_CHANGES, messages.ListDeviceChangesRequest()).changes:
+        if one.id == change_id and one.state == "hint" and one.old_device:
+            wanted = messages.Replacement(old_device=one.old_device, new_device=one.device)
+            return connection.call(
+                PREVIEW_REPLACEMENT, messages.PreviewReplacementRequest(replacement=wanted)
+            ).plan
+    return messages.ReplacementPlan()
+
+
+def _warn(plan: messages.ReplacementPlan, *, yes: bool) -> None:
+    for text in plan.warnings:
+        note(f"warning: {text}")
+    if plan.warnings:
+        confirm_at_terminal("Join the two devices anyway?", yes=yes)
 
 
 def _pair_row(pair: messages.ReplacementPlan.Pair) -> Row:

@@ -94,6 +94,8 @@ def write(
 ) -> None:
     """Write one reading, and wait until it is on disk on a majority of the nodes.
 
+    With --time, it replaces a stored reading of the same series and time.
+
     \b
     Example: raftberry write kitchen temperature 21.5
              raftberry write washer program 'Cotton 60' --text

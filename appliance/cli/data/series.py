@@ -21,11 +21,13 @@ from appliance.cli.data.text_option import text_option
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType
+from appliance.client.connection import Connection
+from appliance.client.failures import NotServed, Unanswered
 from appliance.client.texts import require_text
-from appliance.errors import NotFound
+from appliance.errors import NotFound, Overloaded
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE
-from appliance.rpc.methods import DELETE_READINGS, DELETE_SERIES, LIST_SERIES
-from appliance.times.text import Instant
+from appliance.rpc.methods import DELETE_READINGS, DELETE_SERIES, LIST_SERIES, PREVIEW_DELETE
+from appliance.times.text import Instant, format_time
 from appliance.util.text_cells import TYPE_COLUMN
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
@@ -153,22 +155,45 @@ def delete_series(
     """Delete the series that match the globs SENSOR and METRIC, with all their readings, numbers and text.
 
     With --start or --end, only the readings in that range are deleted, and with them the roll-ups that lie wholly in
-    it, even those that are the only copy of older readings. Without a range, roll-ups stay unless METRIC matches them.
-    `series list --text` shows all that the globs match.
+    it. Without a range, roll-ups stay unless METRIC matches them. The command first warns of roll-ups that are the only
+    copy of older readings. `series list --text` shows all that the globs match.
 
     \b
     Examples:
       raftberry series delete kitchen '*'
       raftberry series delete kitchen temperature --start 2036-01-01
     """
-    if start is not None or end is not None:
-        _delete_readings(sensor, metric, start, end, yes, endpoints, timeout, output)
+    asked = reading_pb2.PreviewDeleteRequest(
+        sensor=sensor, metric=metric, start_time_unix_nano=start, end_time_unix_nano=end
+    )
+    with connect(endpoints, timeout) as connection:
+        _warn_of_only_copies(connection, asked)
+        if start is None and end is None:
+            _delete_whole(connection, sensor, metric, yes, output)
+        else:
+            _delete_readings(connection, sensor, metric, start, end, yes, output)
+
+
+def _warn_of_only_copies(connection: Connection, asked: reading_pb2.PreviewDeleteRequest) -> None:
+    try:
+        found = connection.call(PREVIEW_DELETE, asked)
+    except (NotServed, Overloaded, Unanswered):
+        note(
+            "this node gave no preview: the roll-ups that are deleted may be the only copy of older readings"
+        )
         return
+    if found.window_count:
+        note(
+            f"warning: this also deletes {found.window_count} windows of roll-ups whose readings are gone, back to "
+            f"{format_time(found.oldest_unix_nano)} in {found.oldest_series}; they are the only copy of that time"
+        )
+
+
+def _delete_whole(connection: Connection, sensor: str, metric: str, yes: bool, output: str) -> None:
     if not yes:
         confirm(f"Delete all readings of {sensor!r} {metric!r}, numbers and text?")
     request = reading_pb2.DeleteSeriesRequest(sensor=sensor, metric=metric)
-    with connect(endpoints, timeout) as connection:
-        response = connection.call(DELETE_SERIES, request, is_repeatable=False)
+    response = connection.call(DELETE_SERIES, request, is_repeatable=False)
     row: Row = {"series_count": response.series_count, "index": response.index, "term": response.term}
     emit_one(row, output)
     if not response.series_count:
@@ -176,13 +201,12 @@ def delete_series(
 
 
 def _delete_readings(
+    connection: Connection,
     sensor: str,
     metric: str,
     start: int | None,
     end: int | None,
     yes: bool,
-    endpoints: tuple[str, ...],
-    timeout: Duration,
     output: str,
 ) -> None:
     if not yes:
@@ -192,8 +216,7 @@ def _delete_readings(
     request = reading_pb2.DeleteReadingsRequest(
         sensor=sensor, metric=metric, start_time_unix_nano=start, end_time_unix_nano=end
     )
-    with connect(endpoints, timeout) as connection:
-        response = connection.call(DELETE_READINGS, request, is_repeatable=False)
+    response = connection.call(DELETE_READINGS, request, is_repeatable=False)
     emit_one(
         {
             "series_count": response.series_count,

@@ -24,6 +24,7 @@ from appliance.devices.descriptions import Descriptions
 from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
 from appliance.state.alarms.operations import set_alarm
+from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from appliance.tsdb.encoding.series_keys import Names
 from raftberry.internal.v1.command_pb2 import Operation
@@ -42,7 +43,13 @@ class Plan:
         self._steps: list[Step] = []
         self._converted: dict[Names, tuple[Conversion, str]] = {}
         self._convert_ends: dict[Names, int] = {}
+        self._kept_shorter: list[tuple[Names, Names]] = []
         self.notes: list[str] = []
+
+    @property
+    def warnings(self) -> list[str]:
+        """The sentences about new series whose policy keeps less than that of the old ones."""
+        return describe_shorter_keeping(self._state.retention.policies, self._kept_shorter)
 
     @property
     def steps(self) -> list[Step]:
@@ -246,7 +253,9 @@ class Plan:
 
     def _note_policy(self, old: Names, new: Names) -> None:
         policies = self._state.retention.policies
-        if (policy := policies.find(*old)) and policy != policies.find(*new):
+        if describe_shorter_keeping(policies, [(old, new)]):
+            self._kept_shorter.append((old, new))
+        elif (policy := policies.find(*old)) and policy != policies.find(*new):
             self.notes.append(
                 f"the policy for {policy.sensor}/{policy.metric} does not cover {'/'.join(new)}: check what "
                 "`raftberry policy list` keeps and rolls up of it"

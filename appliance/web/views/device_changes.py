@@ -23,6 +23,8 @@ class DeviceChangeRow(Struct):
     id: int
     kind: str
     state: str
+    device: str
+    old_device: str
     time_ms: float
     text: str
     can_apply: bool
@@ -43,6 +45,8 @@ def changes_by_device(state: StateMachine, *, with_done: bool) -> dict[str, list
             id=change.record.id,
             kind=change.kind,
             state=change.progress,
+            device=change.device,
+            old_device=change.old_device,
             time_ms=change.record.time_unix_nano / MILLISECOND_NS,
             text=change.text,
             can_apply=change.can_apply,

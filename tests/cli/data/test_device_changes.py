@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from appliance.state.descriptions.device_changes import set_device_change
 from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
-from tests.cli.conftest import Raftberry
-from tests.cli.data.test_correction import counted, rows, store
+from tests.cli.conftest import AtTerminal, Raftberry
+from tests.cli.data.test_correction import at, counted, rows, store
 from tests.cli.served_node import ServedNode
 
 
@@ -46,3 +48,46 @@ def test_an_undo_of_a_hint_says_that_it_was_dismissed(raftberry: Raftberry, node
     result = raftberry("device", "undo", "1")
     assert result.out.split() == ["dismissed:", "1"]
     assert "1 was a hint that had not been applied" in result.err
+
+
+def rename_hint() -> DeviceChangeRecord:
+    hint = DeviceChangeRecord(id=1, kind=DeviceChangeRecord.KIND_RENAME)
+    hint.series.add(sensor="old", metric="m", new_sensor="s", at_unix_nano=int(at(2)) * 10**9)
+    return hint
+
+
+@pytest.mark.parametrize("command", ["replace old s", "apply 1"])
+def test_a_shorter_policy_is_named_before_two_devices_are_joined(
+    raftberry: Raftberry, node: ServedNode, at_terminal: AtTerminal, command: str
+) -> None:
+    store(node, "old", 1.0, 2.0)
+    store(node, "s", 3.0, 4.0, first=5)
+    node.commit(set_device_change(rename_hint()))
+    raftberry("policy", "set", "s", "--keep", "50y")
+    at_terminal("n")
+    warning = "the policy s/* keeps readings for 50 years instead of for ever"
+    assert warning in raftberry("device", *command.split()).err
+    assert rows(raftberry, "correction", "list") == []
+    assert raftberry("device", *command.split(), "--yes").err.count(warning) == 1
+    assert counted(raftberry) == 3
+
+
+@pytest.mark.parametrize(
+    ("new", "loss"),
+    [
+        ("--keep 30y --rollup 1h:40y", "keeps readings for 30 years instead of for 35 years;"),
+        ("--keep 35y", "keeps no roll-ups of 1h;"),
+        ("--keep 35y --rollup 1h:39y", "keeps roll-ups of 1h for 39 years instead of for 40 years;"),
+        ("--keep 36y --rollup 1h", ""),
+        ("--rollup 1d", ""),
+    ],
+)
+def test_a_continued_series_is_told_what_its_policy_keeps_less_of(
+    raftberry: Raftberry, node: ServedNode, new: str, loss: str
+) -> None:
+    store(node, "old", 1.0, 2.0)
+    store(node, "s", 3.0, 4.0, first=5)
+    raftberry("policy", "set", "old", "--keep", "35y", "--rollup", "1h:40y")
+    raftberry("policy", "set", "s", *new.split())
+    said = raftberry("correction", "continue", "s", "m", "--from", "old", "m").err
+    assert loss in said if loss else "warning" not in said

@@ -78,7 +78,8 @@ function readingsOf(names, series) {
     .filter((one) => Number(one.reading_count))
     .map((one) => millisecondsOf(one.first_time_unix_nano));
   const since = times.length ? ` since ${format.when(Math.min(...times))}` : "";
-  const rollUps = series.length > sources.length ? ", and all roll-ups" : "";
+  const rollUps =
+    series.length > sources.length ? ", and all roll-ups, also those that are the only copy of older readings" : "";
   return `This deletes ${some(names)}: ${format.counted(count, "reading")}${since}${rollUps}.`;
 }
 

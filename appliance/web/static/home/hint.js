@@ -2,16 +2,26 @@
 
 import { call } from "../call.js";
 import { isOwner } from "../session.js";
+import { confirm } from "../ui/dialogs.js";
+import { sentence } from "../ui/forms.js";
 import { Button, toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 
 /** @param {{ change: import("#api").DeviceChangeRow, onChange: () => unknown }} props */
-export function Hint({ change: { id, kind, state, text, can_apply, limits }, onChange }) {
+export function Hint({ change: { id, kind, state, device, old_device, text, can_apply, limits }, onChange }) {
   const isHint = state === "hint";
   async function apply(convert_alarms = false) {
     const { notes } = await call("DeviceChangeService/ApplyDeviceChange", { id: `${id}`, convert_alarms });
     toast(notes.length ? `Done: ${notes.join("; ")}.` : "Done. The device's page can undo it.");
     await onChange();
+  }
+  /** Ask first if a policy keeps the renamed device's readings less long. */
+  async function join() {
+    const replacement = { old_device, new_device: device };
+    const warnings = (await call("DeviceChangeService/PreviewReplacement", { replacement })).plan?.warnings ?? [];
+    if (!warnings.length) return apply();
+    const options = { action: "Join them anyway", look: "primary", onConfirm: () => apply() };
+    await confirm("Join them?", warnings.map(sentence).join(" "), options);
   }
   async function dismiss() {
     await call("DeviceChangeService/UndoDeviceChange", { id: `${id}`, only_hint: isHint });
@@ -26,7 +36,7 @@ export function Hint({ change: { id, kind, state, text, can_apply, limits }, onC
   const both = html`<${Button} class="primary" onPress=${() => apply(true)}>Convert readings and alarms<//>`;
   const buttons = html`<div class="actions">
     <${Button} class="quiet" onPress=${dismiss}>${isHint ? "Dismiss" : "Undo"}<//>
-    ${can_apply && html`<${Button} class=${offers ? "" : "primary"} onPress=${() => apply()}>${action}<//>`}
+    ${can_apply && html`<${Button} class=${offers ? "" : "primary"} onPress=${() => (isHint && old_device ? join() : apply())}>${action}<//>`}
     ${Boolean(offers) && both}
   </div>`;
   return html`<div class="change-hint">

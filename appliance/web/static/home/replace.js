@@ -6,7 +6,7 @@ import { isOwner } from "../session.js";
 import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select, sentence, useForm } from "../ui/forms.js";
 import { useAnswer } from "../ui/hooks.js";
-import { Button, ErrorLine, toast } from "../ui/parts.js";
+import { Button, ErrorLine, toast, Warning } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 
 /**
@@ -58,6 +58,12 @@ function ReplaceForm({ device, name }) {
     toast("Replaced. The page of either device can undo it.");
   }
 
+  /** @param {string} note */
+  function noteOf(note) {
+    const text = html`<p key=${note}>${sentence(note)}</p>`;
+    return plan?.warnings.includes(note) ? html`<${Warning} key=${note}>${text}<//>` : text;
+  }
+
   const hasMeters = same_meter !== undefined || plan?.pairs.some((pair) => pair.new_meter);
   return html`<${FormDialog} title=${`Replace ${name}`} form=${form} onSubmit=${save} submit="Replace">
     <p>The new device takes over its history, name, room, pins and alarms. This one is hidden, and keeps its readings.</p>
@@ -66,7 +72,7 @@ function ReplaceForm({ device, name }) {
       onChange=${() => setChosen({})} />
     <${ErrorLine} error=${error ?? listed.error} />
     ${plan && html`<${Pairs} plan=${plan} chosen=${chosen} onChoose=${setChosen} />`}
-    ${plan?.notes.map((note) => html`<p key=${note}>${sentence(note)}</p>`)}
+    ${plan?.notes.map(noteOf)}
     ${
       Boolean(hasMeters) &&
       html`<${Checkbox} name="same_meter" label="It is the same meter"

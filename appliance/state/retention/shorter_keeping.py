@@ -1,0 +1,47 @@
+"""Tells where a series that continues another falls under a policy that keeps less. Policies do not follow it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from appliance.names.roll_ups import format_width
+from appliance.state.retention.policies import Policy, PolicyTable
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.util.units import spell_keep
+
+
+def describe_shorter_keeping(policies: PolicyTable, pairs: Iterable[tuple[Names, Names]]) -> list[str]:
+    """Return a sentence for each way in which new series are kept less long than the old ones. pairs: old, new."""
+    alike: defaultdict[tuple[Policy, str], list[Names]] = defaultdict(list)
+    for old, new in pairs:
+        policy = policies.find(*new)
+        if policy and (loss := _loss(policies.find(*old) or Policy(*old), policy)):
+            alike[policy, loss].append(new)
+    return [
+        f"the history of {'/'.join(series[0])}{f' and {len(series) - 1} more' * (len(series) > 1)} will be deleted "
+        f"sooner than that of the old series: the policy {policy.sensor}/{policy.metric} keeps {loss}; to keep it, "
+        "set a policy for the new series"
+        for (policy, loss), series in alike.items()
+    ]
+
+
+def _loss(old: Policy, new: Policy) -> str:
+    """Return what the new policy keeps less of, or an empty text."""
+    if not new.keep_ns:
+        return ""
+    losses = []
+    if _is_shorter(new.keep_ns, old.keep_ns):
+        losses.append(f"readings {spell_keep(new.keep_ns)} instead of {spell_keep(old.keep_ns)}")
+    keeps = {one.width: one.keep_ns for one in new.roll_ups}
+    for one in old.roll_ups:
+        name = f"roll-ups of {format_width(one.width)}"
+        if one.width not in keeps:
+            losses.append(f"no {name}")
+        elif _is_shorter(keeps[one.width], one.keep_ns):
+            losses.append(f"{name} {spell_keep(keeps[one.width])} instead of {spell_keep(one.keep_ns)}")
+    return ", and ".join(losses)
+
+
+def _is_shorter(keep_ns: int, other_ns: int) -> bool:
+    return bool(keep_ns) and (not other_ns or keep_ns < other_ns)
