@@ -15,6 +15,7 @@ from raftberry.v1 import cluster_pb2
 
 PUBLIC_PROBLEMS: Final = frozenset(
     {
+        "address_conflict",
         "backup",
         "board_changed",
         "broker_alone",

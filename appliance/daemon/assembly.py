@@ -185,6 +185,7 @@ def assemble(
             recovered_index=identity.recovered_index,
             recovered_term=identity.recovered_term,
             returned=identity.returned,
+            has_changed_board=identity.has_changed_board,
             reached=dict(identity.reached),
             shared_settings=hash_settings(source, identity.cluster_id),
         ),

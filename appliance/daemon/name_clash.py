@@ -75,14 +75,14 @@ class NameClash:
         if not addresses:
             return []
         if self._is_waiting:
-            outcome = "this one has no readings, and keeps off the name"
+            outcome = "this one keeps off the name"
         else:
-            outcome = (
-                "the name leads to both" if self.is_taken else "it has no readings, and keeps off the name"
-            )
+            outcome = "the name leads to both" if self.is_taken else "it keeps off the name"
+        # Neither cluster knows which one the owner wants. After a takeover, the older one is the stale one.
         text = (
-            f"name: another cluster, at {addresses}, also wants {self._name}.local; {outcome}. Let the new machine "
-            "join the older cluster, or give it another node.shared_name"
+            f"name: another cluster, at {addresses}, also wants {self._name}.local; {outcome}. To keep both, give one "
+            "another node.shared_name. To keep one, first save the readings of the other with `sudo raftberry backup "
+            "FILE`, and add them with `sudo raftberry import FILE`. Then its machine may join"
         )
         return [Problem("name_clash", text)]
 

@@ -389,7 +389,10 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
                 is_leading=core.role is Role.LEADER and parts.node.has_quorum()
             ),
             held_address=lambda: core.serving.address if core.serving.is_holder else "",
-            has_readings=lambda: core.state.series_count + core.state.text_series_count > 0,
+            # A clone that has left the address to its original leaves it the name too.
+            has_readings=lambda: (
+                core.state.series_count + core.state.text_series_count > 0 and not core.serving.is_displaced
+            ),
         ),
         parts.source.running(),
         life.wired.storing(parts.node, ingest.tallies.left_out, config.data),

@@ -36,6 +36,9 @@ class Self:
     recovered_index: int = 0
     recovered_term: int = 0
     returned: tuple[ReturnedMember, ...] = ()
+    has_changed_board: bool = False
+    """Whether the card, as a cluster of one, went on in another board. It may be a clone."""
+
     reached: Mapping[MemberId, str] = field(default_factory=dict)
     """The hints at which peers last answered."""
 

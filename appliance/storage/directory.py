@@ -218,7 +218,11 @@ class DataDirectory:
 
     def move(self, machine_id: str, cluster_id: ClusterId) -> None:
         """Bind the node to another machine and a new cluster, in one write. The old cluster is not told."""
-        self._write_identity(replace(self._identity, machine=machine_id, cluster_id=cluster_id, outlived=()))
+        self._write_identity(
+            replace(
+                self._identity, machine=machine_id, cluster_id=cluster_id, outlived=(), has_changed_board=True
+            )
+        )
 
     def bind(self, machine_id: str) -> None:
         """Bind the node to another machine, where it votes as the member that it was."""

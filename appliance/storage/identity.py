@@ -55,6 +55,9 @@ class Identity:
     reached: tuple[tuple[MemberId, str], ...] = ()
     """The addresses at which peers answered when they did not at their own."""
 
+    has_changed_board: bool = False
+    """Whether the card, as a cluster of one, went on in another board. It may be a clone."""
+
 
 def encode_identity(identity: Identity) -> bytes:
     document: dict[str, Any] = {
@@ -87,6 +90,8 @@ def encode_identity(identity: Identity) -> bytes:
             {"name": one.name, "met_unix_nano": one.met_unix_nano, "last_number": one.last_number}
             for one in identity.returned
         ]
+    if identity.has_changed_board:
+        document["changed_board"] = True
     if identity.reached:
         document["reached"] = {hex_id(member_id): address for member_id, address in identity.reached}
     payload = json.dumps(document, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
@@ -121,6 +126,7 @@ def decode_identity(content: bytes) -> Identity:
             reached=tuple(
                 (MemberId(int(one, 16)), at) for one, at in dict(document.get("reached", ())).items()
             ),
+            has_changed_board=bool(document.get("changed_board")),
             recovered_index=document.get("recovered_index", 0),
             recovered_term=document.get("recovered_term", 0),
             returned=tuple(ReturnedMember(**fields) for fields in document.get("returned", ())),

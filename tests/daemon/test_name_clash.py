@@ -45,7 +45,7 @@ def test_an_empty_cluster_gives_the_name_up_and_waits_through_the_others_restart
     assert [cluster.waits_after(seconds) for seconds in (0, LISTEN_S)] == [True, False]
     cluster.clash.hear(HOUSE, True)
     assert cluster.waits_after(0)
-    assert "this one has no readings, and keeps off the name" in cluster.problem()
+    assert "this one keeps off the name" in cluster.problem()
     cluster.clash.hear(HOUSE, False)
     assert cluster.problem() == ""
     assert [cluster.waits_after(seconds) for seconds in (KEEP_OFF_S - 1, 1)] == [True, False]
@@ -63,7 +63,8 @@ def test_an_empty_cluster_keeps_its_name_when_a_newer_one_waits() -> None:
     assert [cluster.waits_after(seconds) for seconds in (0, LISTEN_S)] == [True, False]
     cluster.clash.hear(Rival(b"0a", "192.0.2.2", is_waiting=True), True)
     assert not cluster.waits_after(1)
-    assert "it has no readings, and keeps off the name" in cluster.problem()
+    assert "it keeps off the name" in cluster.problem()
+    assert cluster.problem().index("raftberry import") < cluster.problem().index("join")
 
 
 @pytest.mark.parametrize("count", [RIVALS_MAX - 1, RIVALS_MAX, RIVALS_MAX + 1])

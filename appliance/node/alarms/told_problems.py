@@ -39,6 +39,7 @@ class Telling:
 
 
 TOLD: Final[Mapping[str, Telling]] = {
+    "address_conflict": Telling("no other machine answers for the shared address any more"),
     "retention_held": Telling("retention is no longer held", by_leader=True),
     "spool_damaged": Telling("its spool no longer reports damage"),
     "spool_failed": Telling("its spool works again"),

@@ -3,7 +3,8 @@
     the node of the new cluster    tells each peer that connects as a member of the old cluster, and raises a problem
                                    if one keeps connecting, or has entries that the recovery left behind
     an old member that is told     stands by for good: the majority was given up, and must not return by accident
-    ... with a majority for long   continues, and raises a problem: the node that was recovered was only cut off
+    ... with a majority for long   continues, and raises a problem: the node that was recovered was only cut off.
+                                   That takes several voters: a single one is its own majority wherever it starts
 
 Invariant: an old member decides once, durably, and never deletes its data. If both clusters have taken writes, no
 node can know which is the right one. Loop thread only.
@@ -30,6 +31,11 @@ STANDS_BY_WITHIN_NS: Final = 10_000_000_000
 RETURNED_SHOWN_DAYS: Final = 7
 RETURNED_SHOWN_NS: Final = RETURNED_SHOWN_DAYS * 86_400_000_000_000
 """The time for which an old member with more entries is reported, if it does not join anew."""
+
+_END_ONE: Final = (
+    "keep one of them: `sudo raftberry backup FILE` on the other and `sudo raftberry import FILE` on the one that "
+    "stays bring the readings together. Only then stop the other's nodes, or let them join anew"
+)
 
 
 class Superseding:
@@ -115,7 +121,7 @@ class Superseding:
             self._alarm_ns = now_ns
             self._alarm = (
                 f"{name} goes on with the cluster from which {self._node.me.name} was recovered: there are two now, "
-                f"and each lacks the other's new readings; stop {name}, or let one join the other anew"
+                f"and each lacks the other's new readings; {_END_ONE}"
             )
 
     def heard(self, refusal: peer_pb2.Refusal) -> None:
@@ -124,16 +130,17 @@ class Superseding:
         successor = ClusterId(refusal.cluster_id)
         if refusal.superseded_cluster_id != node.me.cluster_id or successor == node.me.cluster_id:
             return
+        has_one_voter = len(node.log.configuration.voters) == 1
+        if has_one_voter or not (successor in self._outlived or self._has_long_worked()):
+            node.remove(_standing_by(node.me, successor))
+            return
         if successor not in self._outlived:
-            if not self._has_long_worked():
-                node.remove(_standing_by(node.me, successor))
-                return
             self._outlived.add(successor)
             self._hooks.on_outlived(successor)
         self._alarm_ns = node.clock.monotonic_ns()
         self._alarm = (
-            f"{refusal.message}, while a majority works here: this cluster goes on, and there are two now; end one of "
-            "them: stop its nodes, or let them join the other anew"
+            f"{refusal.message}, while a majority works here: this cluster goes on, and there are two now; "
+            f"{_END_ONE}"
         )
 
     def problem(self) -> str:

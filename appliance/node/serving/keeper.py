@@ -60,7 +60,7 @@ class ServingKeeper:
 
         self.address = ""
         now_ns = node.clock.monotonic_ns()
-        self._lease = Lease(now_ns)
+        self._lease = Lease(now_ns, node.me.boot_nonce)
         self._naming = Naming()
         self._stand_in = StandIn(node, now_ns)
         self._claims = ClaimExchange(node, "")
@@ -129,6 +129,22 @@ class ServingKeeper:
         """Return whether the address is of no use to any node that is heard, as in a new router's subnet."""
         return self._looked_ns - self._holdable_ns >= FALL_BACK_AFTER_NS
 
+    @property
+    def _may_be_clone(self) -> bool:
+        return self._node.me.has_changed_board and len(self._node.members) == 1
+
+    @property
+    def is_displaced(self) -> bool:
+        """Whether this node may be a clone, and leaves the address to a machine that may be its original."""
+        return self._may_be_clone and bool(self._lease.rival)
+
+    @property
+    def has_conflict(self) -> bool:
+        """Whether another machine answers for the address, for longer than a former holder could."""
+        return (
+            self.is_displaced or self._lease.rival_for_ns(self._node.clock.monotonic_ns()) > ANNOUNCE_FOR_NS
+        )
+
     def problem(self) -> str:
         """Return what is wrong with the shared address on this node, or an empty text."""
         if not self.address:
@@ -142,7 +158,14 @@ class ServingKeeper:
             )
         if lease.obstacle:
             return f"address: this node cannot hold {self.address}: {lease.obstacle}"
-        if lease.rival_for_ns(now_ns) > ANNOUNCE_FOR_NS:
+        if self.is_displaced:
+            return (
+                f"address: this card comes from another board, and leaves {self.address} to the machine "
+                f"({lease.rival}) that answers for it. If that is its original, each may have readings that the other "
+                "lacks: type here `sudo raftberry backup --local FILE`, there `sudo raftberry import FILE`, and then "
+                "switch this one off. Otherwise give that machine another address"
+            )
+        if self.has_conflict:
             return (
                 f"address: another machine ({lease.rival}) answers for {self.address}; unless it is a node that is "
                 "cut off, give it another address, or choose one with `sudo raftberry address set`"
@@ -310,7 +333,7 @@ class ServingKeeper:
         if address != self.address:
             self._setter.close()
             self.address = address
-            self._lease = Lease(now_ns)
+            self._lease = Lease(now_ns, self._node.me.boot_nonce)
             self._naming = Naming()
             self._claims = ClaimExchange(self._node, address)
             self._stand_in.end(now_ns)
@@ -326,12 +349,14 @@ class ServingKeeper:
         if not has_majority:
             self._settled_ns = now_ns + SETTLE_NS
         own = members.get(self._node.me.member_id)
+        may_be_others = self._may_be_clone and not self._lease.is_wanted
         return View(
             number=0 if own is None else own.number,
             numbers=[member.number for member in members.values()],
             epoch=named.epoch,
             is_named=self._is_named(named) and not named.is_address_orphaned,
-            is_orphaned=named.member_id not in members or named.is_address_orphaned,
+            is_orphaned=named.member_id not in members or named.is_address_orphaned or may_be_others,
+            may_be_clone=self._may_be_clone,
             has_majority=has_majority,
             is_settled=now_ns >= self._settled_ns,
             is_leaving=self._is_leaving or own is None,

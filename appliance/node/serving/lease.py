@@ -1,8 +1,8 @@
 """One node's lease on the shared address: when it takes, renews, announces and releases it.
 
 Invariant: the node takes the address only if the log names it, or if it has no majority, hears no holder, and has just
-found that no machine answers for the address. Of two holders that hear each other, exactly one yields. Sans-IO: `step`
-returns the next request to the machine, and `finish` takes its reply.
+found that no machine answers for the address. Of two holders that hear each other, exactly one yields. A card that may
+be a clone yields to any machine. Sans-IO: `step` returns the next request to the machine, and `finish` takes its reply.
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ class View:
     is_named: bool
     is_orphaned: bool
     """Whether the log names no member as the holder: the address is new, its holder was removed, or the cluster was
-    restored."""
+    restored. The same goes for a possible clone while it does not hold the address."""
+
+    may_be_clone: bool
+    """Whether the node is alone on a card from another board. Its original may run, and only ARP would tell."""
 
     has_majority: bool
     is_settled: bool
@@ -61,7 +64,11 @@ class View:
 
 
 class Lease:
-    def __init__(self, now_ns: int) -> None:
+    def __init__(self, now_ns: int, nonce: int) -> None:
+        """Begin without the address. nonce: a random number of this boot."""
+        self._clone_ask_every_ns = REMIND_EVERY_NS // 2 + nonce % (REMIND_EVERY_NS // 2)
+        """Random, so that of two clones one notices the other first, and only that one yields."""
+
         self.obstacle = ""
         """The reason why this machine cannot hold the address, or an empty text."""
 
@@ -206,6 +213,8 @@ class Lease:
             return True
         if (other := best_holder(view.claims)) is not None:
             return rank(other.held_epoch or 0, other.number) > rank(self._epoch, view.number)
+        if view.may_be_clone and self.rival:
+            return True
         if view.has_majority or self._rival_since_ns is None:
             return False
         # ARP tells no epoch. The first turn is left to the claims, in case the nodes connect again.
@@ -240,6 +249,8 @@ class Lease:
             is_announced = is_reminder_due or (may_announce and now_ns < self._announce_until_ns)
             return Request.ANNOUNCE if is_announced else Request.HOLD
         period_ns = REMIND_EVERY_NS if view.has_majority and not self.rival else ASK_EVERY_NS
+        if view.may_be_clone:
+            period_ns = min(period_ns, self._clone_ask_every_ns)
         return Request.ASK if now_ns - self._asked_ns >= period_ns else None
 
     def _of_others(self, now_ns: int, view: View) -> Request | None:

@@ -162,7 +162,11 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     yield from device_problems(core.state)
     yield from security
     yield Problem("heartbeat_failed", core.heartbeats.problem())
-    yield Problem("shared_address", core.serving.problem(), stops_writes=core.serving.has_no_holder())
+    serving = core.serving
+    if serving.has_conflict:
+        yield Problem("address_conflict", serving.problem(), stops_writes=serving.has_no_holder())
+    else:
+        yield Problem("shared_address", serving.problem(), stops_writes=serving.has_no_holder())
 
 
 def _over_budget(core: NodeCore, running: Running) -> str:

@@ -77,21 +77,25 @@ def test_a_copy_that_answers_but_gets_no_entries_is_far_behind_after_a_minute(ho
     ]
 
 
-def test_a_first_machine_that_goes_on_beside_its_recovered_copy_is_told_by_both(home: Cluster) -> None:
-    first, copy = (home.machines[member].core for member in (FIRST, COPY))
-    home.disconnect(FIRST, COPY)
-    copy.me = replace(copy.me, cluster_id=ClusterId(6), superseded=(first.me.cluster_id,))
-    for second in range(12):
-        assert bool(copy.superseding.problem()) == (second > 10)
-        refusal = copy.check_hello(first.hello(COPY))
-        assert refusal is not None
-        first.on_refused(refusal)
-        home.run_for(SECOND_MS)
-    assert copy.superseding.problem().startswith("n1 goes on with the cluster from which n2 was recovered")
-    home.run_for(MINUTE_MS)
-    (begun, _), ended = told(home)
-    assert begun.startswith("Node n1 has met a second cluster: n2 was made the new cluster")
-    assert ended == ("Node n1 no longer meets a second cluster.", False)
+@pytest.mark.parametrize("outlived", [(), (ClusterId(6),)])
+def test_an_only_voter_stands_by_for_its_recovered_copy_however_long_it_has_run(
+    home: Cluster, outlived: tuple[ClusterId, ...]
+) -> None:
+    # An earlier release may have decided to go on.
+    home.machines[FIRST].told.outlived.extend(outlived)
+    first, copy = home.restart(FIRST).core, home.machines[COPY].core
+    copy.me = replace(
+        copy.me,
+        cluster_id=ClusterId(6),
+        superseded=(first.me.cluster_id,),
+        recovered_index=copy.log.last_index,
+    )
+    home.run_for(2 * MINUTE_MS)
+    refusal = copy.check_hello(first.hello(COPY))
+    assert refusal is not None
+    first.on_refused(refusal)
+    assert "n1 (0000000000000001) stands by" in home.machines[FIRST].told.removed[0]
+    assert list(copy.superseding.left_behind()) == ["n1"]
 
 
 @pytest.mark.parametrize("lacking", [0, 1])

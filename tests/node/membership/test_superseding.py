@@ -8,8 +8,11 @@ import pytest
 
 from appliance.limits import OUTLIVED_AFTER_NS
 from appliance.model import ClusterId, MemberId, Role
+from appliance.state.alarms.operations import set_alarm_target
 from raftberry.internal.v1 import peer_pb2
-from tests.node.harness import MILLISECOND_NS, Cluster, Machine, cluster
+from tests.node.alarms.test_keeper import PHONE, submit
+from tests.node.alarms.test_node_problems import told
+from tests.node.harness import MILLISECOND_NS, RARE_HEARTBEATS, Cluster, Machine, cluster
 
 NEW = ClusterId(6)
 LONG_MS = OUTLIVED_AFTER_NS // MILLISECOND_NS + 1_000
@@ -62,6 +65,27 @@ def test_a_majority_that_has_long_worked_continues_and_raises_an_alarm() -> None
         # The alarm ends when no peer repeats it: the member was removed, or its node ended.
         made.run_for(31_000)
         assert not made.leader.core.superseding.problem()
+
+
+def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_told() -> None:
+    with cluster(consensus=RARE_HEARTBEATS) as made:
+        made.elect(LONG_MS)
+        submit(made, set_alarm_target(PHONE))
+        made.disconnect(1, 2)
+        made.disconnect(1, 3)
+        made.run_for(LONG_MS)
+        recovered = made.machines[MemberId(1)].core.superseding
+        for second in range(12):
+            assert bool(recovered.problem()) == (second > 10)
+            told_by_first(made, made.machines[MemberId(2)])
+            made.run_for(1_000)
+        assert recovered.problem().startswith("n2 goes on with the cluster from which n1 was recovered")
+        made.run_for(60_000)
+        begun, ended = (
+            text for text, _ in told(made) if text.startswith("Node n2") and "second cluster" in text
+        )
+        assert begun.startswith("Node n2 has met a second cluster: n1 was made the new cluster")
+        assert ended == "Node n2 no longer meets a second cluster."
 
 
 def test_the_decision_to_continue_survives_a_restart() -> None:

@@ -156,7 +156,7 @@ def test_without_an_address_each_leader_names_itself_during_an_upgrade(is_mute: 
 def test_a_member_without_a_vote_serves_only_while_no_voter_can(has_address: bool) -> None:
     world = World(3)
     copy, *voters = world.machines
-    world.members[copy.me.member_id] = replace(copy.me, is_voter=False)
+    world.members[copy.me.member_id] = replace(copy.member, is_voter=False)
     if has_address:
         world.with_address()
     [serving] = serving_of(world.with_broker())

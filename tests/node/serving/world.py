@@ -11,7 +11,8 @@ from typing import Any, Final, cast
 from appliance import features
 from appliance.consensus import ConsensusOptions
 from appliance.errors import NotApplied
-from appliance.model import Member, MemberId
+from appliance.model import ClusterId, Member, MemberId
+from appliance.node.identity import Self
 from appliance.node.serving.interfaces import Reply, Request, Result
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.serving.lease import LIFETIME_NS
@@ -37,7 +38,8 @@ class Machine:
     def __init__(self, world: World, number: int) -> None:
         self.world = world
         self.number = number
-        self.me = Member(MemberId(number), f"pi-{number}", number, "")
+        self.member = Member(MemberId(number), f"pi-{number}", number, "")
+        self.me = Self(MemberId(number), self.member.name, ClusterId(1), (), world.nonces.getrandbits(63), "")
         self.clock = self.engine = self.writes = self.state = self.contacts = self
         self.segment = 0
         """Machines of one segment hear each other's ARP."""
@@ -167,7 +169,9 @@ class Machine:
         elif not (self.has_unit and self.has_link):
             return Reply(Result.UNABLE, "no link" if self.has_unit else "no unit")
         elif request is Request.ASK:
-            others = [one for one in world.machines if one is not self and self.hears_arp_of(one)]
+            others = [
+                one for one in world.machines + world.neighbours if one is not self and self.hears_arp_of(one)
+            ]
             if world.has_stranger or any(one.has_address for one in others):
                 return Reply(Result.TAKEN, "02:00:00:00:00:01")
         elif request is not Request.CHECK:
@@ -186,6 +190,10 @@ class Machine:
 class World:
     def __init__(self, size: int, seed: int = 0) -> None:
         self.rng = random.Random(seed)
+        self.nonces = random.Random(seed)
+        self.neighbours: list[Machine] = []
+        """The machines of another cluster in the same network."""
+
         self.now_ns = 1_000 * SECOND_NS
         self.log: list[command_pb2.Operation] = []
         self.feature_level = features.LEVEL
@@ -200,7 +208,7 @@ class World:
         self._elected_ns = 0
         self._named: dict[int, tuple[int, int]] = {}
         self.machines = [Machine(self, number) for number in range(1, size + 1)]
-        self.members = {one.me.member_id: one.me for one in self.machines}
+        self.members = {one.me.member_id: one.member for one in self.machines}
 
     def with_address(self) -> World:
         self.log.append(set_address(ADDRESS))
