@@ -181,6 +181,9 @@ RETENTION_CLOCK: Final = 14
 GUARDED_DROPS: Final = 14
 """A drop waits for the roll-ups of late history, and leaves what an alarm needs: see state/retention/policies.py."""
 
+LINK_RECORDS: Final = 14
+"""Each node records how far it was at its last link to a peer: see node/membership/divergence.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

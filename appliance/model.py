@@ -118,11 +118,14 @@ class ReturnedMember(Struct, frozen=True):
 class PeerMemory(Struct, frozen=True):
     """The highest state that this node has seen of a peer.
 
-    It exposes a peer that returns with less (design: amnesia).
+    It exposes a peer that returns with less (design: amnesia). The `shown_` fields are the reverse: the highest state
+    that the peer can have seen of this node.
     """
 
     boot_count: int = 0
     high_index: int = 0
+    shown_boot_count: int = 0
+    shown_high_index: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -173,6 +173,10 @@ class LogImage:
         """Store the peers' addresses with the next batch. This never causes a batch."""
         self._peers = dict(peers)
 
+    def commit_peers(self) -> None:
+        """Cause a batch, if the memory of the peers waits for one."""
+        self._pending.hard_state_changed |= self._peers is not None
+
     def take_batch(self) -> tuple[int, list[JournalOperation]]:
         """Return (sequence, operations) of all that is queued. The caller commits it and then calls made_durable."""
         self._pending.close_append()

@@ -29,6 +29,7 @@ from appliance.node.integrity.verification import Verification
 from appliance.node.membership.changes import ChangeDone, Changes
 from appliance.node.membership.contacts import Contacts
 from appliance.node.membership.copies import Copies
+from appliance.node.membership.divergence import DivergenceCheck
 from appliance.node.membership.feature_levels import Levels
 from appliance.node.membership.handover import Handover
 from appliance.node.membership.hello import HelloExchange, removal_of
@@ -110,6 +111,7 @@ class NodeCore:
         self.acquaintances = Acquaintances(
             me.cluster_id, me.member_id, self.contacts.introduce, recovered.peers
         )
+        self._divergence = DivergenceCheck(self, self.acquaintances, self.boot_count)
         self.cluster_clock = ClusterClock(
             clock, hooks.is_clock_synchronized, me.member_id, lambda: self.members
         )
@@ -151,7 +153,7 @@ class NodeCore:
         self.superseding = Superseding(self, hooks)
         self.shared_settings = SharedSettings(me.shared_settings)
         exchange = HelloExchange(
-            self, self.acquaintances, self.levels, self.superseding, self.shared_settings
+            self, self.acquaintances, self._divergence, self.levels, self.superseding, self.shared_settings
         )
         self.hello = exchange.hello
         self.check_hello = exchange.check_hello
@@ -305,6 +307,7 @@ class NodeCore:
         self.engine.peer_down(member)
         self.sender.on_peer_down(member)
         self.receiver.on_peer_down(member)
+        self._divergence.store_evidence()
         self.request_wake()
 
     def quarantine(self, reason: str) -> None:
@@ -365,7 +368,9 @@ class NodeCore:
         if kind == "address_claim":
             self.serving.on_claim(member, frame)
             return
-        self.acquaintances.saw(frame)
+        if self.acquaintances.saw(frame):
+            # No entry of a peer's new boot may reach the disk before the memory of that boot.
+            self.log.remember_peers(self.acquaintances.memory())
         self.heard_ns[member] = self.clock.monotonic_ns()
         match kind:
             case "forward":
@@ -508,6 +513,7 @@ class NodeCore:
         return wake_ns
 
     def checkpoint(self, done: Callable[[Position], None]) -> None:
+        self._divergence.store_evidence()
         self.housekeeping.checkpoints.request(done)
         self.request_wake()
 
@@ -586,7 +592,11 @@ class NodeCore:
 
     def _send(self, member: MemberId, frame: peer_pb2.Frame, is_bulk: bool = False) -> bool:
         """Send a frame, unless the node is in quarantine: a commit that ends then must not release a vote or an ack."""
-        return not self.quarantine_reason and self._hooks.send(member, frame, is_bulk)
+        return (
+            not self.quarantine_reason
+            and self._divergence.may_send(member)
+            and self._hooks.send(member, frame, is_bulk)
+        )
 
     def send_frame(self, member: MemberId, fill: Callable[[peer_pb2.Frame], None]) -> bool:
         """Send a frame that `fill` completes. Returns False if the peer is not connected, or its queue is full."""

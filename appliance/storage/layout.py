@@ -5,6 +5,7 @@
     'f' 'boot'        >Q boot count
     'f' 'closed'      >Q lap of the ring that an orderly stop left without pages; missing before the first
     'f' 'peers'       per peer, ids ascending: >QQQ member id, boot count, high index
+                      then per peer that had a link: >QQQ inverted id, 2**63 + own boot count, own high index
     'f' 'ring'        >Q lap of the ring (ring_journal.py); missing before the first
     'f' 'state'       >QQ anchor, >QQ last, >QQQQ term, vote (0: none), commit index, high index
 
@@ -46,6 +47,9 @@ _NUMBER: Final = struct.Struct(">Q")
 _ENTRY_HEAD: Final = struct.Struct(f"{HEADER.format}Q")
 """The envelope of an entry, and its term."""
 _PEER: Final = struct.Struct(">QQQ")
+_ALL_BITS: Final = (1 << 64) - 1
+_SHOWN_FLAG: Final = 1 << 63
+"""Marks a row about this node. Its id is inverted, so that earlier releases take it for a former member's."""
 _STATE: Final = struct.Struct(">8Q")
 
 ENTRY_OVERHEAD: Final = HEADER.size + _NUMBER.size
@@ -123,11 +127,14 @@ def decode_state(record: bytes | memoryview | None) -> JournalState:
 
 
 def encode_peers(peers: Mapping[MemberId, PeerMemory]) -> bytes:
-    payload = b"".join(
-        _PEER.pack(member_id, peers[member_id].boot_count, peers[member_id].high_index)
-        for member_id in sorted(peers)
-    )
-    return encode_record(PEERS_KEY, payload)
+    seen, shown = [], []
+    for member_id in sorted(peers):
+        known = peers[member_id]
+        seen.append(_PEER.pack(member_id, known.boot_count, known.high_index))
+        if known.shown_boot_count:
+            flagged = _SHOWN_FLAG | known.shown_boot_count
+            shown.append(_PEER.pack(member_id ^ _ALL_BITS, flagged, known.shown_high_index))
+    return encode_record(PEERS_KEY, b"".join(seen + shown))
 
 
 def decode_peers(record: bytes | memoryview | None) -> dict[MemberId, PeerMemory]:
@@ -137,9 +144,12 @@ def decode_peers(record: bytes | memoryview | None) -> dict[MemberId, PeerMemory
     payload = decode_record(PEERS_KEY, record, where=where)
     if len(payload) % _PEER.size:
         raise CorruptData(where, f"{len(payload)} bytes are no whole peers; {REBUILD_HINT}")
+    rows = list(_PEER.iter_unpack(payload))
+    shown = {key ^ _ALL_BITS: (boot ^ _SHOWN_FLAG, high) for key, boot, high in rows if boot & _SHOWN_FLAG}
     return {
-        MemberId(member_id): PeerMemory(boot_count=boot_count, high_index=high_index)
-        for member_id, boot_count, high_index in _PEER.iter_unpack(payload)
+        MemberId(key): PeerMemory(boot, high, *shown.get(key, ()))
+        for key, boot, high in rows
+        if not boot & _SHOWN_FLAG
     }
 
 

@@ -101,6 +101,7 @@ class Told:
     """The facts that a node told its process to remember."""
 
     removed: list[str] = field(default_factory=list)
+    diverged: list[str] = field(default_factory=list)
     outlived: list[ClusterId] = field(default_factory=list)
 
 
@@ -219,6 +220,7 @@ class Cluster:
                 is_clock_synchronized=lambda: clock.is_synchronized,
                 notifications=Phone(me, self.receiver, workers),
                 on_removed=told.removed.append,
+                on_diverged=told.diverged.append,
                 on_outlived=told.outlived.append,
             ),
             workers=workers,

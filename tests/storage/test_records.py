@@ -53,6 +53,17 @@ def test_the_state_has_golden_bytes() -> None:
     assert layout.decode_state(record) == STATE
 
 
+def test_the_record_of_a_link_has_golden_bytes() -> None:
+    peers = {
+        MemberId(9): PeerMemory(2, 3, shown_boot_count=6, shown_high_index=7),
+        MemberId(1): PeerMemory(4, 5),
+    }
+    record = layout.encode_peers(peers)
+    fields = (1, 4, 5, 9, 2, 3, 0xFFFF_FFFF_FFFF_FFF6, 0x8000_0000_0000_0006, 7)
+    assert record[5:].hex() == "".join(f"{field:016x}" for field in fields)
+    assert layout.decode_peers(record) == peers
+
+
 def test_peers_and_boot_count_have_golden_bytes() -> None:
     peers = {MemberId(9): PeerMemory(boot_count=2, high_index=3), MemberId(1): PeerMemory(4, 5)}
     record = layout.encode_peers(peers)

@@ -2,7 +2,7 @@
 
 Invariant: a node enters quarantine only when a majority of the voters, not counting itself, agrees on another hash
 for an entry that it hashed too. That majority continues without it. If no majority agrees, no node enters quarantine,
-and the status reports the difference.
+and the status reports the difference. A single voter outweighs no replica: that one keeps its data, as diverged.
 
 One hash is computed at a time. The newest entry that was requested meanwhile waits with its state captured. A start
 does not hash an entry again that its journal knows as committed. Later replayed entries are hashed, for members that
@@ -195,14 +195,19 @@ class Verification:
         if index == max(self._rounds):
             self.problem = "" if found.is_equal else self._describe(index, found)
         own = found.hashes.get(self._self_id)
-        members = self._node.members
-        agreed = found.agreed(member.member_id for member in members.values() if member.is_voter)
+        voters = [member.member_id for member in self._node.members.values() if member.is_voter]
+        agreed = found.agreed(voters)
         if own is None or agreed is None or own == agreed:
             return
         others = sorted(self._name(member) for member, digest in found.hashes.items() if digest == agreed)
+        found_text = f"the state of this node at index {index} differs from that of {', '.join(others)}"
+        if len(voters) == 1:
+            # One disk against another: either may be the wrong one.
+            self._node.diverge(found_text)
+            return
         self._node.quarantine(
-            f"the state of this node at index {index} differs from that of {', '.join(others)}, which are a majority: "
-            "it does not vote or serve any more; it must be rebuilt from its peers as a new member"
+            f"{found_text}, which are a majority: it does not vote or serve any more; it must be rebuilt from its "
+            "peers as a new member"
         )
 
     def _describe(self, index: int, found: Round) -> str:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from appliance.model import MemberId, hex_id
 from appliance.node.identity import Self
+from appliance.node.membership.divergence import DivergenceCheck
 from appliance.node.membership.feature_levels import Levels
 from appliance.node.membership.peer_memory import PROTOCOL, Acquaintances
 from appliance.node.membership.shared_settings import SharedSettings
@@ -22,12 +23,14 @@ class HelloExchange:
         self,
         node: NodeParts,
         acquaintances: Acquaintances,
+        divergence: DivergenceCheck,
         levels: Levels,
         superseding: Superseding,
         settings: SharedSettings,
     ) -> None:
         self._node = node
         self._acquaintances = acquaintances
+        self._divergence = divergence
         self._levels = levels
         self._superseding = superseding
         self._settings = settings
@@ -44,6 +47,7 @@ class HelloExchange:
         hello.version = node.me.version
         hello.quarantined = bool(node.quarantine_reason)
         node.contacts.describe(hello)
+        self._divergence.describe(hello)
         self._levels.describe(hello)
         self._settings.describe(hello)
         return frame
@@ -55,8 +59,20 @@ class HelloExchange:
             return peer_pb2.Refusal(
                 reason=_Reason.REASON_QUARANTINED, message="one of the two nodes is quarantined"
             )
-        refusal = self._levels.judge(frame) or self._acquaintances.check_hello(frame)
+        member = MemberId(frame.from_member)
+        # An only voter that has lost data goes on, since no other node can take the readings. It refuses this replica
+        # instead. One that is connected already has a second process, which must not displace it.
+        is_own_judge = self._divergence.is_only_voter(member) and not self._node.engine.is_connected(member)
+        refusal = self._levels.judge(frame) or self._acquaintances.check_hello(
+            frame, may_have_less=is_own_judge
+        )
+        if refusal is None and (refusal := self._divergence.judge(frame)):
+            self._acquaintances.refused[member] = (
+                f"{refusal.message}. {frame.hello.name} keeps the readings of that time, and stands by: "
+                "`raftberry status` there says how to bring them back"
+            )
         if refusal is None:
+            self._divergence.record_link(frame)
             self._settings.hear(frame)
         return refusal
 
@@ -69,6 +85,8 @@ class HelloExchange:
         node = self._node
         if refusal.reason in (_Reason.REASON_AMNESIA, _Reason.REASON_TWO_HOLDERS):
             node.quarantine(refusal.message)
+        if refusal.reason == _Reason.REASON_DIVERGED:
+            node.diverge(refusal.message)
         if refusal.reason == _Reason.REASON_REMOVED and node.contacts.confirms_removal(refusal):
             node.remove(removal_of(node.me, refusal.configuration_version))
         if refusal.reason == _Reason.REASON_SUPERSEDED:

@@ -9,12 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 
+from msgspec.structs import replace
+
 from appliance.model import ClusterId, MemberId, PeerMemory, hex_id
 from raftberry.internal.v1 import peer_pb2
 
 PROTOCOL = 1
 
 _Reason = peer_pb2.Refusal.Reason
+
+_NOTHING = PeerMemory()
 
 _STRANGERS = frozenset({_Reason.REASON_NOT_A_MEMBER, _Reason.REASON_REMOVED, _Reason.REASON_OTHER_CLUSTER})
 """Refusals of nodes that are not members. They are no problem."""
@@ -45,17 +49,24 @@ class Acquaintances:
 
     def memory_of(self, member: MemberId) -> PeerMemory:
         """Return the highest boot count and index that the peer has shown."""
-        return self._memory.get(member, PeerMemory())
+        return self._memory.get(member, _NOTHING)
 
-    def saw(self, frame: peer_pb2.Frame) -> None:
-        """Record the boot count and high index in a frame of an accepted peer."""
+    def remember(self, member: MemberId, known: PeerMemory) -> None:
+        self._memory[member] = known
+        self.has_news = True
+
+    def saw(self, frame: peer_pb2.Frame) -> bool:
+        """Record the boot count and high index in a frame. Return whether it is the first of the peer's boot.
+
+        A hello does not count: its sender has not recorded the link yet (divergence.py).
+        """
         member = MemberId(frame.from_member)
-        known = self._memory.get(member)
-        if known is None or frame.high_index > known.high_index or frame.boot_count > known.boot_count:
-            boot = max(frame.boot_count, known.boot_count if known else 0)
-            high = max(frame.high_index, known.high_index if known else 0)
-            self._memory[member] = PeerMemory(boot, high)
-            self.has_news = True
+        known = self.memory_of(member)
+        if frame.high_index > known.high_index or frame.boot_count > known.boot_count:
+            boot = max(frame.boot_count, known.boot_count)
+            high = max(frame.high_index, known.high_index)
+            self.remember(member, replace(known, boot_count=boot, high_index=high))
+        return frame.boot_count > known.boot_count
 
     def keep(self, members: Collection[MemberId]) -> None:
         """Keep only these peers. The others were removed, and their ids never come back."""
@@ -66,14 +77,16 @@ class Acquaintances:
             self._nonces.pop(member, None)
             self.has_news = True
 
-    def check_hello(self, frame: peer_pb2.Frame) -> peer_pb2.Refusal | None:
-        """Return why a peer that connects is refused, or None to accept it."""
-        refusal = self._judge(frame)
+    def check_hello(self, frame: peer_pb2.Frame, *, may_have_less: bool = False) -> peer_pb2.Refusal | None:
+        """Return why a peer that connects is refused, or None to accept it.
+
+        may_have_less: lost data is no reason, because the peer checks for that itself.
+        """
+        refusal = self._judge(frame) or (None if may_have_less else self._judge_memory(frame))
         member = MemberId(frame.from_member)
         if refusal is None:
             self.refused.pop(member, None)
             self._nonces[member] = (frame.boot_count, frame.hello.boot_nonce)
-            self.saw(frame)
         elif refusal.reason not in _STRANGERS:
             self.refused[member] = refusal.message
         return refusal
@@ -92,7 +105,7 @@ class Acquaintances:
                 f"this is member {hex_id(self._self_id)} of cluster {hex_id(self._cluster_id)}"
             )
             return peer_pb2.Refusal(reason=_Reason.REASON_OTHER_CLUSTER, message=text)
-        return self._introduce(frame) or self._judge_memory(frame)
+        return self._introduce(frame)
 
     def _judge_memory(self, frame: peer_pb2.Frame) -> peer_pb2.Refusal | None:
         hello = frame.hello
@@ -106,8 +119,7 @@ class Acquaintances:
             text = (
                 f"{hello.name} acknowledged up to index {known.high_index} in boot {known.boot_count} and comes back "
                 f"with index {frame.high_index} in boot {frame.boot_count}: its data directory is older than what it "
-                "promised (restored image, cloned card, or a card that lost flushed data). It must not vote; "
-                "rebuild it from its peers as a new member"
+                "promised (restored image, cloned card, or a card that lost flushed data). It must not vote"
             )
             return peer_pb2.Refusal(reason=_Reason.REASON_AMNESIA, message=text)
         boot, nonce = self._nonces.get(member, (0, 0))
