@@ -23,10 +23,12 @@ class Schedule:
         self.now_ns = SECOND_NS
         self._queue: list[tuple[int, int, Action]] = []
         self._count = 0
+        self.skipped_ns = 0
+        """The time that has passed while all machines were off, and that no action had to wait for."""
 
     def true_ns(self) -> int:
         """Return the time that a right wall clock shows."""
-        return EPOCH_NS + self.now_ns
+        return EPOCH_NS + self.skipped_ns + self.now_ns
 
     def at(self, when_ns: int, action: Action) -> None:
         self._count += 1

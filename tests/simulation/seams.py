@@ -22,6 +22,7 @@ from appliance.node.alarms import keeper, node_problems, notification_queue, not
 from appliance.node.upkeep import log_sizes
 from appliance.node.writes import forwarding, next_entry, proposals
 from appliance.state.alarms import instances, meter_window
+from appliance.state.retention import clock as retention_clock
 from appliance.storage import ring_journal
 from appliance.tsdb.encoding import batch_codec
 from appliance.tsdb.series import stats
@@ -53,6 +54,12 @@ TINIEST: Sizes = tuple((module, name, sizes[0]) for module, name, sizes in _TINY
 
 SPOOL_TIMES = ((spooling, "ALONE_AFTER_NS", 1_000_000_000), (spooling, "WRITE_DELAY_NS", 500_000_000))
 """Short times, so that the faults of a run outlast them."""
+
+KEEPING_SIZES: Sizes = (
+    (retention_clock, "PROBATION_NS", 4_000_000_000),
+    (snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 16_000),
+)
+"""A lag of retention is made up within a run, and a store with a history fits into a few chunks."""
 
 ALARM_TIMES: Sizes = (
     (limits, "ALARM_TIME_MIN_NS", 100_000_000),

@@ -305,6 +305,8 @@ class World:
             sizes = (*sizes, *seams.ALARM_TIMES)
         if self.plan.has_broker:
             sizes = (*sizes, *seams.SPOOL_TIMES)
+        if self.plan.is_keeping:
+            sizes = (*sizes, *seams.KEEPING_SIZES)
         if self.plan.is_upgrading:
             sizes = (*sizes, (node_core, "StateMachine", EitherStateMachine))
         return seams.applied(active.seconds, self._rng("pysyncobj"), sizes, self.counts)

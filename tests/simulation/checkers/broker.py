@@ -197,9 +197,13 @@ class BrokerChecker(Checker):
         self.require_stored(sent)
 
     def require_stored(self, sent: Sent) -> None:
-        """Check that the log has a message. Only a stand-in may leave the reading to its merge."""
+        """Check that the log has a message. Only a stand-in may leave the reading to its merge.
+
+        A message with its own time that is sent again gives no second reading, whichever way the first has taken.
+        """
         entries = set(self._stored_at.get(sent.number, ()))
-        is_left_to_merge = sent.number in self._taken_by_stand_in and sent.number in self._merged_at
+        may_be_merged = sent.number in self._taken_by_stand_in or sent.number in self.own_times_ns
+        is_left_to_merge = may_be_merged and sent.number in self._merged_at
         is_logged = bool(entries) or is_left_to_merge
         require(is_logged, "broker_stored", f"the log lacks the reading of {sent}")
         if sent.is_retained:

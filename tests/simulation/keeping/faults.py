@@ -1,7 +1,12 @@
-"""Faults that tempt a cluster to delete or re-time readings: clocks that are ahead, foreign files, and late starts."""
+"""Faults that tempt a cluster to delete or re-time readings: clocks that are ahead, foreign files, and late starts.
+
+Invariant: they stay within what is promised. A time server is wrong only by more than 30 days, and only after the first
+policy. So the ledger excuses no early drop at all.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -15,13 +20,16 @@ AHEAD_NS: Final = (3 * DAY_NS, 25 * DAY_NS, 400 * DAY_NS, 5 * 365 * DAY_NS, 30 *
 
 
 class Temptations:
-    def __init__(self, disks: Disks, scene: Scene) -> None:
+    def __init__(self, disks: Disks, has_had_policy: Callable[[], bool], scene: Scene) -> None:
         self._disks = disks
+        self._has_had_policy = has_had_policy
         self._scene = scene
         self._rng = scene.rng
         self.kinds: dict[str, tuple[int, Strike]] = {
             "start_ahead": (12 * SECOND_NS, self._start_ahead),
             "jump_ahead": (12 * SECOND_NS, self._jump_ahead),
+            "wrong_time_server": (15 * SECOND_NS, self._wrong_time_server),
+            "switched_off": (15 * SECOND_NS, self._switched_off),
             "foreign_file": (6 * SECOND_NS, self._foreign_file),
             "first_up_alone": (10 * SECOND_NS, self._first_up_alone),
         }
@@ -41,6 +49,27 @@ class Temptations:
         for machine in self._scene.machines:
             machine.clock.is_synchronized = False
             machine.clock.wall_offset_ns = ahead_ns
+        return True
+
+    def _wrong_time_server(self) -> bool:
+        if not self._has_had_policy():
+            return False
+        ahead_ns = self._rng.choice(AHEAD_NS[2:])
+        for machine in self._scene.machines:
+            machine.clock.is_synchronized = True
+            machine.clock.wall_offset_ns = ahead_ns
+        return True
+
+    def _switched_off(self) -> bool:
+        """Let days really pass while all machines are off. They then reach a time server, or go on where they were."""
+        off_ns = self._rng.choice((1, 10, 40)) * DAY_NS
+        has_time_server = self._rng.random() < 0.7
+        self._scene.schedule.skipped_ns += off_ns
+        for machine in self._scene.machines:
+            machine.crash()
+            machine.clock.is_synchronized = has_time_server
+            machine.clock.wall_offset_ns = 0 if has_time_server else machine.clock.wall_offset_ns - off_ns
+            self._start_within(machine, 0, 1_000)
         return True
 
     def _foreign_file(self) -> bool:

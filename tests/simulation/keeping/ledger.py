@@ -96,6 +96,7 @@ class Ledger(Checker):
         self.index = 1
         self.owed: Content = defaultdict(dict)
         self._policies: dict[tuple[str, str], Policy] = {}
+        self.has_had_policy = False
         self._expired_until_ns: dict[tuple[SeriesKey, int], int] = {}
         """The readings that had expired when their policy changed, and until when a drop of them may be under way."""
 
@@ -143,6 +144,7 @@ class Ledger(Checker):
                 self._forget(key, [time for time in self.owed[key] if time in span], Reason.DELETE)
             case SetPolicy(policy):
                 self._note_expired()
+                self.has_had_policy = True
                 self._policies[policy.sensor, policy.metric] = policy
             case DeletePolicy(sensor, metric):
                 self._note_expired()

@@ -10,11 +10,13 @@ from typing import Final
 import numpy as np
 
 from appliance.state.operations import delete_series
+from appliance.state.retention.clock import confirm_time
 from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.history import History
 from tests.simulation.keeping.requests import (
+    ConfirmTime,
     DeletePolicy,
     DeleteSeries,
     DeleteSpan,
@@ -49,6 +51,7 @@ WEIGHTS: Final = {
     "delete_series": 0.5,
     "set_policy": 4,
     "delete_policy": 2,
+    "confirm_time": 1,
 }
 
 
@@ -131,6 +134,8 @@ class Owner(Client):
                 return self.draw_policy()
             case "delete_policy":
                 return DeletePolicy(*rng.choice(PATTERNS))
+            case "confirm_time":
+                return ConfirmTime(now_ns)
         self._last_write = self.reading(series, now_ns)
         return Store([self._last_write])
 
@@ -146,6 +151,8 @@ class Owner(Client):
                 return set_policy(policy)
             case DeletePolicy(sensor, metric):
                 return delete_policy(sensor, metric)
+            case ConfirmTime(time_ns):
+                return confirm_time(time_ns)
 
     def _span_delete(self, request: DeleteSpan) -> command_pb2.Operation | None:
         """Build the operation from the state of any node, as api/span_deletes.py does. None: there is nothing to do."""

@@ -39,4 +39,9 @@ class DeletePolicy:
     metric: str
 
 
-Request = Store | DeleteSeries | DeleteSpan | SetPolicy | DeletePolicy
+@dataclass(frozen=True, slots=True)
+class ConfirmTime:
+    time_ns: int
+
+
+Request = Store | DeleteSeries | DeleteSpan | SetPolicy | DeletePolicy | ConfirmTime

@@ -37,7 +37,7 @@ from tests.simulation.world import HEAL_NS_MAX, Plan, World
 OTHER_KINDS: Final = frozenset(
     {"crash_one", "crash_leader", "crash_all", "restart_storm", "fail_commit", "absence", "full_disk"}
     | {"pause_one", "pause_leader", "isolate_one", "isolate_leader", "stall_disk", "transfer", "checkpoint"}
-    | {"power_cut", "time_server", "clock_by_hand", "wall_jump", "clock_drift"}
+    | {"wrong_time_server", "power_cut", "time_server", "clock_by_hand", "clock_drift"}
 )
 """The faults of other seeds that happen here too. None of them costs a disk or changes the members."""
 
@@ -130,6 +130,7 @@ class KeepingWorld(World):
         shares = {
             "start_ahead": 0.4,
             "jump_ahead": 0.25,
+            "switched_off": 0.3,
             "foreign_file": 0.6,
             "first_up_alone": 0.8 * has_meters,
         }
@@ -144,7 +145,7 @@ class KeepingWorld(World):
             members=self.members,
             certain=certain,
             only=OTHER_KINDS.union(certain) if self.plan.kinds is None else self.plan.kinds,
-            further=partial(Temptations, self.disks),
+            further=partial(Temptations, self.disks, lambda: self.ledger.has_had_policy),
         )
 
     # phases of a run -------------------------------------------------------------------------------------
