@@ -33,10 +33,11 @@ class OldImage:
         rng = self._rng
         starts = rng.randint(0, 2)
         # The two histories are hardest to tell apart if the voter has started equally often in both.
-        self.play(starts_before=starts, starts_after=max(starts + rng.choice((-1, 0, 0, 0, 2)), 1))
+        starts_after = max(starts + rng.choice((-1, 0, 0, 0, 2)), 1)
+        self.play(starts_before=starts, starts_after=starts_after, writes_after=rng.choice((1, 8, 40)))
 
-    def play(self, *, starts_before: int, starts_after: int) -> None:
-        """Let the voter start so often between the image and its return, and from then until the replica's."""
+    def play(self, *, starts_before: int, starts_after: int, writes_after: int) -> None:
+        """Take the image and put it back. The counts are those before that, and from then until the replica starts."""
         world, voter, replica = self._world, self._voter, self._replica
         image, image_ledger = voter.disk.copy(), world.ledger.fork()
         self._work(starts_before, count=self._rng.randint(1, 4))
@@ -51,14 +52,14 @@ class OldImage:
         world.go_back_to(image_ledger)
         voter.disk = image
         world.faults.losses.suspects.update(dict.fromkeys((voter.name, replica.name), "old_image"))
-        self._work(starts_after, count=self._rng.choice((1, 8, 40)))
+        self._work(starts_after, count=writes_after)
         world.restart(replica)
         self._work(0, count=3)
         world.run_for(3 * SECOND_NS)
         self._check(held)
 
     def _work(self, starts: int, *, count: int) -> None:
-        """Start the voter so often, and write after each start. Then write `count` readings, if it takes them."""
+        """Start the voter so often, and then write to a new series."""
         for _ in range(starts):
             self._voter.crash()
             self._world.restart(self._voter)

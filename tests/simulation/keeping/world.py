@@ -71,13 +71,13 @@ class KeepingWorld(World):
     def __init__(self, plan: Plan, trace: Callable[[str], None] | None = None) -> None:
         rng = self._keeping_rng = random.Random(f"{plan.seed}/keeping")
         size = plan.size or rng.choices((1, 2, 3, 5), (3, 3, 5, 0.5))[0]
-        has_broker = plan.has_broker or rng.random() < (0.6 if size > 2 else 0.15)
+        is_drawn = plan.kinds != frozenset() and rng.random() < (0.6 if size > 2 else 0.15)
+        has_broker = plan.has_broker or is_drawn
         fixed = dataclasses.replace(
             plan, size=size, has_broker=has_broker, has_real_limits=False, is_tiny=False
         )
         super().__init__(fixed, trace, reference=Order())
-        self.when_full = rng.choice((DROP_OLDEST, DROP_OLDEST, REFUSE))
-        self._set_options()
+        self.set_options(when_full=rng.choice((DROP_OLDEST, DROP_OLDEST, REFUSE)))
         self.disks = Disks(self.machines, self.schedule, self._rng("disks"), self.counts)
         meters = Meters(self.machines, self.broker, self.schedule, self._rng("home")) if has_broker else None
         self.home = meters
@@ -110,7 +110,7 @@ class KeepingWorld(World):
     def _new_probe(self) -> Owner:
         return self.new_owner(999, self._voters(), SECOND_NS // 20)
 
-    def _set_options(self) -> None:
+    def set_options(self, *, when_full: str) -> None:
         rng = self._keeping_rng
         cluster = self.machines[0].cluster
         options = dataclasses.replace(
@@ -119,7 +119,7 @@ class KeepingWorld(World):
             watch_keep_bytes=rng.choice((0, 2)) * KIB,
             checkpoint_bytes_min=rng.choice((1, 3)) * KIB,
             store_bytes_max=GIB,
-            when_full=self.when_full,
+            when_full=when_full,
             disk_free_bytes_min=FREE_BYTES_MIN,
             retention_interval_ns=rng.choice((1, 3)) * SECOND_NS,
         )
@@ -154,8 +154,7 @@ class KeepingWorld(World):
         self.settle_in()
         rng = self._keeping_rng
         for _ in range(rng.choice((0, 1, 1, 2))):
-            self.owner.ask(self.owner.draw_policy())
-        self._rest(HEAL_NS_MAX)
+            self.ask(self.owner.draw_policy())
         space_bytes = rng.choice((2, 8, 24)) * KIB
         limit = rng.choice(("none", "none", "disk", "quota"))
         if limit == "disk":
@@ -182,6 +181,11 @@ class KeepingWorld(World):
         self.run_for(2 * SECOND_NS)
         if self.home is not None:
             self.home.start()
+
+    def ask(self, request: Request) -> None:
+        """Send a request of the owner, and wait until all nodes have applied it."""
+        self.owner.ask(request)
+        self._rest(HEAL_NS_MAX)
 
     def run_until(self, is_reached: Callable[[], bool]) -> None:
         deadline_ns = self.schedule.now_ns + HEAL_NS_MAX

@@ -1,0 +1,81 @@
+"""Scripts in which a cluster is tempted to lose or re-time readings. Each leads there with any seed."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from appliance.node.options import DROP_OLDEST, REFUSE
+from appliance.state.retention.policies import Policy
+from tests.simulation.keeping.disks import FREE_BYTES_MIN
+from tests.simulation.keeping.old_image import OldImage
+from tests.simulation.keeping.owner import DIARY
+from tests.simulation.keeping.requests import SetPolicy, Store
+from tests.simulation.keeping.world import KeepingWorld
+from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
+from tests.simulation.script import NO_KINDS, finish, follower_of
+from tests.simulation.world import Plan
+from tests.simulation.wrong_clocks import DAY_NS
+
+
+@contextmanager
+def house(
+    seed: int, size: int, *, when_full: str = REFUSE, has_meters: bool = False
+) -> Iterator[KeepingWorld]:
+    """Yield a cluster at rest that has a history. Only the script acts in it, and the meters."""
+    world = KeepingWorld(Plan(seed, size=size, kinds=NO_KINDS, has_broker=has_meters, is_keeping=True))
+    world.set_options(when_full=when_full)
+    world.network.spike_rate = 0.0
+    world.network.delay_ns_max = 2 * MILLISECOND_NS
+    for machine in world.machines:
+        machine.speed.commit_ns_median = MILLISECOND_NS
+    if world.home is not None:
+        world.home.acknowledges_alone = True
+    with world.opened():
+        world.settle_in()
+        yield world
+
+
+def a_single_node_starts_years_ahead(seed: int) -> None:
+    with house(seed, 1) as world:
+        (machine,) = world.machines
+        world.ask(SetPolicy(Policy("*", "*", 365 * DAY_NS)))
+        world.run_until(lambda: world.counts["absent_by_policy"] > 0)
+        machine.crash()
+        machine.clock.is_synchronized = False
+        machine.clock.wall_offset_ns = 5 * 365 * DAY_NS
+        world.restart(machine)
+        world.run_for(10 * SECOND_NS)
+        finish(world)
+
+
+def a_foreign_file_fills_a_follower(seed: int) -> None:
+    with house(seed, 3, when_full=DROP_OLDEST) as world:
+        world.disks.put_foreign_file(follower_of(world), FREE_BYTES_MIN * 4 // 5)
+        world.run_for(2 * SECOND_NS)
+        for _ in range(100):
+            if world.counts["absent_by_drop_oldest"]:
+                break
+            world.ask(Store([world.owner.reading(DIARY, world.schedule.true_ns())]))
+        assert world.counts["absent_by_drop_oldest"], "the store does not keep its size"
+        finish(world)
+
+
+def a_node_that_missed_readings_is_first_up(seed: int) -> None:
+    with house(seed, 3, has_meters=True) as world:
+        world.run_for(5 * SECOND_NS)
+        first = follower_of(world)
+        first.crash()
+        world.run_for(8 * SECOND_NS)
+        for machine in world.machines:
+            machine.crash()
+        world.restart(first)
+        world.run_for(12 * SECOND_NS)
+        finish(world)
+        assert world.counts["own_times_merged"], "no reading with its own time was spooled"
+
+
+def the_only_voter_starts_from_an_old_image(seed: int) -> None:
+    with house(seed, 2) as world:
+        OldImage(world, random.Random(seed)).play(starts_before=1, starts_after=1, writes_after=20)
