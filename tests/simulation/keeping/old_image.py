@@ -7,7 +7,7 @@ Invariant: the replica keeps exactly what it had, it does not follow the other h
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.storage.memory import MemoryJournal, MemoryStore
@@ -19,6 +19,10 @@ from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 
 if TYPE_CHECKING:
     from tests.simulation.keeping.world import KeepingWorld
+
+ENTRIES_SINCE_IMAGE_MIN: Final = 3
+"""A replica that loses power cannot know whether its last two entries ever were on the voter's disk. If an image lacks
+only these, it is no witness, and Promises says so."""
 
 
 class OldImage:
@@ -40,8 +44,9 @@ class OldImage:
         """Take the image and put it back. The counts are those before that, and from then until the replica starts."""
         world, voter, replica = self._world, self._voter, self._replica
         image, image_ledger = voter.disk.copy(), world.ledger.fork()
-        self._work(starts_before, count=self._rng.randint(1, 4))
-        world.run_until(lambda: _applied_index(replica) == world.ledger.index)
+        for number in range(ENTRIES_SINCE_IMAGE_MIN):
+            self._work(0 if number else starts_before, count=self._rng.randint(1, 2))
+            world.run_until(lambda: _applied_index(replica) == world.ledger.index)
         replica.crash()
         replica_ledger = world.ledger.fork()
         held = _content_on_disk(replica)
@@ -78,7 +83,8 @@ class OldImage:
         world, replica = self._world, self._replica
         world.counts["old_images"] += 1
         content = _content_on_disk(replica)
-        changed = sorted(key for key in {*held, *content} if held[key] != content[key])
+        # As text, the NaN of a roll-up equals itself.
+        changed = sorted(key for key in {*held, *content} if repr(held[key]) != repr(content[key]))
         require(not changed, "diverged", f"the replica has taken on the old image's history in {changed}")
         process = replica.process
         is_following = (
