@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.payload_times import is_plausible
+from appliance.node.clocks.guess import ArrivalTime
 from appliance.tsdb.encoding.series_keys import SeriesKey
 
 BATCH_MESSAGES_MAX: Final = 20
@@ -117,7 +118,11 @@ class OwnTimes:
     def time_of(
         self, series: SeriesKey, own_ns: int | None, number: float, arrival_ns: int, *, is_repeated: bool
     ) -> Steps[int | None]:
-        """Return the time for a value, or None if it is stored already. own_ns: the time that its message names."""
+        """Return the time for a value, or None if it is stored already. own_ns: the time that its message names.
+
+        The result is an ArrivalTime if it is `arrival_ns`, and was not derived from the time of a device or a reading.
+        """
+        arrival_ns = ArrivalTime(arrival_ns)
         is_first = series not in self._histories
         history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
         if own_ns is None:

@@ -13,7 +13,6 @@ from appliance import features
 from appliance.model import Configuration, Member, Position
 from appliance.state.access import AccessTable
 from appliance.state.alarms.table import AlarmTable
-from appliance.state.broker.latest_times import latest_checksum
 from appliance.state.broker.table import BrokerTable
 from appliance.state.corrections import CorrectionTable
 from appliance.state.descriptions.owner import OwnerLayer
@@ -240,9 +239,6 @@ class StateReads:
     def find_series(self, sensor: str, metric: str, *, is_text: bool = False) -> Series | None:
         """Return the series of numbers with these names, or that of text, or None. Callers only read it."""
         return self._tables.series.find(sensor, metric, is_text=is_text)
-
-    def latest_checksum(self, batch: Batch) -> int:
-        return latest_checksum(self._tables.series, batch)
 
     def has_series(self, key: SeriesKey) -> bool:
         return key in self._tables.series.rows

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from appliance.ingest.spool import placement
+from appliance.ingest.spool.placement import LateReadings
 from appliance.ingest.spool.spool import Spool, SpoolContents
+from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.mqtt.broker.sessions import receiver
@@ -45,7 +46,8 @@ def retained_in_another_entry(patch: Patch) -> None:
 
 def reading_left_to_the_merge(patch: Patch) -> None:
     """Let a named node store a retained value without its reading, as only a stand-in may."""
-    patch.setattr(SpoolingCommitter, "_is_clock_behind", lambda *_: True)
+    rows = "() if kind is ItemKind.SPOOLED else readings"
+    mutate(patch, Committer, "add", "backlog.add(changes, readings,", f"backlog.add(changes, {rows},")
 
 
 def packet_ids_not_stored(patch: Patch) -> None:
@@ -62,7 +64,16 @@ def wills_of_a_replaced_node(patch: Patch) -> None:
 
 
 def spooled_readings_by_the_clock(patch: Patch) -> None:
-    patch.setattr(placement, "_may_be_older", lambda *_: False)
+    patch.setattr(LateReadings, "begin", lambda *_: None)
+
+
+def returning_device_passes_for_late(patch: Patch) -> None:
+    patch.setattr(SpoolingCommitter, "note_client", lambda _: None)
+
+
+def stand_in_moves_its_readings(patch: Patch) -> None:
+    """Move the readings of any lone node before one that it did not know, although that one is older."""
+    mutate(patch, LateReadings, "begin", "if is_replaced and", "if")
 
 
 def time_of_waking(patch: Patch) -> None:

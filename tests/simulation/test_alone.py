@@ -192,6 +192,56 @@ def clock_of_the_cut_off_node_is_ahead() -> None:
         assert retained == last
 
 
+def message_arrives_when_the_cable_returns() -> None:
+    with house() as it:
+        isolate(it.world, it.first)
+        lone = it.named([it.first])
+        with patch.object(lone.broker._parts.router, "route") as route:
+            it.send()
+            it.wait(50)
+        it.connect(it.named(it.others))
+        it.wait(5_000)
+        last = it.send()
+        it.wait(1_500)
+        (call,) = route.call_args_list
+        lone.process.call(partial(lone.broker._parts.router.route, *call.args, **call.kwargs))
+        it.wait(50)
+        it.mend()
+        require(it.stored()[0] == last, "broker_latest", "the late message is the latest")
+        assert it.world.broker.counts["merged_readings"] == 1
+
+
+def device_returns_to_the_cut_off_node() -> None:
+    with house() as it:
+        isolate(it.world, it.first)
+        lone = it.named([it.first])
+        it.connect(it.named(it.others))
+        it.send()
+        it.wait(1_500)
+        it.connect(lone)
+        last = it.send()
+        it.wait(50)
+        it.door.closed()
+        it.mend()
+        assert it.stored()[0] == last
+
+
+def first_node_to_start_has_missed_a_reading() -> None:
+    with house(qos=1, acknowledges_alone=True) as it:
+        early = next(each for each in it.others if process_of(each).core.role is not Role.LEADER)
+        early.crash()
+        it.send()
+        it.wait(500)
+        for machine in it.world.machines:
+            machine.crash()
+        it.world.restart(early)
+        it.connect(it.period())
+        last = it.send()
+        it.wait(500)
+        it.door.closed()
+        assert it.stored()[0] == last
+
+
 def power_is_cut_and_one_node_starts_with_an_old_clock() -> None:
     with house(qos=1) as it:
         log, index = process_of(it.first).core.log, 0
@@ -203,6 +253,7 @@ def power_is_cut_and_one_node_starts_with_an_old_clock() -> None:
         for machine in it.world.machines:
             machine.crash()
         it.first.clock.wall_offset_ns = -50 * SECOND_NS
+        it.first.clock.is_synchronized = False
         it.world.restart(it.first)
         alone = it.period()
         assert retained_number(alone.process, TOPIC) != acknowledged
@@ -360,6 +411,9 @@ PLANTED: dict[Callable[[], None], dict[planted.Plant, str]] = {
     },
     node_hangs: {planted.time_of_waking: "broker_latest"},
     clock_of_the_cut_off_node_is_ahead: {planted.spooled_readings_by_the_clock: "broker_latest"},
+    message_arrives_when_the_cable_returns: {planted.spooled_readings_by_the_clock: "broker_latest"},
+    device_returns_to_the_cut_off_node: {planted.returning_device_passes_for_late: "broker_latest"},
+    first_node_to_start_has_missed_a_reading: {planted.stand_in_moves_its_readings: "broker_latest"},
     power_is_cut_and_one_node_starts_with_an_old_clock: {
         planted.no_overlay: "broker_retained",
         planted.lone_retained_dropped: "broker_retained",

@@ -13,22 +13,21 @@ from functools import partial
 from typing import Any, Final
 
 from appliance import features
-from appliance.errors import ConditionFailed, NotApplied, OutcomeUnknown
+from appliance.errors import NotApplied, OutcomeUnknown
 from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.named_rows import NamedRows, RowBatch
-from appliance.ingest.spool.placement import ReadingPlacement
-from appliance.ingest.spool.records import RECORD_READINGS_MAX, stamp_here
-from appliance.ingest.spool.slots import MoveSlot, SeriesAndKind, begin_search
+from appliance.ingest.spool.placement import LateReadings
+from appliance.ingest.spool.records import RECORD_READINGS_MAX, row_of, stamp_here
 from appliance.ingest.spool.spool import FAILURE_RETRY_NS, Spool
 from appliance.limits import KIB
 from appliance.model import Verdict
-from appliance.node.clocks.cluster_clock import agree
 from appliance.node.clocks.guess import Guess
 from appliance.node.core import NodeCore
 from appliance.node.writes.outcome import Outcome
 from appliance.state.broker.records import encode, retained_key
 from appliance.state.broker.stamps import Stamp, retained_topic
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.tsdb.encoding.batch import Batch
 from appliance.tsdb.encoding.batch_codec import encode_batch
 from raftberry.internal.v1.broker_pb2 import SpoolSpan
 from raftberry.internal.v1.command_pb2 import ChangeBroker, Operation
@@ -39,9 +38,6 @@ log = logging.getLogger(__name__)
 SPAN_BYTES_MAX: Final = 512 * KIB
 TRY_NS: Final = 4 * SECOND_NS
 RETRY_NS: Final = 250 * MILLISECOND_NS
-
-REBUILDS_MAX: Final = 3
-"""The most times that an operation is built again because others have written its series. Then it is unconditional."""
 
 
 @dataclass(slots=True)
@@ -76,14 +72,13 @@ class SpoolMerger:
         self._count_wired = count_wired
         self._named_rows = NamedRows()
         self._batch = RowBatch(self._named_rows)
-        self._placement = ReadingPlacement()
+        self._late = LateReadings(core)
         core.cluster_clock.note_spooled(spool.contents.newest_ns)
         self._is_busy = False
         self._is_stopped = False
         self._counts = _MergeCounts()
-        self._rebuild_count = 0
-        self._is_tried = False
-        """Whether the oldest records were submitted by this merger, which then has to count them."""
+        self._moved_count: int | None = None
+        """The readings that the last try has moved. None until the oldest records are tried, and so must be counted."""
 
         spool.listeners.append(self._wake)
         self._wake()
@@ -121,69 +116,55 @@ class SpoolMerger:
         has_cursors = state.feature_level >= features.SPOOL
         cursor = state.broker.cursors.of(oldest[0].writer) if has_cursors else 0
         span = _first_span(oldest, cursor)
-        if has_cursors:
-            # Without a cursor, a repeated reading must have the same time.
-            span = list(map(self._dated, span))
-        now_ns = self._core.cluster_clock.wall_ns()
-        if searches := self._placement.searches(span, state, now_ns):
-            self._read_in_thread(begin_search(self._core, searches), self._go_on_with_slots)
-            return
-        rows = self._placement.place(span, state, now_ns)
-        if not self._placement.moved_count:
-            self._core.cluster_clock.note_spooled(_newest_ns(span))
-        is_applied = span[0].number <= cursor
-        if is_applied and not self._is_tried:
-            self._release(span)
-            return
-        self._is_tried = True
-        batch = self._batch.build(state, rows)
-        if is_applied:
-            operations = []
-        elif has_cursors:
-            change = self._change_of(span)
-            if batch is not None:
-                encode_batch(batch, change.readings)
-                change.readings.is_from_mqtt = span[0].source != SpoolRecord.WIRED
-                if self._is_checked(span[0]):
-                    change.spool.latest_checksum = state.latest_checksum(batch)
-            operations = [Operation(change_broker=change)]
-        else:
-            # A repeated reading replaces itself. Such a cluster has no retained messages from spools.
+        if span[0].number <= cursor:
+            self._skip(span)
+        elif not has_cursors:
+            # No time may change, because a repeated reading must replace itself. Such a cluster has no retained
+            # messages from spools.
+            batch = self._build(span)
             steps = () if batch is None else state.write_steps(batch, has_sequence=False)
-            operations = [operation for operation in steps if operation is not None]
-        self._submit(span, operations)
+            self._submit(span, [operation for operation in steps if operation is not None])
+        else:
+            span = list(map(self._dated, span))
+            if job := self._late.begin(span, self._spool.contents.broker_newest_ns):
+                self._read_in_thread(job, partial(self._merge, span))
+            else:
+                self._merge(span, 0)
+
+    def _skip(self, span: list[SpoolRecord]) -> None:
+        """Release records that the state has. Count them if that is due to a try whose answer was lost."""
+        if self._moved_count is None:
+            self._release(span)
+        else:
+            self._build(span)
+            self._submit(span, [])
 
     def _dated(self, record: SpoolRecord) -> SpoolRecord:
-        """Return a record with the cluster's time, if this process has guessed a wrong one for it."""
-        offset_ns = self._core.cluster_clock.offset_ns
-        is_guess = record.writer == self._spool.writer and record.HasField("guessed_offset_nano")
-        if not is_guess or agree(offset_ns, record.guessed_offset_nano):
-            return record
+        """Return a copy of a record. Its times of arrival are corrected, if this process has guessed wrong ones."""
         dated = SpoolRecord.FromString(record.SerializeToString())
-        guess = Guess(record.time_unix_nano, record.guessed_offset_nano)
-
-        def corrected_ns(time_ns: int) -> int:
-            if record.source == SpoolRecord.WIRED:
-                # This node has dated all of them, and no placement helps them if its clock was behind.
-                return time_ns - guess.offset_ns + offset_ns
-            return guess.corrected_ns(time_ns, offset_ns)
-
-        dated.time_unix_nano = corrected_ns(dated.time_unix_nano)
-        for reading in dated.readings:
-            reading.time_unix_nano = corrected_ns(reading.time_unix_nano)
+        if record.writer == self._spool.writer and record.HasField("guessed_offset_nano"):
+            guess = Guess(record.time_unix_nano, record.guessed_offset_nano)
+            error_ns = guess.error_ns(self._core.cluster_clock.offset_ns)
+            dated.time_unix_nano -= error_ns
+            for reading in dated.readings:
+                if reading.is_arrival or record.source == SpoolRecord.WIRED:
+                    reading.time_unix_nano -= error_ns
         return dated
 
-    def _is_checked(self, record: SpoolRecord) -> bool:
-        return (
-            record.source != SpoolRecord.WIRED
-            and self._core.state.feature_level >= features.CHECKED_MERGES
-            and self._rebuild_count < REBUILDS_MAX
-        )
+    def _build(self, span: list[SpoolRecord]) -> Batch | None:
+        rows = [row for record in span for row in map(row_of, record.readings) if row is not None]
+        return self._batch.build(self._core.state, rows)
 
-    def _go_on_with_slots(self, slots: dict[SeriesAndKind, MoveSlot]) -> None:
-        self._placement.note_slots(slots)
-        if not self._is_stopped:
-            self._merge_oldest()
+    def _merge(self, span: list[SpoolRecord], moved_count: int) -> None:
+        if self._is_stopped:
+            return
+        self._core.cluster_clock.note_spooled(_newest_ns(span))
+        self._moved_count = moved_count
+        change = self._change_of(span)
+        if (batch := self._build(span)) is not None:
+            encode_batch(batch, change.readings)
+            change.readings.is_from_mqtt = span[0].source != SpoolRecord.WIRED
+        self._submit(span, [Operation(change_broker=change)])
 
     def _change_of(self, span: list[SpoolRecord]) -> ChangeBroker:
         first = span[0]
@@ -219,7 +200,6 @@ class SpoolMerger:
 
     def _finish(self, span: list[SpoolRecord], rest: list[Operation], outcome: Outcome) -> None:
         if isinstance(outcome, NotApplied | OutcomeUnknown):
-            self._rebuild_count += isinstance(outcome, ConditionFailed)
             self._batch.note_refusal(outcome)
             self._wake_after(RETRY_NS)
         elif outcome.verdict is Verdict.DUPLICATE:
@@ -240,7 +220,7 @@ class SpoolMerger:
 
     def _count_changes(self, span: list[SpoolRecord]) -> None:
         """Count from the state, because the outcome of the try that was applied may be unknown."""
-        self._counts.moved_readings += self._placement.moved_count
+        self._counts.moved_readings += self._moved_count or 0
         merged, table = self._change_of(span), self._core.state.broker
         for change in merged.changes:
             key = retained_key(retained_topic(change) or "")
@@ -253,12 +233,9 @@ class SpoolMerger:
 
     def _release(self, span: list[SpoolRecord]) -> None:
         self._batch = RowBatch(self._named_rows)
-        self._is_tried = False
-        self._rebuild_count = 0
-        self._placement.note_merged()
+        self._moved_count = None
         self._spool.release(span)
         if self._spool.is_empty:
-            self._placement.note_empty()
             if any(counts := astuple(self._counts)):
                 log.warning(
                     "merged the spool moved_readings=%d outdated_retained=%d retained_beyond_limit=%d",

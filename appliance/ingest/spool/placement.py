@@ -1,160 +1,100 @@
-"""Gives spooled readings their place in their series, where the clock of their node would give a wrong one.
+"""Puts a message that reached a replaced node late before the messages that its successor took.
 
-Invariant: a reading keeps its time, unless that would put it after a successor's reading, or before a reading
-that its node knew. The readings of a series keep the order of the spool. Loop thread only.
+TCP delivers what a device sent into a pulled cable when that cable returns. The node dates it then, although the device
+has moved on to the successor and sent newer values. This happens only in the last moments of that node's broker.
+
+Invariant: only a time of arrival moves, only backwards, and only to a time at which its series has no reading. The
+readings of a series keep the order of the spool. Loop thread only, but for the job that `begin` returns.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
-from typing import Final, NamedTuple
+import logging
+from collections.abc import Callable
+from typing import Final
 
-from appliance.ingest.readings import Row
-from appliance.ingest.spool.records import row_of
-from appliance.ingest.spool.slots import LEAD_NS, MoveSlot, SeriesAndKind, SlotSearch
-from appliance.limits import CLOCK_AGREEMENT_NS
-from appliance.node.clocks.guess import ARRIVAL_OFFSETS_NS
-from appliance.state import StateMachine
-from appliance.times.nanoseconds import SECOND_NS
-from raftberry.internal.v1.spool_pb2 import SpoolRecord
+from appliance.errors import CorruptData, StorageFailed
+from appliance.node.core import NodeCore
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.tsdb.corrections import NO_CORRECTIONS
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
+from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 
-MOVABLE_OFFSETS_NS: Final = range(-300 * SECOND_NS, CLOCK_AGREEMENT_NS + 1)
-"""The distance of a time of arrival from its record's, if the reading may have waited in the committer."""
+log = logging.getLogger(__name__)
 
-MERGED_SERIES_MAX: Final = 20_000
-"""The most series that are remembered while the spool is empty."""
+LAST_MOMENTS_NS: Final = 3 * SECOND_NS
+"""The time between the return of its network and the end of a replaced broker. Its node must redial its peers."""
 
-
-class _Spooled(NamedTuple):
-    record: SpoolRecord
-    row: Row
-    known_ns: int
+LEAD_NS: Final = 5 * MILLISECOND_NS
+"""The least distance before a successor's reading at which moved ones begin. Each takes a nanosecond of it."""
 
 
-@dataclass(slots=True)
-class _Merged:
-    """The readings that the spool has given to one series."""
+class LateReadings:
+    """Moves the late readings of one process's spool."""
 
-    latest_ns: int = 0
-    """The latest time of those that did not move."""
+    def __init__(self, core: NodeCore) -> None:
+        self._core = core
+        self._epoch = 0
+        self._moved_ns: dict[tuple[SeriesKey, int], int] = {}
+        """The new time of each reading of that epoch that has moved. The next one of its series follows it."""
 
-    slot: MoveSlot | None = None
+    def begin(self, span: list[SpoolRecord], broker_end_ns: int) -> Callable[[], int] | None:
+        """Return the job that moves the late readings in these records, and counts them. It must be run, in a thread.
 
+        None: no reading can be late. broker_end_ns: the time of the broker's last record in the spool.
+        """
+        core, first = self._core, span[0]
+        is_replaced = (
+            first.source == SpoolRecord.NAMED
+            and first.cluster_id == core.me.cluster_id
+            and first.stamp.epoch < core.state.settings.epoch
+        )
+        suspects = [
+            (key, reading)
+            for record in span
+            if is_replaced and record.time_unix_nano >= broker_end_ns - LAST_MOMENTS_NS
+            for reading in record.readings
+            if reading.is_arrival and core.state.has_series(key := _key_of(reading))
+        ]
+        if not suspects:
+            return None
+        if first.stamp.epoch != self._epoch:
+            self._epoch, self._moved_ns = first.stamp.epoch, {}
+        positions = {key: position for position, key in enumerate(dict(suspects))}
+        reader = core.store.snapshot()
+        scan = core.state.begin_scan(list(positions), reader, corrections=NO_CORRECTIONS)
+        # Two nodes that merge at the same moment do not see each other's readings, so each has its own lead.
+        lead_ns = LEAD_NS + first.writer % LEAD_NS
 
-def series_of(row: Row) -> SeriesAndKind:
-    return row[0], isinstance(row[2], bytes)
+        def first_stored_ns(key: SeriesKey, start_ns: int, end_ns: int) -> int | None:
+            pieces = scan.readings(start_ns, end_ns, among=[positions[key]], limit=1)
+            return next((int(piece.times[0]) for piece in pieces), None)
 
+        def move(key: SeriesKey, reading: SpooledReading) -> bool:
+            time_ns = reading.time_unix_nano
+            previous_ns = self._moved_ns.get((key, reading.latest_unix_nano), reading.latest_unix_nano)
+            successors_ns = first_stored_ns(key, previous_ns + 1, time_ns)
+            # The node's committer may have stored this very reading, which then replaces itself.
+            if successors_ns in (None, previous_ns + 1) or first_stored_ns(key, time_ns, time_ns + 1):
+                return False
+            assert successors_ns is not None
+            reading.time_unix_nano = max(previous_ns + 1, successors_ns - lead_ns)
+            self._moved_ns[key, time_ns] = reading.time_unix_nano
+            return True
 
-def latest_stored_ns(state: StateMachine, series: SeriesAndKind) -> int:
-    """Return the time of a series' latest reading, or 0."""
-    found = state.find_series(*series[0], is_text=series[1])
-    return found.last_time if found is not None and found.reading_count else 0
+        def move_all() -> int:
+            moved_count = 0
+            with reader:
+                try:
+                    for suspect in suspects:
+                        moved_count += move(*suspect)
+                except (CorruptData, StorageFailed) as error:
+                    log.error("spooled readings keep their times of arrival: %s", error)
+            return moved_count
 
-
-class ReadingPlacement:
-    """Places the records of one process's spool, from its first on."""
-
-    def __init__(self) -> None:
-        self._merged: dict[SeriesAndKind, _Merged] = {}
-        self._placed: dict[SeriesAndKind, _Merged] = {}
-        self.moved_count = 0
-        """The number of readings that the last `place` has put before a successor's."""
-
-    def searches(
-        self, records: list[SpoolRecord], state: StateMachine, now_ns: int
-    ) -> dict[SeriesAndKind, SlotSearch]:
-        """Return the searches whose results `note_slots` must get before the records are placed."""
-        return {
-            series: search
-            for series, search in self._contested(list(_readings_of(records)), state, now_ns).items()
-            if (slot := self._merged.get(series, _Merged()).slot) is None
-            or not search.after_ns < slot.successors_ns <= search.latest_ns
-        }
-
-    def note_slots(self, slots: dict[SeriesAndKind, MoveSlot]) -> None:
-        for series, slot in slots.items():
-            self._merged.setdefault(series, _Merged()).slot = slot
-
-    def place(self, records: list[SpoolRecord], state: StateMachine, now_ns: int) -> list[Row]:
-        """Return the readings of the next records. state: has all that the cluster has stored."""
-        spooled = list(_readings_of(records))
-        contested = self._contested(spooled, state, now_ns)
-        self._placed = {}
-        self.moved_count = 0
-        rows: list[Row] = []
-        for record, row, known_ns in spooled:
-            series, time_ns = series_of(row), row[1]
-            own = self._placed.setdefault(series, replace(self._merged.get(series) or _Merged()))
-            if (
-                record.source == SpoolRecord.STAND_IN
-                and time_ns - record.time_unix_nano in ARRIVAL_OFFSETS_NS
-            ):
-                # A board without a battery starts with a clock that is behind.
-                before = [each for each in (known_ns, own.latest_ns) if each <= now_ns + CLOCK_AGREEMENT_NS]
-                time_ns = max([time_ns, *(each + 1 for each in before)])
-            search, slot = contested.get(series), own.slot
-            if (
-                search is not None
-                and slot is not None
-                and time_ns > slot.successors_ns
-                and _may_be_older(record, time_ns, search.latest_ns, now_ns)
-            ):
-                time_ns = slot.free_ns
-                own.slot = slot._replace(free_ns=time_ns + 1)
-                self.moved_count += 1
-            else:
-                own.latest_ns = max(own.latest_ns, time_ns)
-            rows.append((row[0], time_ns, row[2]))
-        return rows
-
-    def note_merged(self) -> None:
-        """Note that the cluster has the records that were placed last."""
-        self._merged |= self._placed
-
-    def note_empty(self) -> None:
-        """Note that the cluster has all records. A broker that ends may add more, which knew none of these."""
-        if len(self._merged) > MERGED_SERIES_MAX:
-            self._merged = {}
-
-    def _contested(
-        self, spooled: list[_Spooled], state: StateMachine, now_ns: int
-    ) -> dict[SeriesAndKind, SlotSearch]:
-        """Return the series in which a successor has readings, before which a spooled one may belong."""
-        by_series: dict[SeriesAndKind, list[_Spooled]] = {}
-        for each in spooled:
-            by_series.setdefault(series_of(each.row), []).append(each)
-        contested = {}
-        for series, own in by_series.items():
-            latest_ns = latest_stored_ns(state, series)
-            merged_ns = self._merged.get(series, _Merged()).latest_ns
-            after_ns = max(merged_ns if merged_ns <= latest_ns else 0, *(each.known_ns for each in own))
-            if own[0].record.source == SpoolRecord.STAND_IN:
-                # The first reading that it did not know may be weeks older than its own.
-                after_ns = max(after_ns, latest_ns - LEAD_NS - 1)
-            # The node's own committer may have stored some of them.
-            own_times = {each.row[1] for each in own}
-            if (
-                latest_ns > after_ns
-                and latest_ns not in own_times
-                and any(_may_be_older(each.record, each.row[1], latest_ns, now_ns) for each in own)
-            ):
-                contested[series] = SlotSearch(after_ns, latest_ns, own_times)
-        return contested
+        return move_all
 
 
-def _readings_of(records: list[SpoolRecord]) -> Iterator[_Spooled]:
-    for record in records:
-        for reading in record.readings:
-            if (row := row_of(reading)) is not None:
-                yield _Spooled(record, row, reading.latest_unix_nano)
-
-
-def _may_be_older(record: SpoolRecord, time_ns: int, latest_ns: int, now_ns: int) -> bool:
-    """Return whether a reading may be older than one that its node did not know, although its time is later."""
-    if time_ns - record.time_unix_nano not in MOVABLE_OFFSETS_NS:
-        return False
-    if record.source == SpoolRecord.STAND_IN:
-        # The other reading may be from weeks in which this node was off. The times are the only evidence.
-        return time_ns > latest_ns and (time_ns - latest_ns <= CLOCK_AGREEMENT_NS or time_ns > now_ns)
-    return record.source == SpoolRecord.NAMED
+def _key_of(reading: SpooledReading) -> SeriesKey:
+    key = key_of(reading.sensor, reading.metric)
+    return text_key(key) if reading.HasField("text") else key

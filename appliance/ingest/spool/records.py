@@ -18,6 +18,7 @@ from appliance.errors import WrittenByNewer
 from appliance.ingest.readings import Row
 from appliance.ingest.series_lookup import NAMED_SERIES_MAX
 from appliance.limits import KIB
+from appliance.node.clocks.guess import ArrivalTime
 from appliance.node.core import NodeCore
 from appliance.state.broker.stamps import Stamp
 from appliance.storage.spool_file import SpoolFile
@@ -99,7 +100,13 @@ def is_cut_frame(file: SpoolFile, offset: int, end_offset: int) -> bool:
 
 def spooled_reading(row: Row, latest_ns: int = 0) -> SpooledReading:
     (sensor, metric), time_ns, value = row
-    reading = SpooledReading(sensor=sensor, metric=metric, time_unix_nano=time_ns, latest_unix_nano=latest_ns)
+    reading = SpooledReading(
+        sensor=sensor,
+        metric=metric,
+        time_unix_nano=time_ns,
+        latest_unix_nano=latest_ns,
+        is_arrival=isinstance(time_ns, ArrivalTime),
+    )
     if isinstance(value, float):
         reading.number = value
     elif isinstance(value, bytes):

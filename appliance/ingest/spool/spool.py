@@ -68,7 +68,8 @@ class SpoolContents:
 
     reading_count: int = 0
     newest_ns: int = 0
-    """The latest time of a record."""
+    broker_newest_ns: int = 0
+    """The latest time of a record, and that of one from the broker."""
 
     retained: dict[str, SpooledRetained] = field(default_factory=dict)
     highest_stamps: dict[int, Stamp] = field(default_factory=dict)
@@ -82,6 +83,8 @@ class SpoolContents:
     def add(self, record: SpoolRecord) -> None:
         self.reading_count += len(record.readings)
         self.newest_ns = max(self.newest_ns, record.time_unix_nano)
+        if record.source != SpoolRecord.WIRED:
+            self.broker_newest_ns = max(self.broker_newest_ns, record.time_unix_nano)
         if not self.retained:
             self.highest_stamps.clear()
         for change in record.changes:

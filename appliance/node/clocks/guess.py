@@ -1,14 +1,19 @@
-"""The time by which a node has dated readings before it knew the cluster's time."""
+"""The times that a node gives to readings, and the correction of those from before it knew the cluster's time."""
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from appliance.limits import CLOCK_AGREEMENT_NS
-from appliance.times.nanoseconds import SECOND_NS
 
-ARRIVAL_OFFSETS_NS: Final = range(-10 * SECOND_NS, CLOCK_AGREEMENT_NS + 1)
-"""The distance of a time of arrival from its node's clock. Other times are the device's own, and stay."""
+
+class ArrivalTime(int):
+    """A reading's time that was read from this node's clock. No other time is ever corrected or moved.
+
+    Arithmetic gives a plain int, so a time that was derived from another reading's stays too.
+    """
+
+    __slots__ = ()
 
 
 class Guess(NamedTuple):
@@ -17,8 +22,7 @@ class Guess(NamedTuple):
     time_ns: int
     offset_ns: int
 
-    def corrected_ns(self, time_ns: int, known_offset_ns: int) -> int:
-        """Return a reading's time without the lead of this guess. A clock that was behind is left to the placement."""
+    def error_ns(self, known_offset_ns: int) -> int:
+        """Return by how much this guess was ahead, or 0 if the cluster's time agrees with it."""
         lead_ns = self.offset_ns - known_offset_ns
-        is_wrong = lead_ns > CLOCK_AGREEMENT_NS and time_ns - self.time_ns in ARRIVAL_OFFSETS_NS
-        return time_ns - lead_ns if is_wrong else time_ns
+        return lead_ns if abs(lead_ns) > CLOCK_AGREEMENT_NS else 0

@@ -1,10 +1,8 @@
-"""The checksum by which a merge of a spool notices that another node has written its series in the meantime.
+"""The checksum by which a merge of release 0.3.0 notices that another node has written its series in the meantime.
 
-A merge places its readings by the latest ones that its node has applied. A successor's reading may enter the log after
-that, and before the merge. If its time is earlier than the spooled one, the spooled one would wrongly be the latest.
+No merge of this version has one. The state still checks it, for the logs and the members of that release.
 
-Invariant: only a write that a batch would overtake changes the checksum, so a busy series does not delay a merge of
-older readings. Pure.
+Invariant: only a write that a batch would overtake changes the checksum. Pure.
 """
 
 from __future__ import annotations

@@ -12,19 +12,16 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from appliance import features
 from appliance.errors import ConditionFailed, OutcomeUnknown, StorageFailed
 from appliance.ingest.left_out import UNREADABLE, Losses
-from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.spool import spool as spool_module
 from appliance.ingest.spool.keeper import SpoolKeeper
-from appliance.ingest.spool.merger import REBUILDS_MAX, SpoolMerger
+from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.records import SLICE_BYTES, encode_frames, row_of, spooled_reading
-from appliance.ingest.spool.slots import LEAD_NS
 from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool, scan
 from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.state.broker.bounds import BrokerBounds
@@ -207,98 +204,6 @@ async def test_a_failing_disk_makes_nothing_durable_and_fills_the_spool(
 
 
 @pytest.mark.parametrize(
-    ("source", "later_s", "is_known", "is_latest"),
-    [
-        (SpoolRecord.NAMED, 3_600, True, True),
-        (SpoolRecord.NAMED, 3_600, False, False),
-        (SpoolRecord.STAND_IN, 60, False, False),
-        (SpoolRecord.STAND_IN, 61, False, True),
-        (SpoolRecord.STAND_IN, 100_000, False, False),
-        (SpoolRecord.STAND_IN, -3_600, True, True),
-        (SpoolRecord.WIRED, 1, False, True),
-    ],
-)
-async def test_a_reading_is_the_latest_by_what_its_node_knew(
-    source: int, later_s: int, is_known: bool, is_latest: bool
-) -> None:
-    stored_ns = NOW_NS - 86_400 * SECOND_NS
-    time_ns = stored_ns + later_s * SECOND_NS
-    # Each epoch makes an operation of its own.
-    records = [
-        record(float(n), time_ns - 1 + n, stored_ns * is_known, source=source, stamp={"epoch": n})
-        for n in (0, 1)
-    ]
-    async with memory_node() as node:
-        await node.store(*SERIES, {stored_ns: 7.0})
-        await merge(node, file_of(*records))
-        assert (latest(node), node.state.reading_count) == ([1.0 if is_latest else 7.0], 3)
-        if not is_latest:
-            assert list(await node.readings(*SERIES)) == [
-                stored_ns - LEAD_NS,
-                stored_ns - LEAD_NS + 1,
-                stored_ns,
-            ]
-
-
-@pytest.mark.parametrize("clock_s", [-3_600, 3_600])
-async def test_the_time_that_a_device_gave_stays(clock_s: int) -> None:
-    spooled = record(1.0, NOW_NS - 1, source=SpoolRecord.NAMED, time_unix_nano=NOW_NS + clock_s * SECOND_NS)
-    async with memory_node() as node:
-        await node.store(*SERIES, {NOW_NS - 2: 7.0})
-        await merge(node, file_of(spooled))
-        assert await node.readings(*SERIES) == {NOW_NS - 2: 7.0, NOW_NS - 1: 1.0}
-
-
-async def test_a_second_merge_does_not_overwrite_moved_readings(caplog: pytest.LogCaptureFixture) -> None:
-    async with memory_node() as node:
-        await node.store(*SERIES, {NOW_NS - 1: 7.0})
-        with merging(node, MemorySpoolFile()) as spool:
-            for value in (1.0, 2.0):
-                spool.add(record(value, source=SpoolRecord.NAMED), write_within_ns=WRITE_DELAY_NS)
-                await until(lambda: spool.is_empty)
-        assert list((await node.readings(*SERIES)).values()) == [1.0, 2.0, 7.0]
-    assert caplog.text.count("moved_readings=1 ") == 2
-
-
-def overtake(node: MemoryNode, monkeypatch: pytest.MonkeyPatch, times_ns: list[int]) -> None:
-    """Let a successor's reading enter the log just before each try of a merge, until the times run out."""
-    submit = node.core.submit
-
-    def after_another(*arguments: Any) -> None:
-        if times_ns:
-            batch = RowBatch(NamedRows()).build(node.state, [(SERIES, times_ns.pop(0), 7.0)])
-            assert batch is not None
-            submit(node.state.write_operation(batch), arguments[1], lambda _: None)
-        submit(*arguments)
-
-    monkeypatch.setattr(node.core, "submit", after_another)
-
-
-@pytest.mark.parametrize("known", [{}, {NOW_NS - 9 * SECOND_NS: 0.0}])
-@pytest.mark.parametrize("source", [SpoolRecord.NAMED, SpoolRecord.STAND_IN])
-async def test_a_successors_reading_that_is_stored_during_the_merge_stays_the_latest(
-    monkeypatch: pytest.MonkeyPatch, source: int, known: dict[int, float]
-) -> None:
-    async with memory_node() as node:
-        if known:
-            await node.store(*SERIES, known)
-        overtake(node, monkeypatch, [NOW_NS - SECOND_NS])
-        await merge(node, file_of(record(1.0, NOW_NS, max(known, default=0), source=source)))
-        assert list((await node.readings(*SERIES)).values()) == [*known.values(), 1.0, 7.0]
-
-
-async def test_a_series_that_is_written_all_the_time_does_not_hold_the_merge_up(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    forecast = record(1.0, NOW_NS + HOUR_NS, source=SpoolRecord.NAMED, time_unix_nano=NOW_NS)
-    times_ns = list(range(NOW_NS, NOW_NS + REBUILDS_MAX + 2))
-    async with memory_node() as node:
-        overtake(node, monkeypatch, times_ns)
-        await merge(node, file_of(forecast))
-        assert (latest(node), len(times_ns)) == ([1.0], 1)
-
-
-@pytest.mark.parametrize(
     ("error_ns", "dated_ns"),
     [(-72 * HOUR_NS, NOW_NS), (72 * HOUR_NS, NOW_NS), (SECOND_NS, NOW_NS + SECOND_NS)],
 )
@@ -324,47 +229,6 @@ async def test_the_monotonic_clock_of_an_earlier_process_dates_nothing() -> None
     async with memory_node() as node:
         await merge(node, file_of(record(1.0, guessed_offset_nano=5)))
         assert await node.readings(*SERIES) == {NOW_NS: 1.0}
-
-
-def meter(value: float, at_s: int, writer: int = 9) -> MemorySpoolFile:
-    """Return the spool of a replaced node, which knew the reading at second 0."""
-    start_ns = NOW_NS - 1_000 * SECOND_NS
-    return file_of(
-        record(value, start_ns + at_s * SECOND_NS, start_ns, source=SpoolRecord.NAMED), writer=writer
-    )
-
-
-async def store_meter(node: MemoryNode, values: dict[int, float]) -> None:
-    await node.store(*SERIES, {NOW_NS + (at_s - 1_000) * SECOND_NS: value for at_s, value in values.items()})
-
-
-@pytest.mark.parametrize(("at_s", "stored_ns"), [(5, 5 * SECOND_NS), (15, None), (25, None)])
-async def test_a_meter_never_runs_backwards_after_a_merge(at_s: int, stored_ns: int | None) -> None:
-    async with memory_node() as node:
-        await store_meter(node, {-10: 70.0, 0: 80.0, 10: 100.0, 20: 101.0})
-        await merge(node, meter(90.0, at_s))
-        readings = await node.readings(*SERIES)
-        assert list(readings.values()) == [70.0, 80.0, 90.0, 100.0, 101.0]
-        assert list(readings)[2] - list(readings)[1] == (stored_ns or 10 * SECOND_NS - LEAD_NS)
-
-
-async def test_a_restarted_node_puts_its_readings_behind_those_that_it_has_moved() -> None:
-    async with memory_node() as node:
-        await store_meter(node, {0: 80.0, 10: 100.0, 20: 101.0})
-        for writer in (1, 2, 3):
-            await merge(node, meter(90.0 + writer, 24 + writer, writer + 1))
-        assert list((await node.readings(*SERIES)).values()) == [80.0, 91.0, 92.0, 93.0, 100.0, 101.0]
-
-
-async def test_the_readings_of_an_earlier_merge_are_not_taken_for_a_successors() -> None:
-    async with memory_node() as node:
-        with merging(node, MemorySpoolFile()) as spool:
-            for n in (1, 2):
-                spool.add(
-                    record(float(n), NOW_NS + n, source=SpoolRecord.NAMED), write_within_ns=WRITE_DELAY_NS
-                )
-                await until(lambda: spool.is_empty)
-        assert await node.readings(*SERIES) == {NOW_NS + 1: 1.0, NOW_NS + 2: 2.0}
 
 
 @pytest.mark.parametrize("is_answer_lost", [False, True])

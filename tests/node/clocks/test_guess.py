@@ -1,4 +1,4 @@
-"""What the broker takes while the clock of its node is a guess is stored once, and not ahead."""
+"""What the broker takes while the clock of its node is a guess is stored once, at its true time."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.scheduler import Scheduler
 from appliance.mqtt.message import Publication
-from appliance.node.clocks.guess import Guess
+from appliance.node.clocks.guess import ArrivalTime, Guess
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from appliance.times.nanoseconds import SECOND_NS
@@ -45,7 +45,7 @@ class ManualLoop:
             action()
 
 
-@pytest.mark.parametrize("error_s", [0, 90, YEAR_S])
+@pytest.mark.parametrize("error_s", [0, 90, YEAR_S, -YEAR_S])
 @pytest.mark.parametrize(
     ("kind", "is_awaited"),
     [
@@ -64,6 +64,8 @@ def test_a_message_is_stored_once_at_its_arrival(kind: ItemKind, is_awaited: boo
         home.run_for(MINUTE_MS)
         home.machines[booting].core.checkpoint(lambda _: None)
         home.run_for(SECOND_MS)
+        # A board without a battery goes on from its last entry, which grows old meanwhile.
+        home.run_for(2 * MINUTE_MS)
         set_clocks(home, *(error_s * (member == booting) for member in (1, 2, 3)))
         core = home.restart(booting).core
         loop = ManualLoop()
@@ -71,8 +73,9 @@ def test_a_message_is_stored_once_at_its_arrival(kind: ItemKind, is_awaited: boo
         SpoolMerger(core, spool, lambda _: None, lambda _: None)
         committer = SpoolingCommitter(core, spool, epoch=0, writer=1, wake=lambda: None)
         arrived_ns = home.clock.wall_ns()
-        forecast_ns = arrived_ns + DAY_S * SECOND_NS
-        rows = [(("a", "t"), core.cluster_clock.wall_ns(), 1.0), (("b", "t"), forecast_ns, 2.0)]
+        guessed_ns = core.cluster_clock.wall_ns()
+        # The second device names a time that happens to be the guessed one.
+        rows = [(("a", "t"), ArrivalTime(guessed_ns), 1.0), (("b", "t"), guessed_ns, 2.0)]
         ticket = committer.add([], rows, is_awaited, kind)
         assert spool.is_empty is (kind is not ItemKind.AT_LEAST_ONCE)
         # The node is alone for longer than the smaller error.
@@ -94,7 +97,7 @@ def test_a_message_is_stored_once_at_its_arrival(kind: ItemKind, is_awaited: boo
         assert dated is not None
         assert kept is not None
         assert (dated.reading_count, round((dated.last_time - arrived_ns) / SECOND_NS)) == (1, 0)
-        assert (kept.reading_count, kept.last_time) == (1, forecast_ns)
+        assert (kept.reading_count, kept.last_time) == (1, guessed_ns)
 
 
 @pytest.mark.parametrize("waited_s", [0, 30])

@@ -2,7 +2,7 @@
 
 This is checked after each entry, for devices that never send a message again. A will counts as the last message of its
 connection, and no spool may bring one. A message from a spool may only lose against an earlier one that its node did
-not know, because no node can tell which of the two came first.
+not know, because no node can tell which of the two came first. Its reading may only lose if it was dated earlier.
 """
 
 from __future__ import annotations
@@ -119,6 +119,7 @@ class DeviceOrder:
                 and not self._was_overtaken(last, self._sent[latest])
             ):
                 self._require_last(last, self._sent[latest], "broker_latest")
+                self._require_unmoved(last, self._sent[latest])
             # A later value that is on its way may have taken the place of this one.
             taken = self._last_taken[topic, self._fates[last.number].machine]
             if retained is not None and taken.rank <= last.rank:
@@ -134,11 +135,17 @@ class DeviceOrder:
             self._counts["checked_online"] += 1
 
     def _was_overtaken(self, last: Sent, found: Sent) -> bool:
-        """Return whether a spool's reading came first by a faster clock, while the serving node gathered its own."""
+        """Return whether a spool's reading, which the other node did not know, is later by a faster clock."""
         own, other = self._fates[last.number], self._fates[found.number]
-        is_gathered = own.applied_index < other.index <= own.index and not other.is_committed
-        return is_gathered and other.machine.clock.wall_offset_ns > own.machine.clock.wall_offset_ns + (
-            other.time_ns - own.time_ns
+        is_unknown = own.applied_index < other.index and not other.is_committed
+        lead_ns = other.machine.clock.wall_offset_ns - own.machine.clock.wall_offset_ns
+        return is_unknown and 0 <= other.time_ns - own.time_ns < lead_ns
+
+    def _require_unmoved(self, last: Sent, found: Sent) -> None:
+        own, other = self._fates[last.number], self._fates[found.number]
+        is_moved = found.rank < last.rank and other.time_ns < own.time_ns
+        require(
+            not is_moved, "broker_latest", f"{last} has moved before the older {found}: {own} and {other}"
         )
 
     def _require_last(self, last: Sent, found: Sent, check: str) -> None:

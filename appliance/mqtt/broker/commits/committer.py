@@ -240,6 +240,9 @@ class Committer:
             self._wake()
         return backlog.last_ticket
 
+    def note_client(self) -> None:
+        """Note that a client has connected: see spooling.py."""
+
     def has_retained(self, topic: str) -> bool:
         """Return whether a change of a topic's retained message waits."""
         return self._backlog.has_change_of(retained_key(topic))

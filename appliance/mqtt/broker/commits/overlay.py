@@ -8,17 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from appliance.errors import NotApplied
 from appliance.ingest.spool.records import stamp_here
-from appliance.ingest.spool.slots import SeriesAndKind, key_of_series
 from appliance.ingest.spool.spool import Spool
 from appliance.node.core import NodeCore
 from appliance.node.serving.uncommitted import uncommitted_operations
 from appliance.state.broker import records
 from appliance.state.broker.stamps import Stamp, retained_topic
-from appliance.tsdb.encoding.batch import KIND_BITS
-from appliance.tsdb.encoding.batch_codec import decode_batch
-from appliance.tsdb.encoding.series_keys import SeriesKey
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttMessage
 from raftberry.internal.v1.command_pb2 import ChangeBroker
 
@@ -30,9 +25,6 @@ class RetainedOverlay:
         self._spool = spool
         self._tail_end = core.log.last
         self._tail: dict[str, tuple[BrokerChange, Stamp]] = {}
-        self._tail_times: dict[int | SeriesKey, int] = {}
-        """The latest reading of each series in the uncommitted log, by its id or, if it is new, by its key."""
-
         self.stamp = Stamp(core.state.settings.epoch, core.state.broker.sequence)
         """The last operation of the broker that this node knew when it began to serve."""
 
@@ -74,13 +66,6 @@ class RetainedOverlay:
         record = table.records.values.get(key)
         return None if record is None else records.decode(MqttMessage, key, record)
 
-    def latest_uncommitted_ns(self, series: SeriesAndKind) -> int:
-        """Return the time of a series' latest reading in the uncommitted log, or 0."""
-        if not self._tail_times:
-            return 0
-        key = key_of_series(series)
-        return max(self._tail_times.get(key, 0), self._tail_times.get(self._core.state.series_id(key), 0))
-
     def _read_tail(self) -> None:
         """Take the operations that the state would apply. Repeated ones and those of a past epoch are left out."""
         epoch = self.stamp.epoch
@@ -97,12 +82,3 @@ class RetainedOverlay:
         for change in operation.changes:
             if (topic := retained_topic(change)) is not None:
                 self._tail[topic] = change, self.stamp
-        if not operation.HasField("readings"):
-            return
-        try:
-            batch = decode_batch(operation.readings).batch
-        except NotApplied:
-            return
-        for series_id, time_ns in zip(batch.series.tolist(), batch.times.tolist(), strict=True):
-            series = series_id if series_id > 0 else batch.names[~(series_id >> KIND_BITS)]
-            self._tail_times[series] = max(time_ns, self._tail_times.get(series, 0))

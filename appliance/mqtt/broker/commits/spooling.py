@@ -14,16 +14,14 @@ from typing import Final
 
 from appliance import features
 from appliance.ingest.left_out import LeftOut
-from appliance.ingest.readings import Row
-from appliance.ingest.spool.placement import latest_stored_ns, series_of
+from appliance.ingest.readings import Row, Series
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
-from appliance.ingest.spool.slots import SeriesAndKind
 from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool
 from appliance.mqtt.broker.commits.backlog import BacklogItem, Change, ItemKind
 from appliance.mqtt.broker.commits.committer import WAITING_BYTES_MAX, CommitCounts, Committer
 from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.commits.timing import GATHER_NS_MAX
-from appliance.node.clocks.guess import Guess
+from appliance.node.clocks.guess import ArrivalTime, Guess
 from appliance.node.core import NodeCore
 from appliance.node.writes.sharing import Urgency
 from appliance.state.broker.stamps import Stamp, retained_topic
@@ -31,7 +29,7 @@ from appliance.times.hangs import HangWatch
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from raftberry.internal.v1.command_pb2 import Operation
-from raftberry.internal.v1.spool_pb2 import SpoolRecord
+from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 
 log = logging.getLogger(__name__)
 
@@ -43,9 +41,6 @@ RESUME_AFTER_HANG_NS: Final = 2 * SECOND_NS
 
 It is above the usual limit of a hang, so that a node under load still finds itself alone.
 """
-
-NAMED_FOR_NS: Final = 300 * SECOND_NS
-"""The time alone after which a named node spools as a stand-in. A successor may have come and gone since."""
 
 OWN_SERIES_MAX: Final = 20_000
 """The most series whose latest own reading is remembered."""
@@ -101,7 +96,7 @@ class SpoolingCommitter(Committer):
         """The tickets that wait for the spool's file, each with the number of its last record."""
 
         self._awaiting_merge: deque[tuple[int, int]] = deque()
-        """The same for tickets whose readings only the merge stores. They wait for it, besides their commit."""
+        """The same for tickets whose guessed times the merge corrects. They wait for it, besides their commit."""
 
         self._file_confirmed_ticket = 0
         """The last ticket that the spool has confirmed."""
@@ -115,15 +110,15 @@ class SpoolingCommitter(Committer):
         self._retained_record_number = 0
         """The number of the last record with a retained change."""
 
-        self._own_latest_ns: dict[SeriesAndKind, int] = {}
-        """The latest reading of each series that this committer has stored, or holds without spooling it."""
+        self._own_latest_ns: dict[tuple[Series, bool], int] = {}
+        """The latest reading that this committer has stored or took alone, by its series and whether it is text."""
 
         self._others_latest_ns = self._wall_ns()
         """The time before which this node knew the readings of all other series."""
 
         self._is_guessing = False
         self._hangs = HangWatch(core.clock.monotonic_ns, RESUME_AFTER_HANG_NS)
-        self._present_ns = self._resumed_ns = core.clock.monotonic_ns()
+        self._resumed_ns = core.clock.monotonic_ns()
         self._resumed_ns -= 0 if epoch else ALONE_AFTER_NS
         self.check_majority()
 
@@ -158,10 +153,6 @@ class SpoolingCommitter(Committer):
         before, self.majority = self.majority, self._judge_majority(now_ns)
         if before is not Majority.PRESENT:
             self._alone_ticket = self._backlog.last_ticket
-        if Majority.PRESENT in (before, self.majority):
-            self._present_ns = now_ns
-        elif now_ns - self._present_ns > NAMED_FOR_NS:
-            self._source = SpoolRecord.STAND_IN
         connected = self._core.engine.connected_members
         if self._connected - connected:
             self._stand_in_stamp = self._stamp
@@ -170,6 +161,16 @@ class SpoolingCommitter(Committer):
             self._spool_waiting(lambda item: self._is_for_spool(item.kind), GATHER_NS_MAX)
             if self.acknowledges_alone:
                 self._confirm_from_spool(self._backlog.last_ticket)
+
+    def note_client(self) -> None:
+        """Spool as a stand-in if another node may serve already, because this client may come from there.
+
+        Its messages would then be newer than that node's, and must not pass for late ones.
+        """
+        heard_ns = self._core.engine.confirmed_ns()
+        timeout_ns = self._core.consensus_options.election_timeout_min_ns
+        if heard_ns is None or self._clock.monotonic_ns() - heard_ns > timeout_ns:
+            self._source = SpoolRecord.STAND_IN
 
     def add(
         self,
@@ -192,14 +193,12 @@ class SpoolingCommitter(Committer):
             return super().add(changes, readings, is_awaited, kind, guess=guess)
         changes = [change for change in changes if not self._deletes_nothing(change)]
         self._add_records(changes, readings, self._stamp, guess, GATHER_NS_MAX)
-        if is_awaited and not self.acknowledges_alone and not self._is_clock_behind(readings):
+        if is_awaited and not self.acknowledges_alone:
             return super().add(changes, readings, is_awaited, ItemKind.SPOOLED, guess=guess)
         if self.acknowledges_alone and self.is_half_full:
             changes = [change for change in changes if not self._is_left_to_spool(change)]
-        ticket = super().add(changes, (), is_awaited and not self.acknowledges_alone, ItemKind.SPOOLED)
-        if is_awaited and not self.acknowledges_alone:
-            self._awaiting_merge.append((ticket, self._spool.last_number))
-        elif is_awaited:
+        ticket = super().add(changes, (), False, ItemKind.SPOOLED)
+        if is_awaited:
             self._confirm_from_spool(ticket)
         return ticket
 
@@ -257,11 +256,13 @@ class SpoolingCommitter(Committer):
             else:
                 item.rows = self._corrected(item.rows, guess)
                 self._remember(item.rows)
-        self._awaiting_merge = deque(sorted(self._awaiting_merge))
 
     def _corrected(self, rows: Sequence[Row], guess: Guess) -> list[Row]:
-        offset_ns = self._core.cluster_clock.offset_ns
-        return [(row[0], guess.corrected_ns(row[1], offset_ns), row[2]) for row in rows]
+        error_ns = guess.error_ns(self._core.cluster_clock.offset_ns)
+        return [
+            (series, ArrivalTime(time_ns - error_ns) if isinstance(time_ns, ArrivalTime) else time_ns, value)
+            for series, time_ns, value in rows
+        ]
 
     def _needs_stamp(self, key: bytes) -> bool:
         """Return True also for a message that a spool of this epoch may replace: a stand-in's, or this node's."""
@@ -296,10 +297,6 @@ class SpoolingCommitter(Committer):
     def _is_for_spool(self, kind: ItemKind) -> bool:
         """Return whether the spool takes an item. One with QoS 2 that its client sends again would count twice."""
         return kind is ItemKind.AT_LEAST_ONCE or (kind is ItemKind.EXACTLY_ONCE and self.acknowledges_alone)
-
-    def _is_clock_behind(self, rows: Sequence[Row]) -> bool:
-        """Return whether the merge may give a reading a later time, at which it would not replace itself."""
-        return self.is_stand_in and any(row[1] <= self._latest_known_ns(series_of(row)) for row in rows)
 
     def _deletes_nothing(self, change: BrokerChange) -> bool:
         """Return whether a change deletes a retained message that this node does not know."""
@@ -351,19 +348,22 @@ class SpoolingCommitter(Committer):
                 time_unix_nano=guess.time_ns if guess else self._wall_ns(),
                 guessed_offset_nano=guess.offset_ns if guess else None,
                 changes=() if start else retained,
-                readings=[spooled_reading(row, self._latest_known_ns(series_of(row))) for row in part],
+                readings=map(self._spooled, part),
             )
             self._spool.add(record, write_within_ns=write_within_ns)
         if retained:
             self._retained_record_number = self._spool.last_number
 
-    def _latest_known_ns(self, series: SeriesAndKind) -> int:
-        """Return the time of a series' latest reading, without those that a successor has stored."""
-        stored_ns = latest_stored_ns(self._core.state, series)
-        own_ns = self._own_latest_ns.get(series, 0)
+    def _spooled(self, row: Row) -> SpooledReading:
+        """Return a reading with the time of the one before it, without those that a successor has stored."""
+        is_text = isinstance(row[2], bytes)
+        stored = self._core.state.find_series(*row[0], is_text=is_text)
+        stored_ns = stored.last_time if stored is not None and stored.reading_count else 0
+        own_ns = self._own_latest_ns.get((row[0], is_text), 0)
         if self.is_superseded:
             stored_ns = min(stored_ns, own_ns or self._others_latest_ns)
-        return max(stored_ns, own_ns, self.overlay.latest_uncommitted_ns(series))
+        self._remember([row])
+        return spooled_reading(row, max(stored_ns, own_ns))
 
     def _remember(self, rows: Sequence[Row]) -> None:
         latest = self._own_latest_ns
@@ -371,7 +371,7 @@ class SpoolingCommitter(Committer):
             latest.clear()
             self._others_latest_ns = self._wall_ns()
         for row in rows:
-            series = series_of(row)
+            series = row[0], isinstance(row[2], bytes)
             latest[series] = max(row[1], latest.get(series, 0))
 
     def _wall_ns(self) -> int:

@@ -85,6 +85,7 @@ def admit(parts: BrokerParts, connect: Connect, rights: Rights) -> tuple[ClientS
         connect.will.delay_s = min(connect.will.delay_s, expiry_s)
     parts.wills.connect(session.key, rights.user, connect.will, connect.keepalive_s, is_resumed=is_resumed)
     parts.counts.connects += 1
+    parts.commits.note_client()
     return session, is_resumed
 
 

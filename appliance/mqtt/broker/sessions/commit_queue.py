@@ -104,6 +104,9 @@ class CommitQueue:
         """Whether further queued messages would fill the memory of a lone node, and so end its acknowledgements."""
         return self.acknowledges_alone and self._committer.is_half_full
 
+    def note_client(self) -> None:
+        self._committer.note_client()
+
     def has_retained(self, topic: str) -> bool:
         """Return whether a change of a topic's retained message is not stored yet."""
         return self._committer.has_retained(topic) or any(

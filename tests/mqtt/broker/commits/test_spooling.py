@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from unittest.mock import patch
 
 import pytest
 
@@ -88,24 +87,6 @@ async def test_an_older_change_does_not_replace_a_value_that_was_acknowledged_al
         assert rig.lamp() == [OFF]
 
 
-async def test_days_of_readings_keep_their_times_although_a_successor_stored_one() -> None:
-    async with serving() as rig:
-        node = rig.node
-        successors_ns = NOW_NS + SECOND_NS
-        times = []
-        with rig.alone():
-            for pause_s in (2, 3_600, 86_400):
-                node.clock.now_ns += pause_s * SECOND_NS
-                node.clock.skipped_ns += pause_s * SECOND_NS
-                rig.committer.check_majority()
-                times.append(node.clock.now_ns)
-                rig.committer.add([], [(SERIES, times[-1], 1.0)])
-        await node.store(*SERIES, {successors_ns: 7.0})
-        await rig.merge()
-        moved_ns, *others = await node.readings(*SERIES)
-        assert (moved_ns < successors_ns, others) == (True, [successors_ns, *times[1:]])
-
-
 async def test_a_repeated_value_beats_the_spool_of_a_member_that_was_out_of_contact() -> None:
     async with serving(3) as rig:
         node, committer = rig.node, rig.committer
@@ -134,22 +115,6 @@ async def test_a_lone_node_keeps_no_delete_of_a_topic_without_a_message() -> Non
             rig.committer.add([c.clear("lamp")])
         await rig.merge()
         assert rig.lamp() == []
-
-
-async def test_a_stand_in_with_an_old_clock_stores_an_awaited_reading_once() -> None:
-    async with serving(acknowledges_alone=False) as rig:
-        node = rig.node
-        await node.store(*SERIES, {NOW_NS - 1: 7.0})
-        with node.without_majority(), patch.object(node.core.cluster_clock, "wall_ns", lambda: 9):
-            rig.committer = SpoolingCommitter(node.core, rig.spool, epoch=0, writer=6, wake=lambda: None)
-            ticket = rig.committer.add([], [(SERIES, 9, 1.0)], is_awaited=True)
-        rig.committer.epoch = node.state.settings.epoch
-        rig.committer.hurry()
-        await rig.commit_group()
-        confirmed_before = rig.committer.confirmed
-        await rig.merge()
-        assert await node.readings(*SERIES) == {NOW_NS - 1: 7.0, NOW_NS: 1.0}
-        assert confirmed_before < ticket == rig.committer.confirmed
 
 
 async def test_retained_values_of_many_topics_do_not_fill_a_lone_node() -> None:
