@@ -132,6 +132,7 @@ GET_POLICY_FORECAST = Method(
 LIST_POLICIES = Method(policy.ListPoliciesRequest, policy.ListPoliciesResponse, page=Page.OWNER)
 ADD_TIME_ZONE = Method(policy.AddTimeZoneRequest, policy.AddTimeZoneResponse)
 DELETE_POLICY = Method(policy.DeletePolicyRequest, policy.DeletePolicyResponse, page=Page.OWNER)
+CONFIRM_TIME = Method(policy.ConfirmTimeRequest, policy.ConfirmTimeResponse, page=Page.OWNER)
 
 ADD_CORRECTION = Method(correction.AddCorrectionRequest, correction.AddCorrectionResponse, page=Page.OWNER)
 LIST_CORRECTIONS = Method(

@@ -359,6 +359,8 @@ def test_every_method_is_a_read_or_may_change_something() -> None:
             "ConfirmMove",
             "SetPolicy",
             "DeletePolicy",
+            "ConfirmTime",
+            "AddTimeZone",
         ),
         *("SetAlarm", "DeleteAlarm", "MuteAlarm", "TestAlarmTarget", "SetAlarmTarget", "DeleteAlarmTarget"),
         *("SetBroker", "SetMqttUsers", "DeleteMqttUser", "SetMqttSource", "DeleteMqttSource"),

@@ -12,14 +12,17 @@ from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
 from appliance.errors import InvalidArgument, Overloaded
-from appliance.limits import ROLL_UPS_MAX
+from appliance.limits import CLOCK_AGREEMENT_NS, CLOCK_EARLIEST_UNIX_NANO, ROLL_UPS_MAX
 from appliance.model import Position
 from appliance.names.roll_ups import CalendarWidth, Width
 from appliance.names.spelling import spellings
+from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode
+from appliance.state.retention.clock import confirm_time
 from appliance.state.retention.policies import Policy, RollUp, check_policy, delete_policy, set_policy
 from appliance.state.retention.roll_up_forecast import RollUpForecast
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.text import format_time
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from raftberry.v1 import policy_pb2, reading_pb2
@@ -50,8 +53,15 @@ class PolicyService(Service):
         self, request: policy_pb2.GetPolicyForecastRequest, context: Context
     ) -> policy_pb2.GetPolicyForecastResponse:
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
-        wanted = [] if request.deletes else await self._spelled(request.policy)
-        deleted = self._stored_spellings(request.policy, "policy.") if request.deletes else []
+        wanted: list[Policy] = []
+        deleted: list[Names] = []
+        if request.confirms_time:
+            # To set each policy again changes none, and concerns all their series.
+            wanted = list(self._node.state.retention.policies.policies.values())
+        elif request.deletes:
+            deleted = self._stored_spellings(request.policy, "policy.")
+        else:
+            wanted = await self._spelled(request.policy)
         with await self._node.reserve_listing("*", "*"):
             now_ns = self._node.cluster_clock.wall_ns()
             forecast = RollUpForecast(self._node.state.retention, wanted, now_ns, deleted)
@@ -68,6 +78,8 @@ class PolicyService(Service):
             lost=await self._count_lost(forecast, context),
             ended_roll_ups=[_roll_up_message(RollUp(width, 0)) for width in forecast.ended_widths],
             successors=map(_message, forecast.successors),
+            time_unix_nano=now_ns,
+            is_time_synchronized=isinstance(self._node, Node) and self._node.cluster_clock.is_synchronized,
         )
 
     async def ListPolicies(
@@ -101,6 +113,20 @@ class PolicyService(Service):
         assert calendar is not None
         await ensure_zone(self._node, calendar.zone.key, context)
         return policy_pb2.AddTimeZoneResponse()
+
+    async def ConfirmTime(
+        self, request: policy_pb2.ConfirmTimeRequest, context: Context
+    ) -> policy_pb2.ConfirmTimeResponse:
+        now_ns = self._node.cluster_clock.wall_ns()
+        if not CLOCK_EARLIEST_UNIX_NANO <= request.time_unix_nano <= now_ns + CLOCK_AGREEMENT_NS:
+            raise InvalidArgument(
+                "time_unix_nano",
+                f"the cluster's time is {format_time(now_ns)}: nothing was changed; give the time of a new forecast",
+            )
+        outcome = await self._node.commit(
+            confirm_time(request.time_unix_nano), deadline_ns=deadline_ns(context)
+        )
+        return policy_pb2.ConfirmTimeResponse(index=outcome.index, term=outcome.term)
 
     def _stored_spellings(
         self, named: policy_pb2.Policy | policy_pb2.DeletePolicyRequest, path: str = ""

@@ -16,6 +16,7 @@ from appliance.cli.common import (
     parse_bounded_duration,
 )
 from appliance.cli.data.policy_forecast import describe, note_forecast, warn_of_deleting, warn_of_setting
+from appliance.cli.data.policy_time import confirm_time
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm_at_terminal
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
@@ -81,6 +82,9 @@ def policy() -> None:
     \b
     Example: raftberry policy set 'greenhouse/*' --keep 90d --rollup 1m:2y
     """
+
+
+policy.add_command(confirm_time)
 
 
 @policy.command(name="set")
@@ -160,7 +164,7 @@ def set_policy(
 @connection_options
 @output_option
 def list_policies(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
-    """List the policies. It also says if retention is paused because the nodes' clocks disagree.
+    """List the policies. It also says if retention is held after an outage or a jump of the clock.
 
     \b
     Example: raftberry policy list

@@ -29,7 +29,7 @@ class RollUpForecast:
         wanted: the policy to set, in each spelling of its globs. deleted: the globs of the policies to delete.
         """
         self._retention = retention
-        self._wanted = wanted
+        self._wanted = set(wanted)
         self._policies = retention.policies.copy()
         self.ended_widths: dict[Width, None] = {}
         for policy in wanted:

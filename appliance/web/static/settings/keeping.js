@@ -167,6 +167,23 @@ async function remove(policy) {
   });
 }
 
+/** Show the cluster's time and what is too old by it, and resolve to whether it was then confirmed. */
+async function confirmTime() {
+  const forecast = await call("PolicyService/GetPolicyForecast", { confirms_time: true });
+  const { time_unix_nano, is_time_synchronized } = forecast;
+  const time = new Date(millisecondsOf(time_unix_nano)).toLocaleString(undefined, {
+    dateStyle: "long",
+    timeStyle: "short",
+  });
+  const losing = lossOf(forecast);
+  const text = `The cluster’s time is ${time}. ${is_time_synchronized ? "A" : "No"} time server keeps it.`;
+  return confirm("Is the date right?", `${text} ${losing || "No reading is too old by that time."}`, {
+    action: losing ? "Confirm it and delete old readings" : "Confirm the date",
+    look: losing ? "danger" : "primary",
+    onConfirm: () => call("PolicyService/ConfirmTime", { time_unix_nano }),
+  });
+}
+
 /** @param {Proto.Policy} policy @param {Proto.Policy[]} policies */
 function policyRow(policy, policies) {
   const name = nameOf(policy);
@@ -195,8 +212,12 @@ export const KeepingSection = section(
   () => Promise.all([call("PolicyService/ListPolicies"), call("ClusterService/GetStatus")]),
   ([{ policies, held }, status]) => {
     const shown = [policies.find(isAll) ?? NO_RULE, ...policies.filter((policy) => !isAll(policy))];
+    const waiting = html`<${Warning}>
+      <p>Deleting is held: ${held}</p>
+      <${ChangeButton} onPress=${confirmTime}>Confirm the date<//>
+    <//>`;
     return html`<p>${describeSpace(status)}</p>
-      ${held ? html`<${Warning}><p>Nothing is deleted at present: ${held}</p><//>` : null}
+      ${held ? waiting : null}
       <${Items} rows=${shown.map((policy) => policyRow(policy, policies))} />
       ${shown.length > 1 && html`<p class="hint">Where several rules match a series, the one with the longest pattern decides.</p>`}
       <div class="actions"><${ChangeButton} onPress=${() => edit(policies)}>Add a rule<//></div>`;
