@@ -73,12 +73,15 @@ def test_home_gives_several_devices_a_room(tour):
 def test_a_device_is_replaced_and_deleted_on_a_phone(tour):
     lines = "pump,site=oldpump power_W=90 1700000000\npump,site=newpump watts_kW=0.08 1700000100"
     httpx.post(f"{tour.dev.web(1)}/write?precision=s", content=lines, trust_env=False).raise_for_status()
+    tour.command("policy", "set", "*newpump*", "--keep", "100y")
     with tour.owner_page("#/home?q=pump", "phone") as page:
         page.get_by_role("button", name=re.compile("All of .*oldpump")).click()
         press(page, "Replace device")
         choice = field(page, "New device")
         choice.select_option(choice.locator("option", has_text="newpump").get_attribute("value"))
         expect(page.get_by_role("list", name="Pairs")).to_contain_text("Old readings are converted")
+        expect(page.get_by_role("dialog").last).to_contain_text("for 100 years instead of for ever")
+        tour.shoot(page, "replace-shorter-phone")
         press(page, "Replace")
         expect(page.get_by_role("dialog")).to_contain_text([re.compile("was replaced by")])
         press(page, "Delete device")
@@ -316,6 +319,20 @@ def test_settings_adds_an_mqtt_user(tour):
         press(page, "Make the user")
         press(page, "Done")
         expect(part(page, "MQTT users")).to_contain_text("plug")
+
+
+def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
+    write_hourly(tour, "cistern", "level", {0: 1, 1: 2})
+    tour.command("policy", "set", "cistern/level", "--keep", "100y", "--rollup", "1h")
+    tour.command("policy", "set", "cistern", "--keep", "30d")
+    with tour.owner_page("#/settings", "phone") as page:
+        page.get_by_role("button", name="Remove cistern/level").tap()
+        expect(page.get_by_role("dialog")).to_contain_text(
+            re.compile("kept for 30 days. 2 readings of 1 series, .* will be deleted.* averages of 1 h end")
+        )
+        tour.shoot(page, "remove-rule-phone")
+        press(page, "Remove it and delete old readings")
+        expect(part(page, "Keeping readings")).not_to_contain_text("cistern/level")
 
 
 def test_cluster_shows_the_node_and_its_graphs(tour):
