@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from datetime import UTC
 from functools import partial
 from pathlib import Path
@@ -17,17 +18,18 @@ from appliance.cli.data.raw_option import raw_option
 from appliance.cli.data.text_option import text_option
 from appliance.cli.time_options import TimeType, zone_option
 from appliance.client.connection import Connection
+from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
 from appliance.errors import NotFound
 from appliance.host.whole_file import whole_file
-from appliance.rpc.methods import QUERY
+from appliance.rpc.methods import LIST_CORRECTIONS, QUERY
 from appliance.times.text import format_time
 from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadsheet_style
 from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows
 from appliance.tools.export.spreadsheet_locales import Marks
 from appliance.tools.export.wide import write_wide_rows
 from appliance.util.units import Duration
-from raftberry.v1 import reading_pb2
+from raftberry.v1 import correction_pb2, reading_pb2
 
 SHEET_ROWS_MAX: Final = 1_048_576
 """The highest number of rows that Excel and LibreOffice show."""
@@ -96,6 +98,8 @@ def export_csv(
             require_text(connection, "--text", say=note)
         else:
             _note_text_left_out(connection, request)
+        if not is_raw:
+            _note_corrected(connection, sensor, metric)
 
         def write(out: IO[str]) -> Written:
             written = write_rows(connection.stream(QUERY, request), out, style)
@@ -114,6 +118,19 @@ def export_csv(
         note(
             f"warning: a sheet shows {SHEET_ROWS_MAX} rows, and this file has {written.rows}: export a shorter span"
         )
+
+
+def _note_corrected(connection: Connection, sensor: str, metric: str) -> None:
+    """Say that the file is no copy of the stored readings."""
+    request = correction_pb2.ListCorrectionsRequest(sensor=sensor, metric=metric)
+    # An older node has no corrections.
+    with suppress(NotServed):
+        parts = connection.collect(LIST_CORRECTIONS, request)
+        if names := dict.fromkeys(f"{one.sensor} {one.metric}" for part in parts for one in part.corrections):
+            note(
+                f"{len(names)} series are exported with their corrections, such as {next(iter(names))}: --raw exports "
+                "the stored readings"
+            )
 
 
 def _note_text_left_out(connection: Connection, asked: reading_pb2.QueryRequest) -> None:

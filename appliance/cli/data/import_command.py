@@ -14,7 +14,7 @@ import click
 
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.data.import_options import reading_options
-from appliance.cli.data.import_retention import find_dropped
+from appliance.cli.data.import_retention import add_zones, find_dropped
 from appliance.cli.data.import_source import ImportSource, SourceType, read_source, source_name
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType
@@ -23,7 +23,7 @@ from appliance.errors import RaftberryError
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import check_conflicts
 from appliance.tools.importer.refusal import FileRefused
-from appliance.tools.importer.summary import describe_outcome, describe_series
+from appliance.tools.importer.summary import describe_changes, describe_outcome, describe_series
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.writing import ImportWriter
 from appliance.util.units import Duration
@@ -50,7 +50,7 @@ from appliance.util.units import Duration
 @click.option(
     "--yes",
     is_flag=True,
-    help="Do not ask before writing several series, or readings that retention will delete.",
+    help="Do not ask before writing several series, replacing values, or writing what retention will delete.",
 )
 @click.option("--again", is_flag=True, help="Write all readings, also those that are stored already.")
 @click.option(
@@ -82,7 +82,7 @@ def import_files(
     password in INFLUX_PASSWORD.
 
     If a file is ambiguous, the command refuses it and names the option that decides. After an interruption, run it
-    again, and it writes the missing readings.
+    again, and it writes the missing readings. It warns before it replaces a stored value.
 
     \b
     Example: raftberry import kitchen.csv --sensor kitchen --metric temperature
@@ -122,9 +122,22 @@ def import_files(
                 give_up_s=timeout / 1e9,
                 on_trouble=note,
             )
+            with click.progressbar(
+                length=collected.reading_count, label="comparing", file=sys.stderr
+            ) as progress:
+                writer.compare(progress.update)
+            keeps_stored &= not again
+            warnings = list(describe_changes(writer.counts, keeps_stored=keeps_stored))
+            for line in warnings:
+                note(line)
             series = collected.present()
-            dropped_count = _warn_of_retention(connection, collected)
-            if (len(series) > 1 or dropped_count) and not yes and sys.stdin and sys.stdin.isatty():
+            dropped_count = _warn_of_retention(connection, collected, add_zones(connection, collected))
+            if (
+                (len(series) > 1 or dropped_count or warnings)
+                and not yes
+                and sys.stdin
+                and sys.stdin.isatty()
+            ):
                 confirm(f"Write {collected.reading_count} readings into {len(series)} series?")
             with click.progressbar(length=collected.reading_count, label=names, file=sys.stderr) as progress:
                 writer.write(progress.update)
@@ -135,10 +148,10 @@ def import_files(
         click.echo(f"{names}: {rows} rows in {where}, {writer.counts.written} written now")
 
 
-def _warn_of_retention(connection: Connection, collected: Collected) -> int:
+def _warn_of_retention(connection: Connection, collected: Collected, zones: list[str]) -> int:
     """Name the series whose policy would drop readings at once. Return the number of these readings."""
     try:
-        dropped = find_dropped(connection, collected, time.time_ns())
+        dropped = find_dropped(connection, collected, time.time_ns(), zones)
     except RaftberryError as error:
         note(f"whether a retention policy will drop readings is not known: {error}")
         return 0

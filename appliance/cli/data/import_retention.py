@@ -1,23 +1,35 @@
-"""Finds the readings of an import that the cluster's retention policies would drop."""
+"""Finds the readings of an import that the cluster's retention policies would drop, and keeps its roll-ups from it."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 import numpy as np
 
 from appliance.cli.retention_warning import keep_ns_of, read_policies
 from appliance.client.connection import Connection
+from appliance.errors import NotApplied
+from appliance.names.roll_ups import CalendarWidth, rolled_from
+from appliance.rpc.methods import ADD_TIME_ZONE
+from appliance.times.calendar_windows import ZoneOffsets
 from appliance.tools.importer.collected import Collected, CollectedSeries
+from raftberry.v1 import policy_pb2
 
 _FOR_EVER: Final = -(1 << 63)
 
 
 def find_dropped(
-    connection: Connection, collected: Collected, now_unix_nano: int
+    connection: Connection, collected: Collected, now_unix_nano: int, zones: Iterable[str]
 ) -> list[tuple[CollectedSeries, int]]:
-    """Return the series with readings older than their policy allows, and how many these are."""
+    """Return the series with readings older than their policy allows, and how many these are.
+
+    zones: time zones that the cluster knows, besides those of its policies.
+    """
     policies = read_policies(connection)
+    for zone in zones:
+        policies.set_zone(ZoneOffsets(zone))
     kept_from = np.full(len(collected.series), _FOR_EVER, np.int64)
     for number, series in enumerate(collected.series):
         keep_ns = keep_ns_of(policies, series.sensor, series.metric)
@@ -30,3 +42,17 @@ def find_dropped(
         dropped = piece.series[piece.times < kept_from[piece.series]]
         counts += np.bincount(dropped, minlength=len(counts))
     return [(collected.series[number], int(counts[number])) for number in np.flatnonzero(counts).tolist()]
+
+
+def add_zones(connection: Connection, collected: Collected) -> list[str]:
+    """Make the time zones of the roll-ups known to the cluster, and return those that it knows now.
+
+    A series with an unknown zone in its name counts as readings: charts would miss it, and policies would drop it.
+    """
+    widths = (rolled_from(series.metric)[1] for series in collected.present())
+    known = []
+    for zone in sorted({width.zone for width in widths if isinstance(width, CalendarWidth)}):
+        with suppress(NotApplied):
+            connection.call(ADD_TIME_ZONE, policy_pb2.AddTimeZoneRequest(time_zone=zone))
+            known.append(zone)
+    return known

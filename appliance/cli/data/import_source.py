@@ -157,7 +157,9 @@ def _read_backup(
         raise FileRefused("a backup names its series and times itself: leave out the options for tables")
     count = read_backup(path, collected)
     return SourceSummary(
-        count, (f"{name}: a backup, of which only the {count} readings are taken",), is_backup=True
+        count,
+        (f"{name}: a backup, of which only the {count} readings and values of roll-ups are taken",),
+        is_backup=True,
     )
 
 

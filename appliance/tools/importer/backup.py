@@ -1,7 +1,7 @@
 """Reads the readings of a backup, for a cluster that goes on and lacks some of them.
 
-Invariant: readings are taken as they are stored, without corrections. Roll-ups are left out, because the cluster makes
-its own. The backup is unpacked into a temporary store, so memory does not grow with it.
+Invariant: readings are taken as they are stored, without corrections. So are roll-ups, which are the only copy of
+the time whose readings were dropped. The backup is unpacked into a temporary store, so memory does not grow with it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def is_backup(path: Path) -> bool:
 
 
 def read_backup(path: Path, collected: Collected) -> int:
-    """Read the readings into `collected`, and return their number. Raises FileRefused."""
+    """Read the readings and roll-ups into `collected`, and return their number. Raises FileRefused."""
     try:
         with _unpacked(path) as reader:
             return _collect(reader, collected)
@@ -64,8 +64,6 @@ def _collect(reader: StoreReader, collected: Collected) -> int:
     spec = QuerySpec("", "", start=collected.start_unix_nano, include_text=True).raw()
     count = 0
     for chunk in state.prepare_query(spec, reader).run(None):
-        if state.retention.policies.rolled_from(chunk.metric)[1] is not None:
-            continue
         is_text = chunk.value_type is TEXT_TYPE
         number = collected.number_of(chunk.sensor, chunk.metric, is_text=is_text)
         collected.series[number].needs_integers |= chunk.value_type is INTEGER_TYPE

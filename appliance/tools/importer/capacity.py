@@ -6,6 +6,7 @@ not count. A text counts as a number does.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
@@ -34,11 +35,11 @@ def check_capacity(
         status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
     except PermissionDenied:
         return
-    new = [series for series in collected.present() if series.key not in known]
-    text_count = sum(series.is_text for series in new)
+    # Roll-ups have an allowance beside the limit.
+    new = Counter(series.kind for series in collected.present() if series.key not in known)
     for what, counted, new_count in (
-        ("series", status.series_count - status.exempt_series_count, len(new) - text_count),
-        ("series of text", status.text_series_count, text_count),
+        ("series", status.series_count - status.exempt_series_count, new["number"]),
+        ("series of text", status.text_series_count, new["text"]),
     ):
         if new_count and counted + new_count > SERIES_MAX:
             raise FileRefused(

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.limits import TEXT_BYTES_MAX
+from appliance.limits import EXEMPT_SERIES_PER_SERIES, TEXT_BYTES_MAX
 from appliance.names.from_tags import sensor_name
+from appliance.names.roll_ups import is_roll_up
 from appliance.tools.importer.conflicts import Conflicts, numbers_differ
 from appliance.tools.importer.numbers import INTEGER_MAX, CellState, Values
 from appliance.tools.importer.readings import Readings
@@ -20,6 +22,13 @@ from appliance.tools.importer.text_spool import TextSpool
 
 SERIES_MAX: Final = 100_000
 """The most series of numbers that a cluster can hold. It holds as many of text."""
+
+_COUNTS_MAX: Final = {
+    "number": SERIES_MAX,
+    "text": SERIES_MAX,
+    "roll-up": (EXEMPT_SERIES_PER_SERIES + 2) * SERIES_MAX,
+}
+"""Roll-ups have an allowance beside the limit, and another for means weighted by time: see tsdb/series/limit.py."""
 
 _TOO_LONG: Final = -1
 
@@ -49,6 +58,11 @@ class CollectedSeries:
     def key(self) -> tuple[str, str, bool]:
         """Return what tells the series from all others."""
         return self.sensor, self.metric, self.is_text
+
+    @property
+    def kind(self) -> Literal["number", "text", "roll-up"]:
+        """Return the limit on series that it counts for."""
+        return "text" if self.is_text else "roll-up" if is_roll_up(self.metric) else "number"
 
     @property
     def name(self) -> str:
@@ -81,7 +95,7 @@ class Collected:
 
         self._has_dropped_texts = False
         self._numbers: dict[tuple[str, str, bool], int] = {}
-        self._text_series_count = 0
+        self._counts: Counter[str] = Counter()
         self._long_texts_before = 0
         self._series_before = 0
         self._gaps_before = 0
@@ -102,7 +116,7 @@ class Collected:
         """Discard what was added since `begin_source`."""
         for series in self.series[self._series_before :]:
             del self._numbers[series.key]
-            self._text_series_count -= series.is_text
+            self._counts[series.kind] -= 1
         del self.series[self._series_before :]
         self.gap_count = self._gaps_before
         self.long_text_count = self._long_texts_before
@@ -126,13 +140,14 @@ class Collected:
         number = self._numbers.get((sensor, metric, is_text))
         if number is None:
             number = len(self.series)
-            if (self._text_series_count if is_text else number - self._text_series_count) >= SERIES_MAX:
+            series = CollectedSeries(sensor, metric, is_text)
+            if self._counts[series.kind] >= _COUNTS_MAX[series.kind]:
                 raise FileRefused(
-                    f"it has more than {SERIES_MAX} series: is a column of numbers taken for names?"
+                    f"it has more than {_COUNTS_MAX[series.kind]} series: is a column of numbers taken for names?"
                 )
-            self.series.append(CollectedSeries(sensor, metric, is_text))
+            self.series.append(series)
             self._numbers[sensor, metric, is_text] = number
-            self._text_series_count += is_text
+            self._counts[series.kind] += 1
         return number
 
     def set_unit(self, number: int, unit: str) -> None:
@@ -198,7 +213,7 @@ class Collected:
         """Set the number of readings, the first and last time, and the kind of numbers of each series."""
         for readings in self.runs.merged():
             values = readings.numbers()
-            is_whole = readings.is_exact | ((np.abs(values) < INTEGER_MAX) & (np.trunc(values) == values))
+            is_whole = readings.are_whole()
             # Processors differ in how they convert a double that is too large for 64 bits.
             fitting = np.where(readings.is_exact & (values < INTEGER_MAX), values, 0)
             is_large = readings.is_exact & (fitting.astype(np.int64) != readings.bits)

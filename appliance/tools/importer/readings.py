@@ -8,6 +8,8 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.tools.importer.numbers import INTEGER_MAX
+
 
 class Readings(NamedTuple):
     """Readings as columns.
@@ -33,6 +35,17 @@ class Readings(NamedTuple):
     def numbers(self) -> NDArray[np.float64]:
         """Return the values as doubles. A large whole number becomes the nearest double."""
         return np.where(self.is_exact, self.bits.astype(np.float64), self.bits.view(np.float64))
+
+    def are_whole(self) -> NDArray[np.bool_]:
+        """Return which values are whole numbers that fit into 64 bits."""
+        values = self.numbers()
+        is_whole: NDArray[np.bool_] = (np.abs(values) < INTEGER_MAX) & (np.trunc(values) == values)
+        return self.is_exact | is_whole
+
+    def integers(self) -> NDArray[np.int64]:
+        """Return the whole numbers exactly, and 0 for other values."""
+        doubles = np.where(self.are_whole() & ~self.is_exact, self.numbers(), 0)
+        return np.where(self.is_exact, self.bits, doubles.astype(np.int64))
 
 
 NO_READINGS: Final = Readings(

@@ -159,6 +159,20 @@ def describe_series(collected: Collected) -> Iterator[str]:
     yield from _describe_losses(collected)
 
 
+def describe_changes(counts: Written, *, keeps_stored: bool) -> Iterator[str]:
+    """Yield the warnings about what an import will do to the stored history."""
+    if counts.differing and not keeps_stored:
+        yield (
+            f"warning: {counts.differing} readings will replace another stored value, such as "
+            f"{counts.first_differing}"
+        )
+    if counts.converted:
+        yield (
+            f"warning: a correction will convert {counts.converted} of the readings, such as those of "
+            f"{counts.first_converted}; if the file is an export without --raw, they are converted twice"
+        )
+
+
 def describe_outcome(
     collected: Collected, counts: Written, dropped_count: int, *, keeps_stored: bool
 ) -> Iterator[str]:
@@ -169,13 +183,18 @@ def describe_outcome(
     if collected.conflicts.total:
         example = describe_conflict(collected, 0)
         yield f"  {collected.conflicts.total} readings gave way to a later value, such as: {example}"
+    if counts.exported:
+        yield (
+            f"  {counts.exported} readings were not written, because they are stored ones as an export shows them: "
+            "corrected, or with times cut to the millisecond"
+        )
     if counts.differing and keeps_stored:
         yield (
             f"  {counts.differing} readings were not written, because the cluster has another value for their time, "
             f"such as {counts.first_differing}; --again replaces those"
         )
     elif counts.differing:
-        yield f"  warning: {counts.differing} readings replaced another stored value, such as {counts.first_differing}"
+        yield f"  {counts.differing} readings replaced another stored value, such as {counts.first_differing}"
     if dropped_count:
         yield f"  {dropped_count} readings will be dropped by their retention policy"
 

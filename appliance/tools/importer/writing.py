@@ -1,35 +1,36 @@
 """Writes those readings of an import that the cluster does not have yet.
 
-Each reading is compared with the stored one. So a repeated import writes exactly what is missing, whether the reason
-is an interruption, a deleted series or an overwritten value. A token without the right to read cannot compare. Its
-batches are numbered under a producer id made from the readings, so that the nodes skip what they have already
-applied.
+Each reading is compared with the stored one, and all are compared before the first is written. So the command can say
+beforehand what it will replace, and a repeated import writes exactly what is missing, whether the reason is an
+interruption, a deleted series or an overwritten value. A token without the right to read cannot compare. Its batches
+are numbered under a producer id made from the readings, so that the nodes skip what they have already applied.
 """
 
 from __future__ import annotations
 
 import hashlib
 import uuid
+import zlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
-from numpy.typing import NDArray
 
 from appliance.client.connection import Connection
 from appliance.client.texts import stores_text
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.errors import PermissionDenied
 from appliance.model import ValueType
+from appliance.names.roll_ups import figure_of, rolled_from
 from appliance.names.spelling import composed, is_same_unit
-from appliance.rpc.methods import GET_PRODUCER, LIST_SERIES, QUERY, SET_SERIES
-from appliance.times.text import format_time
+from appliance.rpc.methods import GET_PRODUCER, LIST_SERIES, SET_SERIES
 from appliance.tools.importer.capacity import check_capacity
 from appliance.tools.importer.collected import Collected, CollectedSeries
+from appliance.tools.importer.comparison import Comparison
 from appliance.tools.importer.readings import Readings
-from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.text_spool import text_sizes
 from raftberry.v1 import reading_pb2
 
@@ -55,6 +56,13 @@ class Written:
     """The number of readings that had another value in the cluster."""
 
     first_differing: str = ""
+    exported: int = 0
+    """The number of readings that are left out because they are what an export makes of stored ones."""
+
+    converted: int = 0
+    """The number of readings to write that a correction will convert."""
+
+    first_converted: str = ""
 
 
 class ImportWriter:
@@ -71,7 +79,7 @@ class ImportWriter:
         give_up_s: float,
         on_trouble: Callable[[str], None],
     ) -> None:
-        """Compare the units and types of the series. writes_all: also writes readings that are stored already.
+        """Compare the units of the series. writes_all: also writes readings that are stored already.
         keeps_stored: leaves out a reading for whose time another value is stored.
 
         Raises FileRefused if a series cannot take the readings, or if stored values must stay and cannot be read.
@@ -99,10 +107,37 @@ class ImportWriter:
         self._give_up_s = give_up_s
         self._skipped = 0
         self._on_trouble = on_trouble
-        self._value_types = [
-            _value_type(series, self._known.get(series.key), is_integer=is_integer)
-            for series in collected.series
-        ]
+        self._value_types = _value_types(collected, self._known, is_integer=is_integer)
+        self._chosen: list[bytes] = []
+        """For each piece of `_by_series`, which readings to write. Compressed, since such masks have long runs."""
+
+    def compare(self, on_progress: Callable[[int], None]) -> None:
+        """Choose the readings to write, and count what they will do. Raises FileRefused. Call it before `write`."""
+        if not self._may_read:
+            self._on_trouble(
+                "this token may not read, so it is not known which stored values will be replaced"
+            )
+        comparison = Comparison(self._connection, self._collected.texts, is_raw=self._keeps_stored)
+        counts = self.counts
+        for number, readings in self._by_series():
+            series = self._collected.series[number]
+            known = self._known.get(series.key)
+            found = comparison.compare(series, readings, exists=bool(known and known.reading_count))
+            is_chosen = ~found.is_exported
+            if not self._writes_all:
+                is_chosen &= ~(found.is_stored | (found.differs & self._keeps_stored))
+            if self._value_types[number] is ValueType.INTEGER and not readings.are_whole()[is_chosen].all():
+                raise FileRefused(
+                    f"{series.name} holds whole numbers, and the file has others: choose another --metric"
+                )
+            self._chosen.append(zlib.compress(is_chosen.tobytes()))
+            counts.exported += int(found.is_exported.sum())
+            counts.differing += int(found.differs.sum())
+            counts.first_differing = counts.first_differing or found.first_differing
+            if converted := comparison.count_converted(series, readings.times[is_chosen & ~found.is_stored]):
+                counts.converted += converted
+                counts.first_converted = counts.first_converted or series.name
+            on_progress(readings.size)
 
     def write(self, on_progress: Callable[[int], None]) -> None:
         """Write what is missing. on_progress: called with the number of further readings that are stored now."""
@@ -183,63 +218,22 @@ class ImportWriter:
         if held:
             yield Batch(sequence, held)
 
-    def _missing(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Readings]]:
-        """Yield the readings that the cluster does not have, series by series."""
+    def _by_series(self) -> Iterator[tuple[int, Readings]]:
+        """Yield the readings in pieces of one series each, with its number. The pieces are the same each time."""
         for piece in self._collected.readings():
             starts = np.flatnonzero(np.diff(piece.series, prepend=piece.series[:1] + 1)).tolist()
             for start, end in zip(starts, [*starts[1:], piece.size], strict=True):
-                readings = piece.at(slice(start, end))
-                number = int(readings.series[0])
-                series = self._collected.series[number]
-                known = self._known.get(series.key)
-                if known is not None and known.reading_count and not self._writes_all:
-                    is_there = self._find(series, readings, value_type=self._value_types[number])
-                    count = int(is_there.sum())
-                    self.counts.present_before += count
-                    on_progress(count)
-                    readings = readings.at(~is_there)
-                if readings.size:
-                    yield number, readings
+                yield int(piece.series[start]), piece.at(slice(start, end))
 
-    def _find(
-        self, series: CollectedSeries, readings: Readings, *, value_type: ValueType
-    ) -> NDArray[np.bool_]:
-        """Return which of the readings need no write. Count those that are stored with another value."""
-        wanted = _integers(readings) if value_type is ValueType.INTEGER else readings.numbers().view(np.int64)
-        is_there = np.zeros(readings.size, np.bool_)
-        last = int(readings.times[-1])
-        request = reading_pb2.QueryRequest(
-            sensor=series.sensor,
-            metric=series.metric,
-            start_time_unix_nano=int(readings.times[0]),
-            include_text=series.is_text,
-            raw=True,
-        )
-        if last < 2**63 - 1:
-            request.end_time_unix_nano = last + 1
-        for response in self._connection.stream(QUERY, request):
-            for stored in response.readings:
-                if bool(stored.text_value) != series.is_text:
-                    continue
-                times = np.array(stored.time_unix_nano, np.int64)
-                indexes = np.minimum(np.searchsorted(readings.times, times), readings.size - 1)
-                if series.is_text:
-                    pairs = zip(self._texts(readings.at(indexes)), stored.text_value, strict=True)
-                    is_equal = np.array([ours == theirs for ours, theirs in pairs])
-                elif stored.int_value:
-                    is_equal = wanted[indexes] == np.array(stored.int_value, np.int64)
-                else:
-                    is_equal = wanted[indexes] == np.array(stored.value, np.float64).view(np.int64)
-                has_time = readings.times[indexes] == times
-                is_there[indexes[has_time if self._keeps_stored else has_time & is_equal]] = True
-                if (differing := np.flatnonzero(has_time & ~is_equal)).size:
-                    value = (stored.text_value or stored.int_value or stored.value)[differing[0]]
-                    example = (
-                        f"{quoted(str(value))} of {series.name} at {format_time(int(times[differing[0]]))}"
-                    )
-                    self.counts.differing += differing.size
-                    self.counts.first_differing = self.counts.first_differing or example
-        return is_there
+    def _missing(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Readings]]:
+        """Yield the readings that `compare` has chosen, series by series."""
+        for (number, readings), chosen in zip(self._by_series(), self._chosen, strict=True):
+            is_chosen = np.frombuffer(zlib.decompress(chosen), np.bool_)
+            count = readings.size - int(is_chosen.sum())
+            self.counts.present_before += count
+            on_progress(count)
+            if count < readings.size:
+                yield number, readings.at(is_chosen)
 
     def _texts(self, readings: Readings) -> Iterator[str]:
         return map(self._collected.texts.text, readings.bits.tolist())
@@ -251,7 +245,7 @@ class ImportWriter:
         if series.is_text:
             message.text_value.extend(self._texts(readings))
         elif self._value_types[number] is ValueType.INTEGER:
-            message.int_value.extend(_integers(readings).tolist())
+            message.int_value.extend(readings.integers().tolist())
         else:
             message.value.extend(readings.numbers().tolist())
         return message
@@ -273,18 +267,16 @@ class ImportWriter:
 
 
 def _known_series(connection: Connection, collected: Collected) -> Known | None:
-    """Return what the cluster knows of the series. None if this user may not read."""
-    sensors = {series.sensor for series in collected.series}
-    metrics = {series.metric for series in collected.series}
+    """Return what the cluster knows of the series, and of the sources of roll-ups. None if this user may not read."""
+    keys = {key for series in collected.series for key in (series.key, _source_key(series))}
+    sensors = {sensor for sensor, _, _ in keys}
+    metrics = {metric for _, metric, _ in keys}
     request = reading_pb2.ListSeriesRequest(
         sensor=sensors.pop() if len(sensors) == 1 else "*",
         metric=metrics.pop() if len(metrics) == 1 else "*",
         include_text=any(series.is_text for series in collected.series),
     )
-    kept = {
-        series.key: (composed(series.sensor), composed(series.metric), series.is_text)
-        for series in collected.series
-    }
+    kept = {key: (composed(key[0]), composed(key[1]), key[2]) for key in keys}
     wanted = {*kept, *kept.values()}
     try:
         found = {
@@ -299,8 +291,23 @@ def _known_series(connection: Connection, collected: Collected) -> Known | None:
     return {names: found[other] for names, other in stored.items() if other in found}
 
 
+def _value_types(collected: Collected, known: Known, *, is_integer: bool) -> list[ValueType]:
+    """Return the type in which each series is written. Raises FileRefused if a series has another unit."""
+    types = {key: ValueType.INTEGER if one.integer else ValueType.FLOAT for key, one in known.items()}
+    for series in collected.series:
+        types[series.key] = _value_type(series, known.get(series.key), is_integer=is_integer)
+    for series in collected.series:
+        if series.kind == "roll-up" and series.key not in known:
+            # The cluster could not go on with a roll-up whose series have other types than those that it computes.
+            of_source = types.get(_source_key(series), types[series.key])
+            wanted = {"count": ValueType.INTEGER, "min": of_source, "max": of_source}
+            types[series.key] = (
+                wanted.get(figure_of(series.metric), ValueType.FLOAT) if series.is_whole else ValueType.FLOAT
+            )
+    return [types[series.key] for series in collected.series]
+
+
 def _value_type(series: CollectedSeries, known: reading_pb2.Series | None, *, is_integer: bool) -> ValueType:
-    """Return the type in which the readings are written. Raises FileRefused if the series cannot take them."""
     if series.is_text:
         return ValueType.TEXT
     if known is None:
@@ -310,15 +317,9 @@ def _value_type(series: CollectedSeries, known: reading_pb2.Series | None, *, is
         raise FileRefused(
             f"{series.name} is kept in {known.unit}, and the file has {series.unit}: convert it first"
         )
-    if known.integer and not series.is_whole:
-        raise FileRefused(
-            f"{series.name} holds whole numbers, and the file has others: choose another --metric"
-        )
     return ValueType.INTEGER if is_integer or known.integer else ValueType.FLOAT
 
 
-def _integers(readings: Readings) -> NDArray[np.int64]:
-    """Return whole numbers exactly."""
-    return np.where(
-        readings.is_exact, readings.bits, np.where(readings.is_exact, 0, readings.numbers()).astype(np.int64)
-    )
+def _source_key(series: CollectedSeries) -> tuple[str, str, bool]:
+    """Return the key of the series from which a roll-up is made. Others give their own."""
+    return series.sensor, rolled_from(series.metric)[0], series.is_text

@@ -1,0 +1,148 @@
+"""Compares the readings of an import with what the cluster has.
+
+A file does not say whether `export` wrote it, and an export differs from the stored readings: it has their corrections,
+and for a spreadsheet its times are cut to the millisecond. Invariant: a reading that `export` would write now is
+recognised, so importing a cluster's own export changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.client.connection import Connection
+from appliance.client.failures import NotServed
+from appliance.errors import PermissionDenied
+from appliance.names.roll_ups import rolled_from
+from appliance.names.spelling import composed
+from appliance.rpc.methods import LIST_CORRECTIONS, QUERY
+from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX
+from appliance.times.text import format_time
+from appliance.tools.importer.collected import CollectedSeries
+from appliance.tools.importer.readings import Readings
+from appliance.tools.importer.refusal import quoted
+from appliance.tools.importer.text_spool import TextSpool
+from raftberry.v1 import correction_pb2, reading_pb2
+from raftberry.v1.reading_pb2 import Correction
+
+Mask = NDArray[np.bool_]
+
+
+class Compared(NamedTuple):
+    """For each reading of a file, how it relates to the cluster's. At most one of the masks is true."""
+
+    is_stored: Mask
+    is_exported: Mask
+    """It is not stored like this, but an export would have it."""
+
+    differs: Mask
+    """Another value is stored for its time."""
+
+    first_differing: str = ""
+
+
+class Comparison:
+    """Asks the cluster for the readings of the same series and times."""
+
+    def __init__(self, connection: Connection, texts: TextSpool, *, is_raw: bool) -> None:
+        """Read the cluster's corrections. is_raw: the readings are a backup's, so they are as they were stored."""
+        self._connection = connection
+        self._texts = texts
+        self._is_raw = is_raw
+        self._corrections: defaultdict[tuple[str, str], list[Correction]] = defaultdict(list)
+        if not is_raw:
+            # An older node has no corrections, and a token that may not read cannot compare anyway.
+            with suppress(NotServed, PermissionDenied):
+                for part in connection.collect(LIST_CORRECTIONS, correction_pb2.ListCorrectionsRequest()):
+                    for one in part.corrections:
+                        self._corrections[composed(one.sensor), composed(one.metric)].append(one)
+
+    def compare(self, series: CollectedSeries, readings: Readings, *, exists: bool) -> Compared:
+        """Compare ascending readings of one series. exists: the cluster stores readings under its name."""
+        is_stored, is_exported, differs = np.zeros((3, readings.size), np.bool_)
+        step_ns = 1 if self._is_raw or (readings.times % MILLISECOND_NS).any() else MILLISECOND_NS
+        # A series that only continues another has readings too.
+        if self._corrections_of(series):
+            for shown, places, rows in self._matches(series, readings, step_ns, is_raw=False):
+                is_exported[rows[self._are_equal(readings.at(rows), shown, places)]] = True
+        examples: dict[int, str] = {}
+        for stored, places, rows in self._matches(series, readings, step_ns, is_raw=True) if exists else ():
+            is_equal = self._are_equal(readings.at(rows), stored, places)
+            is_exact = readings.times[rows] == np.array(stored.time_unix_nano, np.int64)[places]
+            is_stored[rows[is_equal & is_exact]] = True
+            is_exported[rows[is_equal]] = True
+            differs[rows[is_exact]] = True
+            for index in np.flatnonzero(is_exact & ~is_exported[rows])[:1].tolist():
+                value = (stored.text_value or stored.int_value or stored.value)[places[index]]
+                examples[int(rows[index])] = quoted(str(value))
+        differs &= ~is_exported
+        first = next(
+            (
+                f"{value} of {series.name} at {format_time(int(readings.times[row]))}"
+                for row, value in examples.items()
+                if differs[row]
+            ),
+            "",
+        )
+        return Compared(is_stored, is_exported & ~is_stored, differs, first)
+
+    def count_converted(self, series: CollectedSeries, times: NDArray[np.int64]) -> int:
+        """Return how many readings of these times would be shown converted."""
+        is_converted = np.zeros(len(times), np.bool_)
+        for one in self._corrections_of(series):
+            if one.kind == Correction.KIND_CONVERT and not series.is_text:
+                is_late = times >= one.start_time_unix_nano if one.HasField("start_time_unix_nano") else True
+                is_early = times < one.end_time_unix_nano if one.HasField("end_time_unix_nano") else True
+                is_converted |= is_late & is_early
+        return int(is_converted.sum())
+
+    def _corrections_of(self, series: CollectedSeries) -> list[Correction]:
+        """Return the corrections of a series, and for a roll-up those of its source too."""
+        metrics = {series.metric, rolled_from(series.metric)[0]}
+        sensor = composed(series.sensor)
+        return [one for metric in metrics for one in self._corrections.get((sensor, composed(metric)), ())]
+
+    def _matches(
+        self, series: CollectedSeries, readings: Readings, step_ns: int, *, is_raw: bool
+    ) -> Iterator[tuple[reading_pb2.Readings, NDArray[np.intp], NDArray[np.intp]]]:
+        """Yield the cluster's readings, the places of those whose time the file has, and the file's rows for them.
+
+        The cluster's times are first cut to a multiple of `step_ns`.
+        """
+        end = int(readings.times[-1]) + step_ns
+        request = reading_pb2.QueryRequest(
+            sensor=series.sensor,
+            metric=series.metric,
+            start_time_unix_nano=int(readings.times[0]),
+            end_time_unix_nano=end if end <= TIME_MAX else None,
+            include_text=series.is_text,
+            raw=is_raw,
+        )
+        for response in self._connection.stream(QUERY, request):
+            for found in response.readings:
+                if bool(found.text_value) == series.is_text:
+                    times = np.array(found.time_unix_nano, np.int64) // step_ns * step_ns
+                    rows = np.minimum(np.searchsorted(readings.times, times), readings.size - 1)
+                    places = np.flatnonzero(readings.times[rows] == times)
+                    yield found, places, rows[places]
+
+    def _are_equal(self, readings: Readings, found: reading_pb2.Readings, places: NDArray[np.intp]) -> Mask:
+        if found.text_value:
+            pairs = zip(readings.bits.tolist(), places.tolist(), strict=True)
+            return np.array(
+                [self._texts.text(ours) == found.text_value[place] for ours, place in pairs], np.bool_
+            )
+        is_equal: Mask
+        if found.int_value:
+            is_equal = readings.are_whole() & (
+                readings.integers() == np.array(found.int_value, np.int64)[places]
+            )
+        else:
+            ours, theirs = readings.numbers(), np.array(found.value, np.float64)[places]
+            is_equal = (ours == theirs) | (np.isnan(ours) & np.isnan(theirs))
+        return is_equal
