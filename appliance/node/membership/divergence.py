@@ -79,8 +79,9 @@ class DivergenceCheck:
         node = self._node
         member = MemberId(frame.from_member)
         hello = frame.hello
-        # The record of a removed member is gone, and contacts.py has its refusal.
-        if member in node.log.configuration.removed:
+        # Strangers and removed members have no record. They get refusals of their own.
+        is_for_this_node = (hello.cluster_id, hello.to_member) == (node.me.cluster_id, node.me.member_id)
+        if not is_for_this_node or member in node.log.configuration.removed:
             return None
         if not has_forgotten(self._acquaintances.memory_of(member), hello):
             return None

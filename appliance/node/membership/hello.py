@@ -60,17 +60,19 @@ class HelloExchange:
                 reason=_Reason.REASON_QUARANTINED, message="one of the two nodes is quarantined"
             )
         member = MemberId(frame.from_member)
+        # First, so that this node takes no members from the hello of another history.
+        if refusal := self._divergence.judge(frame):
+            self._acquaintances.refused[member] = (
+                f"{refusal.message}. {frame.hello.name} keeps the readings of that time, and stands by: "
+                "`raftberry status` there says how to bring them back"
+            )
+            return refusal
         # An only voter that has lost data goes on, since no other node can take the readings. It refuses this replica
         # instead. One that is connected already has a second process, which must not displace it.
         is_own_judge = self._divergence.is_only_voter(member) and not self._node.engine.is_connected(member)
         refusal = self._levels.judge(frame) or self._acquaintances.check_hello(
             frame, may_have_less=is_own_judge
         )
-        if refusal is None and (refusal := self._divergence.judge(frame)):
-            self._acquaintances.refused[member] = (
-                f"{refusal.message}. {frame.hello.name} keeps the readings of that time, and stands by: "
-                "`raftberry status` there says how to bring them back"
-            )
         if refusal is None:
             self._divergence.record_link(frame)
             self._settings.hear(frame)

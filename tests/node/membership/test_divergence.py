@@ -158,6 +158,27 @@ def test_a_replica_that_was_removed_while_off_has_not_diverged(home: Cluster) ->
     assert core_of(home, NAS).role is Role.REMOVED
 
 
+def test_an_image_from_before_the_replica_joined_is_noticed(home: Cluster) -> None:
+    hello = core_of(home, NAS).hello(PI)
+    hello.from_member = 9
+    hello.hello.configuration_version += 1
+    hello.hello.members.add(member_id=9, name="nas", peer_address="nas:1")
+    refusal = core_of(home, PI).check_hello(hello)
+    assert refusal is not None
+    assert refusal.reason == Reason.REASON_DIVERGED
+    assert list(core_of(home, PI).contacts.peers) == [NAS]
+
+
+@pytest.mark.parametrize("field", ["cluster_id", "to_member"])
+def test_another_machine_at_the_voters_address_is_no_judge(home: Cluster, field: str) -> None:
+    hello = core_of(home, NAS).hello(PI)
+    hello.from_member = 9
+    setattr(hello.hello, field, 77)
+    refusal = core_of(home, PI).check_hello(hello)
+    assert refusal is not None
+    assert refusal.reason == Reason.REASON_OTHER_CLUSTER
+
+
 def test_verify_keeps_a_replica_that_differs_from_the_only_voter(home: Cluster) -> None:
     submit(home, command_pb2.Operation(verify_state=command_pb2.VerifyState()))
     home.run_for(SECOND_MS)
