@@ -35,7 +35,7 @@ LOGIN: Final = f"`{own_command()} login` prints a link that logs a browser in"
 REMOVED: Final = (
     "this node is out of its cluster and stands by; its log says why. A start gives up no data, so "
     f"{JOIN_VARIABLE} does not help. Save what no member has with `{own_command()} backup --local FILE`, and then "
-    f"type `{own_command()} join HOST INVITE --discard-data`"
+    f"type `{own_command()} join HOST INVITE --discard-data`. `{own_command()} import FILE` adds the readings"
 )
 
 

@@ -43,8 +43,9 @@ def _problem_text(name: str, reason: str) -> str:
         f"diverged: {reason}. {name} may hold readings that no other node has, so it keeps its data, does not vote, "
         "and is not rebuilt. Save them here with `sudo raftberry backup --local FILE`. `sudo raftberry import FILE` "
         "on a member adds what the cluster lacks; if the others have no majority, first `sudo raftberry recover` on "
-        f"one of them. Then `sudo raftberry invite --replace {name}` there, and here the line that it prints with "
-        "--discard-data (a plaintext cluster: another, empty data directory)"
+        f"one of them. Then `sudo raftberry invite --replace {name}` there (without --replace if it is no member "
+        "there), and here the line that it prints with --discard-data (a plaintext cluster: another, empty data "
+        "directory)"
     )
 
 

@@ -4,9 +4,9 @@
        (another host or invite starts step 2 again, because the first one may be mistyped; `join --cancel` removes it)
     2. the CA is fetched and compared with the invite's fingerprint; the invite is proven; the answer is written into
        the intent. After a final refusal the intent is removed, and the node continues with its data unchanged
-    3. the readings of wired sensors are saved (wired/carried.py); the node's data is deleted; a new directory with the
-       intent's member id replaces it; certificate and members are written into it; the intent is removed; the node
-       starts as a learner
+    3. the readings of wired sensors are saved (wired/carried.py); the node's data is deleted, or set aside if it may
+       hold other readings; a new directory with the intent's member id replaces it; certificate and members are
+       written into it; the intent is removed; the node starts as a learner
 
 Invariant: data is deleted only after the cluster has accepted the node and the answer is on disk. Called by serve.py;
 loop thread.
@@ -34,7 +34,7 @@ from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import SECURITY_DIRECTORY, Authority, Keyring
 from appliance.security.proof import JoinClaim, invite_public_key, sign_claim
-from appliance.storage.directory import DataDirectory, discard, stored_name
+from appliance.storage.directory import DataDirectory, discard, discarded_name, stored_name
 from appliance.storage.files import remove, sync_directory, write_file
 from appliance.times.retry_delay import RetryDelay
 from appliance.util.addresses import join_address, split_address
@@ -75,6 +75,9 @@ class Intent:
 
     carries_wired: bool = False
     """Whether the readings of wired sensors go with the node into its new cluster."""
+
+    keeps_data: bool = False
+    """Whether the node's data is set aside. The owner cannot always know that it has readings that no other has."""
 
     is_moved: bool = False
     """Whether the rebuild is that of a card in another board. It ends if the card may vote again before an answer."""
@@ -125,7 +128,7 @@ def write_intent(data: Path, intent: Intent) -> None:
         folder.mkdir(mode=0o700)
         sync_directory(data)
     fields = asdict(intent)
-    for newer in ("name", "carries_wired", "is_moved", "displaced"):
+    for newer in ("name", "carries_wired", "keeps_data", "is_moved", "displaced"):
         if not fields[newer]:
             del fields[newer]
     write_file(folder / JOIN_FILE, json.dumps(fields, sort_keys=True).encode())
@@ -256,7 +259,7 @@ def complete(config: Config, intent: Intent, machine_id: str) -> None:
         for one in sorted(response.members, key=lambda one: int(one.member_id, 16))
     )
     if not _is_new_life(config, intent, machine_id):
-        discard(config.data)
+        discard(config.data, keep_in=discarded_name(MemberId(intent.member_id)) if intent.keeps_data else "")
     with _open(config, intent, machine_id) as directory:
         directory.join(cluster_id, Configuration(response.members_version, members))
     keyring = Keyring(config.data)
@@ -275,7 +278,7 @@ def _is_new_life(config: Config, intent: Intent, machine_id: str) -> bool:
         with _open(config, intent, machine_id) as directory:
             return directory.identity.member_id == intent.member_id
     except (DataDirectoryRefused, CorruptData):
-        # The directory is damaged, quarantined or has another name. It will be deleted anyway.
+        # The directory is damaged, quarantined or has another name. It will be given up anyway.
         return False
 
 

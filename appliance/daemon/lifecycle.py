@@ -28,7 +28,7 @@ from appliance.host.start_timeout import more_time
 from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.wired.carried import holds_only_wired
 from appliance.ingest.wired.recorder import WiredRecorder
-from appliance.model import ClusterId, hex_id
+from appliance.model import ClusterId, MemberId, hex_id
 from appliance.node.access.tokens import Secret, parse_invite
 from appliance.node.membership.hints import Hints
 from appliance.node.recovery.moved_card import adopt_if_alone
@@ -37,7 +37,7 @@ from appliance.node.status.status import Problem
 from appliance.security.keyring import Keyring
 from appliance.security.proof import invite_public_key, make_request
 from appliance.state import StateMachine
-from appliance.storage.directory import DataDirectory
+from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -51,7 +51,13 @@ HOST_TIMEOUT_S: Final = 3.0
 BOARD_CHANGE_SHOWN_NS: Final = 3_600 * SECOND_NS
 BOARD_CHANGED: Final = (
     "the board changed: this node goes on with the readings of its card, under a new cluster id; if the card is a "
-    "clone and its original still runs, stop one of them"
+    "clone and its original still runs, save the new readings of one with `sudo raftberry backup FILE`, add them to "
+    "the other with `sudo raftberry import FILE`, and then stop the first"
+)
+
+_SAVE_FIRST: Final = (
+    "Save the readings that may be only here with `sudo raftberry backup --local FILE`, then join with "
+    "--discard-data"
 )
 
 
@@ -92,6 +98,7 @@ class Life:
         self._may_have_sent_join = True
         """False if this process began the present join, and no request of it can have reached a cluster."""
 
+        self._discarded: list[Path] = []
         self._board_changed_ns: int | None = None
         self.rebuild_refusal = ""
         """The reason why the peers refuse for ever to rebuild this node."""
@@ -100,6 +107,10 @@ class Life:
         """Begin another serving phase."""
         if not self.is_ending:
             self.stopped.clear()
+
+    def find_discarded(self) -> None:
+        """Look for data that a join has set aside. The status then need not list the directory."""
+        self._discarded = discarded_folders(self.config.data)
 
     def end(self) -> None:
         """Stop the process."""
@@ -138,10 +149,12 @@ class Life:
         return True
 
     def problems(self) -> list[Problem]:
-        """Return the notice that the board changed, while it is new."""
+        """Return the notices of data that a join has set aside, and that the board changed, while that is new."""
+        self._discarded = [folder for folder in self._discarded if folder.exists()]
+        found = [Problem("discarded_data", _kept(folder)) for folder in self._discarded]
         changed_ns = self._board_changed_ns
         is_new = changed_ns is not None and system_clock.monotonic_ns() - changed_ns < BOARD_CHANGE_SHOWN_NS
-        return [Problem("board_changed", BOARD_CHANGED)] if is_new else []
+        return [*found, Problem("board_changed", BOARD_CHANGED)] if is_new else found
 
     def start_joiner(self, intent: Intent) -> Joiner:
         self._joiner = Joiner(self.config, intent, self.rng)
@@ -251,6 +264,7 @@ class Life:
             request_der=base64.b64encode(request_der).decode(),
             name=self.config.new_name,
             carries_wired=not is_discarding,
+            keeps_data=is_discarding and self._may_hold_data(),
             displaced=None if present is None else asdict(present),
         )
         write_intent(self.config.data, intent)
@@ -258,7 +272,17 @@ class Life:
         self._may_have_sent_join = False
         log.info("joining host=%s port=%d", name, port)
         self.restart()
+        if intent.keeps_data:
+            return _kept(self.config.data / discarded_name(MemberId(intent.member_id)))
         return "" if is_discarding or self.parts is None else _left_behind(self.parts.core.state)
+
+    def _may_hold_data(self) -> bool:
+        if self.parts is None:
+            return True
+        core = self.parts.core
+        # The state lacks the entries that are not known to be committed.
+        is_applied = core.state.position.index >= core.log.last_index
+        return not is_applied or bool(core.state.reading_count or core.state.key_count)
 
     def _correct_join(self, present: Intent, wanted: Intent) -> None:
         """Replace the intent with the last one that was typed, as long as no answer has come."""
@@ -359,14 +383,14 @@ class Life:
             return
         if self.parts is None:
             raise ConditionFailed(
-                "this node serves no data now and may hold some: nothing was changed; see `raftberry status`, and "
-                "give it up with --discard-data"
+                "this node serves no data now and may hold some: nothing was changed; see `raftberry status`. "
+                f"{_SAVE_FIRST}"
             )
         others = len(self.parts.node.configuration.members) - 1
         if others > 0:
             raise ConditionFailed(
-                f"this node is one of a cluster of {others + 1}: nothing was changed; remove it there first, or "
-                "give its data up with --discard-data"
+                f"this node is one of a cluster of {others + 1}: nothing was changed; remove it there first. "
+                f"{_SAVE_FIRST}"
             )
         state = self.parts.core.state
         series_count = state.series_count + state.text_series_count
@@ -374,7 +398,8 @@ class Life:
             raise ConditionFailed(
                 f"this node has data of its own ({series_count} series, {state.key_count} keys, "
                 f"{len(state.access.tokens)} tokens), which a join gives up: nothing was changed; keep it with "
-                "`raftberry backup FILE`, then join with --discard-data"
+                "`raftberry backup FILE`, then join with --discard-data. `raftberry import FILE` adds the readings to "
+                "the cluster"
             )
 
     async def _find_host(self) -> str:
@@ -389,6 +414,14 @@ class Life:
                 "this machine has no address in a network: nothing was changed; name one with --host"
             )
         return host
+
+
+def _kept(folder: Path) -> str:
+    return (
+        f"the data that this node had before its join stays in {folder}. If the cluster may lack some of those "
+        f"readings, `sudo raftberry backup --data {folder} FILE` and `sudo raftberry import FILE` add them. Then "
+        "delete that folder, to free its space"
+    )
 
 
 def _has_other_voter(identity: Identity) -> bool:

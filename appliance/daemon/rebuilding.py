@@ -61,7 +61,8 @@ def by_hand(name: str) -> str:
     """Return the commands by which the owner rebuilds the node with this name."""
     return (
         f"on another member `sudo raftberry members remove {name}` and `sudo raftberry invite`, "
-        "and here the line that it prints with --discard-data"
+        "and here the line that it prints with --discard-data. If this node may have readings that the others "
+        "lack, first save them with `sudo raftberry backup --local FILE`, for `sudo raftberry import FILE`"
     )
 
 

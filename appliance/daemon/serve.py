@@ -414,6 +414,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
 async def _run_until_stopped(life: Life, serving: Serving, parts: Parts) -> None:
     parts.node.start()
     parts.node.other_problems.append(parts.broker.problems)
+    life.find_discarded()
     parts.node.other_problems.append(life.problems)
     parts.broker.start()
     await parts.links.start()

@@ -9,7 +9,9 @@
     QUARANTINED  present once peers or damage have put this node in doubt; holds the reason
     DIVERGED   present once this node was found to hold committed entries that its cluster lacks; holds the reason
     REMOVED    present once this node was removed from its cluster, or the cluster was superseded; holds the reason
-    CREATING   present until the first start is finished; what an unfinished one left is deleted
+    CREATING   present until the first start is finished; what an unfinished one left is deleted, unless the file
+               names a folder for it
+    discarded.ID/  the data directory as it was before a join with --discard-data, until the owner deletes it
 
 Invariant: a directory is used only if it is complete and belongs to this node. A member id is
 handed out only after everything it needs is durable, so an unfinished first start can be redone.
@@ -31,7 +33,7 @@ from typing import Final, Self
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, OnOtherMachine
 from appliance.limits import SUPERSEDED_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId, Position, ReturnedMember, hex_id
-from appliance.storage.files import remove, sync_directory, write_file
+from appliance.storage.files import file_errors, remove, sync_directory, write_file
 from appliance.storage.identity import RING_FORMAT, Identity, decode_identity, encode_identity
 from appliance.storage.lmdb_files import DATA_FILE, page_bytes_of_file
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES, LmdbJournal
@@ -46,6 +48,7 @@ CREATING_FILE: Final = "CREATING"
 QUARANTINE_FILE: Final = "QUARANTINED"
 DIVERGED_FILE: Final = "DIVERGED"
 REMOVED_FILE: Final = "REMOVED"
+DISCARDED_PREFIX: Final = "discarded."
 _OURS: Final = (IDENTITY_FILE, JOURNAL_DIRECTORY, CURRENT_FILE, QUARANTINE_FILE, DIVERGED_FILE, REMOVED_FILE)
 _REJOIN: Final = "to make it a new node, name an empty directory with --data and let it rejoin"
 _DOUBT: Final = "it takes no part, and what is there is kept"
@@ -317,17 +320,27 @@ class DataDirectory:
         self.close()
 
 
-def discard(path: str | os.PathLike[str]) -> None:
+def discard(path: str | os.PathLike[str], *, keep_in: str = "") -> None:
     """Give up a node's data: the next `open` finds a new directory and draws a new member id.
 
     Raises DataDirectoryRefused if a process uses it, or if it is not Raftberry's. The decision is durable at once;
-    the next open deletes the data, again after a power cut.
+    the next open deletes the data, again after a power cut. With keep_in, a name from `discarded_name`, it moves the
+    data into that folder instead, which needs no space and works with damaged files too.
     """
     directory = Path(path)
     _ensure_directory(directory)
     with kept_from_others(directory):
         if not _is_new_already(directory):
-            write_file(directory / CREATING_FILE, b"")
+            write_file(directory / CREATING_FILE, keep_in.encode())
+
+
+def discarded_name(successor: MemberId) -> str:
+    """Return the name of the folder for the data that a node had before it became this member."""
+    return f"{DISCARDED_PREFIX}{hex_id(successor)}"
+
+
+def discarded_folders(path: Path) -> list[Path]:
+    return sorted(path.glob(f"{DISCARDED_PREFIX}*"))
 
 
 def stored_name(path: Path) -> str:
@@ -448,10 +461,10 @@ def _is_new(path: Path) -> bool:
 def _create(
     path: Path, expected: Identity, draw_member_id: Callable[[], int], options: StorageOptions
 ) -> Identity:
+    _set_aside(path)
     write_file(path / CREATING_FILE, b"")
-    for entry in sorted(path.iterdir()):
-        if entry.name in _OURS or entry.name.startswith("store."):
-            remove(entry)
+    for entry in _data_entries(path):
+        remove(entry)
     LmdbJournal.create(path / JOURNAL_DIRECTORY, map_bytes=options.journal_map_bytes).close()
     LmdbStore.create(path, map_bytes=options.store_map_bytes).close()
     identity = replace(expected, member_id=MemberId(draw_member_id()))
@@ -459,6 +472,25 @@ def _create(
     write_file(path / IDENTITY_FILE, encode_identity(identity))
     remove(path / CREATING_FILE)
     return identity
+
+
+def _data_entries(path: Path) -> list[Path]:
+    return [one for one in sorted(path.iterdir()) if one.name in _OURS or one.name.startswith("store.")]
+
+
+def _set_aside(path: Path) -> None:
+    """Move the data that was given up into the folder that `discard` has named, if any. It may be repeated."""
+    marker = path / CREATING_FILE
+    name = marker.read_text(errors="replace") if marker.exists() else ""
+    if not name.startswith(DISCARDED_PREFIX):
+        return
+    folder = path / Path(name).name
+    with file_errors(f"moving the old data to {folder}"):
+        folder.mkdir(mode=0o700, exist_ok=True)
+        for entry in _data_entries(path):
+            entry.rename(folder / entry.name)
+    sync_directory(folder)
+    sync_directory(path)
 
 
 def _read_identity(path: Path) -> Identity:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -133,6 +134,16 @@ def test_a_node_with_data_of_its_own_joins_only_when_told_to_discard_it(
     accepted = second.join(first, invite, "--discard-data")
     assert accepted.returncode == 0, accepted.stderr
     assert readings_of(second.channel, "own", "m") == []
+    # An owner who has saved nothing still gets the readings back.
+    (folder,) = second.data.glob("discarded.*")
+    assert f"backup --data {folder} FILE" in accepted.stderr
+    assert str(folder) in second.command("status").stderr
+    saved = str(second.data.parent / "own.backup")
+    assert raftberry("backup", "--data", str(folder), saved).returncode == 0
+    assert second.command("import", saved).returncode == 0
+    assert [value for _, value in readings_of(first.channel, "own", "m")] == [1.0]
+    shutil.rmtree(folder)
+    assert str(folder) not in second.command("status").stderr
 
 
 def test_a_node_with_the_data_of_another_machine_joins_with_one_command(

@@ -23,6 +23,8 @@ from appliance.storage.directory import (
     DataDirectory,
     StorageOptions,
     discard,
+    discarded_folders,
+    discarded_name,
 )
 from appliance.storage.files import remove, write_file
 from appliance.storage.identity import encode_identity
@@ -285,6 +287,28 @@ def test_a_discarded_directory_is_a_new_node(data: Path) -> None:
         assert directory.identity.member_id == 0xDEF
         assert directory.removed_reason == ""
         assert directory.store.checkpoint() == Position(1, 0)
+
+
+@pytest.mark.parametrize("moved_before_power_cut", [(), (CURRENT_FILE, IDENTITY_FILE)])
+def test_data_that_is_set_aside_is_a_whole_directory(
+    data: Path, moved_before_power_cut: tuple[str, ...]
+) -> None:
+    with open_directory(data) as directory:
+        old = directory.identity
+    folder = data / discarded_name(MemberId(0xDEF))
+    discard(data, keep_in=folder.name)
+    for name in moved_before_power_cut:
+        folder.mkdir(exist_ok=True)
+        (data / name).rename(folder / name)
+    for _ in range(2):
+        with open_directory(data, draw_member_id=lambda: 0xDEF) as directory:
+            assert directory.identity.member_id == 0xDEF
+        # Neither does a later rebuild touch it.
+        discard(data)
+    assert discarded_folders(data) == [folder]
+    with DataDirectory.open_as_found(folder) as kept:
+        assert kept.identity == old
+        assert kept.journal.recover().last == kept.store.checkpoint()
 
 
 @pytest.mark.parametrize("lost", [IDENTITY_FILE, JOURNAL_DIRECTORY, CURRENT_FILE])

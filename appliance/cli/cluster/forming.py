@@ -124,7 +124,11 @@ def invite(
 @click.argument("host", default="")
 @click.argument("invite", default="")
 @click.option("--discover", is_flag=True, help="Find the cluster in the local network. Leave out HOST.")
-@click.option("--discard-data", is_flag=True, help="Discard the readings and keys that this node has stored.")
+@click.option(
+    "--discard-data",
+    is_flag=True,
+    help="Give up the readings and keys of this node. They stay in a folder until you delete it.",
+)
 @click.option("--cancel", is_flag=True, help="End a join that does not finish. The node goes on as before.")
 @click.option(
     "--advertise",

@@ -71,8 +71,8 @@ def recover(
     At a terminal it then asks, and stops and starts the service itself. In a script, stop the node first, and give
     --force-new-cluster and --yes.
 
-    The cluster gets a new id. An old member that meets this node stops serving, until you let it join again with
-    `raftberry join ... --discard-data`.
+    The cluster gets a new id. An old member that meets this node stops serving, and keeps its data. Save that
+    with `raftberry backup --local FILE` for `raftberry import`, before you let it join again with --discard-data.
 
     If boards have died but no card, put the cards into new boards, and type the command with --moved-card on each,
     while its node runs. The cluster returns whole once every voter has answered, and nothing is lost.
@@ -124,8 +124,8 @@ def recover(
     first = "the node runs again" if service.is_managed else "start the node now"
     note(
         f"{first}; the other machines join again: `sudo raftberry invite` here (with --copy for a "
-        "second and last machine), and there the line that it prints with --discard-data. That deletes their "
-        "readings, so first save there what this node may lack: `sudo raftberry backup --local FILE`. "
+        "second and last machine), and there the line that it prints with --discard-data. They give up their "
+        "readings by that, so first save there what this node may lack: `sudo raftberry backup --local FILE`. "
         "`sudo raftberry import FILE` adds it to this cluster"
     )
     return EXIT_OK

@@ -79,7 +79,9 @@ def verify(wait: Duration | None, endpoints: tuple[str, ...], timeout: Duration,
     elif silent:
         note(f"no hash from {', '.join(silent)}: a node is away or has restarted; run verify again")
     if len({member.hash for member in response.members if member.hash}) > 1:
-        note("the nodes hold different states: see `raftberry status`; the one that differs must be rebuilt")
+        note(
+            "the nodes hold different states: `raftberry status` says what follows; discard no node's data before"
+        )
     return EXIT_ERROR
 
 

@@ -20,9 +20,12 @@ from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 
 REJOIN = (
     "to use this machine again, `sudo raftberry invite` on a member, and here the line that it prints with "
-    "--discard-data (a plaintext cluster: another, empty data directory). That deletes the readings here"
+    "--discard-data (a plaintext cluster: another, empty data directory). That gives up the readings here"
 )
-REUSE = f"{REJOIN}, so first save those that no member has: `sudo raftberry backup --local FILE`"
+REUSE = (
+    f"{REJOIN}, so first save those that no member has: `sudo raftberry backup --local FILE` here, and "
+    "`sudo raftberry import FILE` on a member"
+)
 
 _EITHER_STOPS = "two voters are worse than one: if either stops, the cluster stores nothing"
 
@@ -201,7 +204,9 @@ def _absences(core: NodeCore, *, has_quorum: bool) -> Iterator[Problem]:
             text = f"{member.name} is not connected; tried {' and '.join(tried)}"
             if member.member_id in core.log.configuration.copies:
                 text = f"the copy {text}; {core.copies.consequence()}, and it catches up when it is back"
-                yield Problem("copy_off", text, node=member.name)
+                # One that is refused will not catch up, and has a problem that says why.
+                if member.member_id not in core.acquaintances.refused:
+                    yield Problem("copy_off", text, node=member.name)
                 continue
             if not has_quorum:
                 port = contact.peer_address.rpartition(":")[2]
