@@ -18,7 +18,7 @@ from tests.system.browser.house import write_house
 from tests.system.browser.mending import YEAR_DAYS, Thumb, show_struck
 from tests.system.browser.pages import Tour, launch
 from tests.system.browser.readings import card_of
-from tests.system.browser.settings import part
+from tests.system.browser.settings import answer_of, part
 
 pytestmark = pytest.mark.process
 
@@ -259,7 +259,8 @@ def test_a_delete_takes_the_roll_ups_and_leaves_a_name_that_only_looks_like_one(
         expect(page.get_by_role("dialog").last).to_contain_text("and all roll-ups")
         press(page, "Delete")
         expect(page.locator(".toast")).to_contain_text("is deleted")
-    left = httpx.get(f"{tour.dev.web(1)}/api/v1/series?q=pond", trust_env=False).json()["series"]
+    # The page's own list of names may be some seconds old.
+    left = answer_of("series", "list", "pond", "-e", tour.dev.endpoints)
     assert [each["metric"] for each in left] == ["depth@2x.mean"]
 
 
