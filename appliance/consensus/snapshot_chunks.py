@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import struct
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from appliance.errors import CorruptData
 from appliance.limits import SNAPSHOT_CHUNK_BYTES
@@ -41,7 +41,8 @@ def checksum(data: bytes) -> int:
 class RecordDecoder:
     """A decoder of records from chunks that may be cut anywhere."""
 
-    def __init__(self) -> None:
+    def __init__(self, tables: Container[str] = TABLES) -> None:
+        self._tables = tables
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[Record]:
@@ -60,7 +61,7 @@ class RecordDecoder:
             if stop > len(self._buffer):
                 break
             table = bytes(self._buffer[start : start + name_size]).decode(errors="replace")
-            if table not in TABLES:
+            if table not in self._tables:
                 raise CorruptData("snapshot", f"table {table!r} is not known to this version; transfer ended")
             key = bytes(self._buffer[start + name_size : start + name_size + key_size])
             records.append((table, key, bytes(self._buffer[start + name_size + key_size : stop])))

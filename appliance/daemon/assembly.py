@@ -206,6 +206,7 @@ def assemble(
         security=serving.trust.status,
         remedy=remedy,
         ports=partial(_ports_of, config, serving.trust),
+        data=config.data,
     )
     follow_address(node, serving.trust)
     peers = addresses_of(core.contacts.peers.values())

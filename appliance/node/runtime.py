@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from appliance import features
 from appliance.errors import CorruptData, NotApplied, Overloaded, Quarantined, RaftberryError
@@ -28,6 +29,7 @@ from appliance.node.reads.live_watches import LiveWatches, Watcher
 from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, capture
 from appliance.node.reads.watches import Watches
 from appliance.node.recovery.backup_file import encode_backup
+from appliance.node.recovery.spooled import spooled_records
 from appliance.node.recovery.stored_backup import NewestReading, backup_with_log, newest_reading, replay
 from appliance.node.retention.lag import lag_problem
 from appliance.node.serving.keeper import ServingKeeper
@@ -54,6 +56,7 @@ from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.internal.v1 import backup_pb2, command_pb2
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from raftberry.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
@@ -83,12 +86,14 @@ class Node:
         security: Callable[[], SecurityStatus] = SecurityStatus,
         remedy: Callable[[], str] = lambda: "its peers must rebuild it",
         ports: Callable[[], cluster_pb2.Ports] = cluster_pb2.Ports,
+        data: Path | None = None,
     ) -> None:
         """Run the core.
 
         For the status: `security` returns the state of the ports, `remedy` what happens to a node in quarantine.
-        `ports` returns where programs reach this node.
+        `ports` returns where programs reach this node. `data` is the directory whose spool goes into backups.
         """
+        self._data = data
         self._core = core
         self._workers = workers
         self._on_fatal = on_fatal
@@ -531,15 +536,23 @@ class Node:
         try:
             # A node in quarantine writes no checkpoint, so its own copy is the last one and the log.
             needs_log = consistency == LOCAL and bool(self._core.quarantine_reason)
-            if not needs_log:
-                await self.read_barrier(consistency, deadline_ns=deadline_ns)
-                await self.checkpoint()
-            self._backup = self._begin_backup(needs_log=needs_log)
+            with ExitStack() as opened:
+                spool: Iterable[SpoolRecord] = ()
+                if self._data is not None:
+                    # This precedes the checkpoint, which then has what leaves the spool in between.
+                    taking = partial(opened.enter_context, spooled_records(self._data))
+                    spool = await self._workers.in_pool(taking)
+                if not needs_log:
+                    await self.read_barrier(consistency, deadline_ns=deadline_ns)
+                    await self.checkpoint()
+                self._backup = self._begin_backup(spool, opened.pop_all().close, needs_log=needs_log)
         finally:
             self._is_backup_begun = False
         return self._backup
 
-    def _begin_backup(self, *, needs_log: bool) -> RunningScan[bytes]:
+    def _begin_backup(
+        self, spool: Iterable[SpoolRecord], on_close: Callable[[], None], *, needs_log: bool
+    ) -> RunningScan[bytes]:
         reader = self._core.store.snapshot()
         header = backup_pb2.BackupHeader(
             cluster_id=self._core.me.cluster_id,
@@ -552,9 +565,11 @@ class Node:
         chunks = (
             backup_with_log(header, reader, self._core.journal, self._core.store.page_bytes())
             if needs_log
-            else encode_backup(header, reader)
+            else encode_backup(header, reader, spool)
         )
-        return RunningScan(chunks, reader, self._workers, position=reader.position, at_once=1)
+        return RunningScan(
+            chunks, reader, self._workers, position=reader.position, at_once=1, on_close=on_close
+        )
 
     async def newest_stored(self) -> NewestReading | None:
         """Return the newest reading that a recovery would keep: the whole log counts, committed or not."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol
 
@@ -28,13 +29,15 @@ BAD_BLOCKS_MAX: Final = 16
 """The unreadable blocks that one read skips. With more, the card or its contact has failed, and may work again."""
 
 
-class SpoolFile(Protocol):
+class SpoolReader(Protocol):
     def size_bytes(self) -> int:
         """Return the size, or 0 if there is no file."""
 
     def read(self, offset: int, size_bytes: int) -> bytes:
         """Return a part of the file. A block that the card cannot read has zeros, and so counts as damaged."""
 
+
+class SpoolFile(SpoolReader, Protocol):
     def write(self, offset: int, data: bytes) -> None:
         """Replace everything from `offset` on."""
 
@@ -51,9 +54,7 @@ class DiskSpoolFile:
 
     def read(self, offset: int, size_bytes: int) -> bytes:
         with file_errors(f"reading {self._path}"), self._path.open("rb") as file:
-            if (data := _try_to_read(file, offset, size_bytes)) is not None:
-                return data
-            return _read_by_blocks(file, offset, offset + size_bytes)
+            return _read(file, offset, size_bytes)
 
     def write(self, offset: int, data: bytes) -> None:
         with file_errors(f"writing {self._path}"):
@@ -72,6 +73,34 @@ class DiskSpoolFile:
 
     def delete(self) -> None:
         remove(self._path)
+
+
+class SpoolSnapshot:
+    """The file as it is now. It stays readable until `close`, although its node may merge and delete it."""
+
+    def __init__(self, data: Path) -> None:
+        self._path = data / SPOOL_FILE
+        self._file: BinaryIO | None = None
+        self._size_bytes = 0
+        with file_errors(f"reading {self._path}"), suppress(FileNotFoundError):
+            self._file = self._path.open("rb")
+            self._size_bytes = os.fstat(self._file.fileno()).st_size
+
+    def size_bytes(self) -> int:
+        return self._size_bytes
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        with file_errors(f"reading {self._path}"):
+            return _read(self._file, offset, size_bytes) if self._file else b""
+
+    def close(self) -> None:
+        if self._file:
+            self._file.close()
+
+
+def _read(file: BinaryIO, offset: int, size_bytes: int) -> bytes:
+    data = _try_to_read(file, offset, size_bytes)
+    return _read_by_blocks(file, offset, offset + size_bytes) if data is None else data
 
 
 def _try_to_read(file: BinaryIO, offset: int, size_bytes: int) -> bytes | None:

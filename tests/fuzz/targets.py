@@ -42,8 +42,6 @@ from appliance.errors import (
 from appliance.host.peer_calls import decode_call, encode_call
 from appliance.host.wired import one_wire
 from appliance.host.wired.sensor import NoReading
-from appliance.ingest.spool.records import MARKER as SPOOL_MARKER
-from appliance.ingest.spool.records import encode_frames
 from appliance.ingest.spool.spool import scan
 from appliance.ingest.wired import carried
 from appliance.model import (
@@ -95,6 +93,8 @@ from appliance.storage.identity import Identity, decode_identity, encode_identit
 from appliance.storage.memory import MemoryJournal
 from appliance.storage.records import HEADER, decode_record, encode_record
 from appliance.storage.ring_journal import RingJournal
+from appliance.storage.spool_frames import MARKER as SPOOL_MARKER
+from appliance.storage.spool_frames import encode_frames
 from appliance.storage.store import TABLES, Record
 from appliance.times.iso import BareNumber, read_time
 from appliance.tools.importer.collected import Collected

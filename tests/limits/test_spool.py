@@ -7,15 +7,9 @@ from unittest.mock import patch
 import pytest
 
 from appliance.ingest.spool.merger import SPAN_BYTES_MAX
-from appliance.ingest.spool.records import (
-    FRAME_OVERHEAD_BYTES,
-    MARKER,
-    RECORD_READINGS_MAX,
-    SLICE_BYTES,
-    encode_frames,
-    spooled_reading,
-)
+from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
 from appliance.ingest.spool.spool import scan
+from appliance.storage.spool_frames import FRAME_OVERHEAD_BYTES, MARKER, SLICE_BYTES, encode_frames
 from tests.ingest.spool.memory import MemorySpoolFile
 from tests.ingest.spool.test_spool import SERIES, file_of, merge, record
 from tests.memory_node import NOW_NS, memory_node

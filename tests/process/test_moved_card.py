@@ -12,10 +12,10 @@ import pytest
 
 from appliance.client.failures import from_call
 from appliance.errors import Quarantined
-from appliance.ingest.spool.records import encode_frames
 from appliance.storage.directory import IDENTITY_FILE
 from appliance.storage.identity import decode_identity, encode_identity
 from appliance.storage.spool_file import SPOOL_FILE
+from appliance.storage.spool_frames import encode_frames
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 from raftberry.v1 import cluster_pb2, maintenance_pb2, maintenance_pb2_grpc, reading_pb2
 from tests.process.support.nodes import free_port, wait_for

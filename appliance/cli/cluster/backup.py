@@ -30,7 +30,7 @@ from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP
 from appliance.security.keyring import Keyring
 from appliance.state.alarms.urls import shown
-from appliance.storage.spool_file import SPOOL_FILE, DiskSpoolFile
+from appliance.storage.spool_file import SPOOL_FILE
 from appliance.times.clock import system_random
 from appliance.times.text import Instant
 from appliance.util.addresses import is_loopback, split_address
@@ -107,11 +107,6 @@ def _of_node(
 def _of_directory(data: Path) -> Generator[bytes, None, None]:
     with opened_for_its_owner(data) as directory:
         yield from backup_of_directory(directory, wall_ns=time.time_ns())
-        if DiskSpoolFile(data).size_bytes():
-            note(
-                f"{data / SPOOL_FILE} has unstored messages, which no backup holds; copy it too, and after a restore "
-                "put it into the data directory while the node is stopped"
-            )
 
 
 @click.command("restore")
@@ -153,6 +148,7 @@ def restore_command(
         with service.stopped():
             # The report comes before the start, which may fail.
             _report(restore(reader, config.data, _new_node(config), set_aside=aside), config, aside, output)
+            _note_spooled(reader)
     if service.is_managed:
         _print_login(service)
     else:
@@ -164,7 +160,8 @@ def _report(restored: Restored, config: Config, aside: Path | None, output: str)
         note(f"the directory that was there is now {aside}; remove it when nothing in it is missed")
         if (spool := aside / SPOOL_FILE).exists():
             note(
-                f"{spool} has unstored messages; to keep them, move it into {config.data} while the node is stopped"
+                f"{spool} has unstored messages; if the backup lacks them, move it into {config.data} while the node "
+                "is stopped and has no spool of its own"
             )
     emit_one(
         {
@@ -241,6 +238,14 @@ def _print_login(service: OwnService) -> None:
         note(f"the backup is restored, but no login was made ({error}); type `sudo raftberry login`")
 
 
+def _note_spooled(reader: BackupReader) -> None:
+    if reader.spooled_count:
+        note(
+            f"the backup also holds {reader.spooled_count:,} readings and retained messages from the spool of "
+            f"{reader.header.node}. A restored node stores them when it starts"
+        )
+
+
 def _print_checked(reader: BackupReader, tables: Counter[str], output: str, **more: object) -> None:
     """Describe a backup that was read to its end. A young store has no blocks, which must not look like no readings."""
     header = reader.header
@@ -255,5 +260,6 @@ def _print_checked(reader: BackupReader, tables: Counter[str], output: str, **mo
         "keys": tables["keys"],
     }
     emit_one(row | more, output)
+    _note_spooled(reader)
     if is_at_terminal():
         note(f"the backup is sound, and holds the readings of {tables['series']:,} series")

@@ -15,16 +15,16 @@ from itertools import islice
 from typing import Any, Final, NamedTuple, Protocol
 
 from appliance.errors import StorageFailed
-from appliance.ingest.spool.records import (
+from appliance.limits import MIB, SPOOL_BYTES_MAX, SPOOL_TOPICS_MAX
+from appliance.state.broker.stamps import Stamp, retained_topic
+from appliance.storage.spool_file import SpoolFile
+from appliance.storage.spool_frames import (
     FRAME_OVERHEAD_BYTES,
     FileSlice,
     encode_frames,
     is_cut_frame,
     read_slice,
 )
-from appliance.limits import MIB, SPOOL_BYTES_MAX, SPOOL_TOPICS_MAX
-from appliance.state.broker.stamps import Stamp, retained_topic
-from appliance.storage.spool_file import SpoolFile
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange

@@ -1,21 +1,23 @@
-"""A backup file: the whole replicated state at one index, checked from its first byte to its last.
+"""A backup file: the whole replicated state at one index and its node's spool, checked from first to last byte.
 
 Invariant: a reader gives out a record only from a block whose checksum is right, and says that the file is whole only
-when its end and the hash over all of it were there. Format 1, big-endian:
+when its end and the hash over all of it were there. Big-endian:
 
     16 bytes  `RAFTBERRYBACKUP` and a newline
     >HI       format, length of the header; the header (BackupHeader); >I its CRC-32
     blocks    >II length (never 0), CRC-32; that many bytes of the stream of records (consensus/snapshot_chunks.py)
     end       >I 0; 32 bytes SHA-256 over everything before
 
-Any thread, one at a time.
+In format 2, the stream ends with the records of the spool. A backup without any has format 1, which every version
+reads. Any thread, one at a time.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
+from itertools import chain, islice
 from typing import Final, Protocol
 
 from google.protobuf.message import DecodeError
@@ -23,11 +25,14 @@ from google.protobuf.message import DecodeError
 from appliance.consensus.snapshot_chunks import RecordDecoder, checksum, encode_records
 from appliance.errors import CorruptData
 from appliance.limits import MIB, SNAPSHOT_CHUNK_BYTES
-from appliance.storage.store import Record, StoreReader
+from appliance.storage.store import TABLES, Record, StoreReader
 from raftberry.internal.v1 import backup_pb2
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
 MAGIC: Final = b"RAFTBERRYBACKUP\n"
 FORMAT: Final = 1
+SPOOL_FORMAT: Final = 2
+SPOOL_TABLE: Final = "spool"
 HEADER_BYTES_MAX: Final = 64 * 1024
 BLOCK_BYTES_MAX: Final = MIB
 
@@ -45,8 +50,13 @@ class BackupInput(Protocol):
     def read(self, size: int, /) -> bytes: ...
 
 
-def encode_backup(header: backup_pb2.BackupHeader, reader: StoreReader) -> Iterator[bytes]:
+def encode_backup(
+    header: backup_pb2.BackupHeader, reader: StoreReader, spool: Iterable[SpoolRecord] = ()
+) -> Iterator[bytes]:
     """Yield the bytes of the file, a chunk at a time. The caller closes the reader."""
+    spooled = ((SPOOL_TABLE, b"", record.SerializeToString()) for record in spool)
+    first_spooled = list(islice(spooled, 1))
+    number = SPOOL_FORMAT if first_spooled else FORMAT
     digest = sha256()
 
     def hashed(data: bytes) -> bytes:
@@ -54,8 +64,8 @@ def encode_backup(header: backup_pb2.BackupHeader, reader: StoreReader) -> Itera
         return data
 
     encoded = header.SerializeToString()
-    yield hashed(MAGIC + _HEADER.pack(FORMAT, len(encoded)) + encoded + _LENGTH.pack(checksum(encoded)))
-    for chunk in encode_records(reader.records()):
+    yield hashed(MAGIC + _HEADER.pack(number, len(encoded)) + encoded + _LENGTH.pack(checksum(encoded)))
+    for chunk in encode_records(chain(reader.records(), first_spooled, spooled)):
         if chunk:
             yield hashed(_BLOCK.pack(len(chunk), checksum(chunk)) + chunk)
     yield hashed(_LENGTH.pack(0)) + digest.digest()
@@ -73,13 +83,23 @@ class BackupReader:
         self._where = where
         self._digest = sha256()
         self._offset = 0
+        self._tables = set(TABLES)
         self.header = self._read_header()
+        self.spooled_count = 0
+        """The number of readings and retained messages from a spool that `records` has passed."""
 
-    def records(self) -> Iterator[Record]:
-        """Yield table, key and value of each record. Raises CorruptData, at the latest at the end."""
-        decoder = RecordDecoder()
+    def records(self, take_spooled: Callable[[SpoolRecord], None] = lambda _: None) -> Iterator[Record]:
+        """Yield table, key and value of each record of the state. Raises CorruptData, at the latest at the end.
+
+        take_spooled: gets each record of the spool, after the last one of the state.
+        """
+        decoder = RecordDecoder(self._tables)
         while block := self._read_block():
-            yield from decoder.feed(block)
+            for record in decoder.feed(block):
+                if record[0] == SPOOL_TABLE:
+                    take_spooled(self._spooled(record[2]))
+                else:
+                    yield record
         if not decoder.is_complete:
             raise CorruptData(self._where, f"it ends inside a record, at byte {self._offset}; {_REMEDY}")
         expected = self._digest.digest()
@@ -87,6 +107,14 @@ class BackupReader:
             raise CorruptData(self._where, f"the hash over its {self._offset} bytes is wrong; {_REMEDY}")
         if self._source.read(1):
             raise CorruptData(self._where, f"something follows its end at byte {self._offset}; {_REMEDY}")
+
+    def _spooled(self, body: bytes) -> SpoolRecord:
+        try:
+            record = SpoolRecord.FromString(body)
+        except DecodeError as error:
+            raise CorruptData(self._where, f"its spool is not readable: {error}; {_REMEDY}") from error
+        self.spooled_count += len(record.readings) + len(record.changes)
+        return record
 
     def _read_header(self) -> backup_pb2.BackupHeader:
         if self._source.read(len(MAGIC)) != MAGIC:
@@ -96,11 +124,13 @@ class BackupReader:
         self._digest.update(MAGIC)
         self._offset = len(MAGIC)
         number, length = _HEADER.unpack(self._take(_HEADER.size))
-        if number != FORMAT:
+        if number == SPOOL_FORMAT:
+            self._tables.add(SPOOL_TABLE)
+        elif number != FORMAT:
             raise CorruptData(
                 self._where,
-                f"it has format {number}, this version reads {FORMAT}; restore it with the version that made it "
-                "or a later one",
+                f"it has format {number}, this version reads up to {SPOOL_FORMAT}; restore it with the version "
+                "that made it or a later one",
             )
         if length > HEADER_BYTES_MAX:
             raise CorruptData(self._where, f"a header of {length} bytes can't be; {_REMEDY}")

@@ -20,6 +20,7 @@ from pathlib import Path
 from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.model import ClusterId, Member, MemberId, Position
 from appliance.node.recovery.backup_file import BackupReader
+from appliance.node.recovery.spooled import RestoredSpool
 from appliance.state import StateMachine
 from appliance.state.alarms.records import without_open_messages
 from appliance.state.alarms.rules import Target
@@ -120,17 +121,19 @@ def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
     ) as directory:
         member_id = directory.identity.member_id
         old_members: list[Member] = []
-        records = _noting_members(backup.records(), old_members.append)
+        cluster_id = node.cluster_id_of(member_id)
+        spool = RestoredSpool(building, header.cluster_id, cluster_id)
+        records = _noting_members(backup.records(spool.add), old_members.append)
         digest = sha256()
         installer = directory.store.begin_install(position)
         installer.add(_hashed(_silenced(_without_logins(_without_configuration(records))), digest.update))
+        spool.flush()
         opened_address = node.open_to_network(building) if any(map(_is_reachable, old_members)) else ""
         members = (Member(member_id, node.name, 1, opened_address or node.peer_address),)
         installer.add(_own_records(members))
         replaced = directory.store
         directory.replace_store(installer.finish())
         replaced.close()
-        cluster_id = node.cluster_id_of(member_id)
         directory.set_cluster(cluster_id, members)
         return _read_back(directory, position, cluster_id, digest.digest(), is_opened=bool(opened_address))
 

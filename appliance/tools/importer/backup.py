@@ -1,22 +1,28 @@
 """Reads the readings of a backup, for a cluster that goes on and lacks some of them.
 
 Invariant: readings are taken as they are stored, without corrections. So are roll-ups, which are the only copy of
-the time whose readings were dropped. The backup is unpacked into a temporary store, so memory does not grow with it.
+the time whose readings were dropped. The readings in the backup's spool follow, unless its state has merged
+them. The backup is unpacked into a temporary folder, so memory does not grow with it.
 """
 
 from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
+from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
 from appliance.errors import CorruptData, WrittenByNewer
+from appliance.ingest.readings import Value
+from appliance.ingest.spool.records import RECORD_READINGS_MAX, row_of
 from appliance.model import INTEGER_TYPE, TEXT_TYPE, Position
 from appliance.node.recovery.backup_file import MAGIC, BackupReader
+from appliance.node.recovery.spooled import RestoredSpool, spooled_records
 from appliance.state import StateMachine
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.store import StoreReader
@@ -24,6 +30,7 @@ from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.sorted_runs import SPOOL_FOLDER
 from appliance.tsdb.query.spec import QuerySpec
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
 
 def is_backup(path: Path) -> bool:
@@ -34,14 +41,16 @@ def is_backup(path: Path) -> bool:
 def read_backup(path: Path, collected: Collected) -> int:
     """Read the readings and roll-ups into `collected`, and return their number. Raises FileRefused."""
     try:
-        with _unpacked(path) as reader:
-            return _collect(reader, collected)
+        with _unpacked(path) as (reader, spool):
+            state = StateMachine.restore(reader)
+            waiting = (each for each in spool if each.number > state.broker.cursors.of(each.writer))
+            return _collect(state, reader, collected) + _collect_spooled(waiting, collected)
     except (CorruptData, WrittenByNewer) as error:
         raise FileRefused(str(error)) from error
 
 
 @contextmanager
-def _unpacked(path: Path) -> Iterator[StoreReader]:
+def _unpacked(path: Path) -> Iterator[tuple[StoreReader, Iterator[SpoolRecord]]]:
     parent = SPOOL_FOLDER if os.access(SPOOL_FOLDER, os.W_OK) else None
     with (
         path.open("rb") as file,
@@ -50,17 +59,22 @@ def _unpacked(path: Path) -> Iterator[StoreReader]:
     ):
         backup = BackupReader(file)
         installer = empty.begin_install(Position(backup.header.index, backup.header.term))
+        spool = RestoredSpool(Path(folder), backup.header.cluster_id, backup.header.cluster_id)
         try:
-            installer.add(backup.records())
+            installer.add(backup.records(spool.add))
+            spool.flush()
         except BaseException:
             installer.abort()
             raise
-        with closing(installer.finish()) as store, store.snapshot() as reader:
-            yield reader
+        with (
+            closing(installer.finish()) as store,
+            store.snapshot() as reader,
+            spooled_records(Path(folder)) as records,
+        ):
+            yield reader, records
 
 
-def _collect(reader: StoreReader, collected: Collected) -> int:
-    state = StateMachine.restore(reader)
+def _collect(state: StateMachine, reader: StoreReader, collected: Collected) -> int:
     spec = QuerySpec("", "", start=collected.start_unix_nano, include_text=True).raw()
     count = 0
     for chunk in state.prepare_query(spec, reader).run(None):
@@ -74,3 +88,32 @@ def _collect(reader: StoreReader, collected: Collected) -> int:
             collected.add_numbers(numbers, chunk.times, np.array(chunk.values))
         count += len(chunk.times)
     return count
+
+
+def _collect_spooled(records: Iterable[SpoolRecord], collected: Collected) -> int:
+    rows = filter(None, (row_of(reading) for record in records for reading in record.readings))
+    count = 0
+    while some := list(islice(rows, RECORD_READINGS_MAX)):
+        numbers = np.array(
+            [collected.number_of(*series, is_text=isinstance(value, bytes)) for series, _, value in some],
+            np.uint32,
+        )
+        times = np.array([time_ns for _, time_ns, _ in some], np.int64)
+        by_kind: dict[type, list[int]] = {}
+        for index, row in enumerate(some):
+            by_kind.setdefault(_kind_of(row[2]), []).append(index)
+        for kind, indexes in by_kind.items():
+            values: list[Any] = [some[index][2] for index in indexes]
+            if kind is bytes:
+                collected.add_texts(numbers[indexes], times[indexes], [each.decode() for each in values])
+            else:
+                collected.add_numbers(numbers[indexes], times[indexes], np.array(values, kind))
+        count += len(some)
+    return count
+
+
+def _kind_of(value: Value) -> type:
+    """Return the type in which a value is imported. Whole numbers of 64 bits with a sign stay exact."""
+    if isinstance(value, bytes):
+        return bytes
+    return np.int64 if isinstance(value, int) and value <= np.iinfo(np.int64).max else np.float64

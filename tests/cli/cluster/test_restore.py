@@ -105,17 +105,6 @@ def test_a_backup_is_read_from_the_directory_of_another_machine(raftberry: Raftb
     assert (missing.status, sorted(path.name for path in tmp_path.iterdir())) == (1, ["card.backup", "data"])
 
 
-@pytest.mark.parametrize("spool", [b"", b"waiting"])
-def test_the_backup_of_a_directory_names_the_spool_that_it_lacks(
-    raftberry: Raftberry, tmp_path: Path, spool: bytes
-) -> None:
-    make_founder(tmp_path)
-    file = tmp_path / "data" / "spool"
-    file.write_bytes(spool)
-    done = raftberry("backup", str(tmp_path / "card.backup"), "--data", str(file.parent))
-    assert (done.status, f"{file} has unstored messages" in done.err) == (0, bool(spool))
-
-
 def test_giving_a_card_to_its_owner_follows_no_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     card, outside = tmp_path / "card", tmp_path / "outside"
     for folder in (card, outside):

@@ -21,7 +21,7 @@ from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.spool import spool as spool_module
 from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.spool.merger import SpoolMerger
-from appliance.ingest.spool.records import SLICE_BYTES, encode_frames, row_of, spooled_reading
+from appliance.ingest.spool.records import row_of, spooled_reading
 from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool, scan
 from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.state.broker.bounds import BrokerBounds
@@ -31,6 +31,7 @@ from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from appliance.storage.directory import DataDirectory, discard, kept_from_others
 from appliance.storage.spool_file import DiskSpoolFile
+from appliance.storage.spool_frames import SLICE_BYTES, encode_frames
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.host.fake_sys import PROBE, FakeSys, w1_slave

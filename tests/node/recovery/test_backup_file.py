@@ -116,8 +116,8 @@ def test_a_backup_that_ends_early_or_late_is_refused() -> None:
 
 def test_a_later_format_is_refused_with_what_to_do() -> None:
     data = bytearray(a_backup(a_state()[1]))
-    data[16:18] = b"\0\2"
-    with pytest.raises(CorruptData, match="format 2, this version reads 1; restore it with the version"):
+    data[16:18] = b"\0\3"
+    with pytest.raises(CorruptData, match="format 3, this version reads up to 2; restore it with the"):
         BackupReader(io.BytesIO(bytes(data)))
 
 
