@@ -184,6 +184,9 @@ GUARDED_DROPS: Final = 14
 LINK_RECORDS: Final = 14
 """Each node records how far it was at its last link to a peer: see node/membership/divergence.py."""
 
+BACKUP_CLUSTER_IDS: Final = 14
+"""The record of the last backup has its cluster's id: see node/recovery/last_backup.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

@@ -1,33 +1,52 @@
 """The folder for a node's automatic backups: a USB disk, or a share of another machine.
 
-Invariant: nothing is written unless another disk is mounted there. Otherwise backups would fill the card below the
-mount point, and be lost with it. Other files in the folder are left alone. Blocks: for a thread of its own.
+Invariant: a file's name only says which node wrote it. Its cluster and its date come from its header, and it counts
+only after it was read to its end. No file of another cluster id is deleted, and never the last complete one.
+Loop thread; each folder does its file operations in a thread of its own.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import os
+import re
 import time
-from calendar import timegm
-from collections import deque
-from contextlib import AbstractContextManager, suppress
-from glob import escape
+from collections.abc import AsyncIterable, Callable, Generator, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import IO, Any, Final, NamedTuple
+from typing import Final, TypeVar
 
 from appliance.errors import CorruptData
 from appliance.host import container
 from appliance.host.whole_file import partial_files, whole_file
+from appliance.limits import MIB
+from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader
+from appliance.node.recovery.last_backup import is_of_the_future
+from appliance.times.nanoseconds import SECOND_NS
+from raftberry.v1 import backups_pb2
 
-SUFFIX: Final = ".backup"
-_TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
+log = logging.getLogger(__name__)
 
-AHEAD_NS_MAX: Final = 300 * 1_000_000_000
-"""The most by which a backup's date may lie ahead, as after a small correction of the clock."""
+_NAME: Final = re.compile(r"raftberry-(?P<node>.*)-\d{8}T\d{6}Z(?:-[0-9a-f]{16})?\.backup")
+"""The name of an automatic backup. Up to version 0.3 it had no cluster id.
+
+The id keeps two clusters from writing the same file, and keeps those versions from deleting it as their own.
+"""
+
+STALL_S_MAX: Final = 120.0
+"""The longest time without progress. After it the backup ends, so that the store can free the space that it holds."""
 
 SERVICE_ROOTS: Final = ("/media", "/mnt", "/srv")
 """The unit's ReadWritePaths. The service can also write to /tmp, /dev/shm and /run, but what is there does not last."""
+
+SYSTEM_ROOT: Final = Path("/")
+
+Result = TypeVar("Result")
 
 
 def is_below_service_roots(folder: str) -> bool:
@@ -36,87 +55,228 @@ def is_below_service_roots(folder: str) -> bool:
     return any(real.is_relative_to(os.path.realpath(root)) for root in SERVICE_ROOTS)
 
 
-class Listing(NamedTuple):
-    """A node's backups, the oldest first."""
+def folder_trouble(folder: Path, data: Path) -> str:
+    """Return why a node with this data directory cannot keep backups in a folder, or an empty string. Blocks.
 
-    past: dict[int, Path]
-    """The backups by the time at which each was begun, in nanoseconds since 1970."""
+    The mount point of a missing disk or share is a folder like any other. Backups there would fill the disk below it,
+    and be lost with this machine.
+    """
+    try:
+        device = folder.stat().st_dev
+        data_device = data.stat().st_dev
+    except OSError as error:
+        return f"{folder}: {(error.strerror or str(error)).lower()}"
+    if device == data_device:
+        return f"{folder} is on the disk of the readings: is the other disk mounted?"
+    if device == SYSTEM_ROOT.stat().st_dev:
+        return container.advice(
+            installed=f"{folder} is on the system's disk: is the other disk mounted?",
+            in_container=f"{folder} ends with this container: mount a folder of its host there",
+        )
+    return "" if os.access(folder, os.W_OK) else f"{folder}: this node may not write there"
 
-    future: list[Path]
-    """The backups with a date of the future. Their age is unknown, so they are neither counted nor deleted."""
+
+@dataclass(slots=True)
+class BackupFile:
+    """A file with the name of an automatic backup. Its cluster id is 0 if it has no sound header."""
+
+    path: Path
+    size_bytes: int
+    modified_ns: int
+    cluster_id: int
+    time_unix_nano: int
+    is_complete: bool | None = None
+    """None until it was read to its end. The verdict holds while size and modification time stay."""
 
 
 class BackupFolder:
-    """The backups of one node. `data` is its data directory."""
+    """The backups of one node, as of the last `scan`. The methods raise OSError, and TimeoutError at a stall."""
 
     def __init__(self, folder: Path, data: Path, node: str) -> None:
         self._folder = folder
         self._data = data
-        self._prefix = f"raftberry-{node.replace('/', '_')}-"
+        self._node = node.replace("/", "_")
+        self._thread = ThreadPoolExecutor(1, "backup")
+        self._files: dict[Path, BackupFile] = {}
+        self._cluster_id = 0
 
-    def trouble(self) -> str:
-        """Return why no backup can be written, or an empty string."""
+    def close(self) -> None:
+        self._thread.shutdown(wait=False, cancel_futures=True)
+
+    async def scan(self, cluster_id: int) -> None:
+        """List the folder. Only the header of a new or changed file is read."""
+        if trouble := await self._in_thread(partial(folder_trouble, self._folder, self._data)):
+            raise OSError(trouble)
+        self._files = await self._in_thread(self._list)
+        self._cluster_id = cluster_id
+
+    async def newest_ns(self, now_unix_nano: int) -> int:
+        """Return the time of the newest complete backup that is not of the future, or 0."""
+        for file in self._past(now_unix_nano):
+            if await self._is_complete(file):
+                return file.time_unix_nano
+        return 0
+
+    def future(self, now_unix_nano: int) -> list[Path]:
+        """Return the backups with a date of the future. Their age is unknown, so they are not counted or deleted."""
+        return sorted(one.path for one in self._own() if is_of_the_future(one.time_unix_nano, now_unix_nano))
+
+    def others(self) -> list[backups_pb2.OtherBackups]:
+        """Return the backups of other cluster ids: from before a restore or a recovery, or of another house."""
+        found: dict[int, backups_pb2.OtherBackups] = {}
+        for file in self._newest_first():
+            if file.cluster_id not in (0, self._cluster_id):
+                first = backups_pb2.OtherBackups(
+                    cluster_id=hex_id(file.cluster_id), newest_file=str(file.path)
+                )
+                group = found.setdefault(file.cluster_id, first)
+                group.count += 1
+                group.size_bytes += file.size_bytes
+        return list(found.values())
+
+    async def write(self, backup: AsyncIterable[Iterable[bytes]], now_unix_nano: int) -> Path:
+        """Write a backup to a new file, which counts after `accept`."""
+        await self._in_thread(self._delete_unfinished)
+        timestamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now_unix_nano // SECOND_NS))
+        path = self._folder / f"raftberry-{self._node}-{timestamp}-{hex_id(self._cluster_id)}.backup"
+        writing = whole_file(path, is_secret=True)
+        out = await self._in_thread(writing.__enter__)
         try:
-            device = self._folder.stat().st_dev
-            is_mounted = device != self._data.stat().st_dev
-        except OSError as error:
-            return f"{self._folder}: {(error.strerror or str(error)).lower()}"
-        if container.volume() and device == Path("/").stat().st_dev:
-            return f"{self._folder} ends with this container: mount a folder of its host there"
-        if not is_mounted:
-            return f"{self._folder} is on the disk of the readings: is the other disk mounted?"
-        return "" if os.access(self._folder, os.W_OK) else f"{self._folder}: this node may not write there"
+            async for chunks in backup:
+                await self._in_thread(partial(out.write, b"".join(chunks)))
+        except BaseException as error:
+            # A disk that fails here too must not hide the first error, which may be a cancellation.
+            with suppress(OSError):
+                await self._in_thread(partial(writing.__exit__, type(error), error, None))
+            raise
+        await self._in_thread(partial(writing.__exit__, None, None, None))
+        return path
 
-    def listing(self, now_unix_nano: int) -> Listing:
-        """Return this node's backups."""
-        found = Listing({}, [])
-        for file in sorted(self._folder.glob(f"{escape(self._prefix)}*{SUFFIX}")):
-            begun_ns = self._begun_ns(file.name)
-            if begun_ns is None:
-                continue
-            if begun_ns > now_unix_nano + AHEAD_NS_MAX:
-                found.future.append(file)
-            else:
-                found.past[begun_ns] = file
+    async def accept(self, path: Path) -> int:
+        """Read a new backup back, and return its time. Raises CorruptData, and deletes it, if it is damaged."""
+        try:
+            await self._read_through(path)
+        except CorruptData:
+            await self._in_thread(path.unlink)
+            raise
+        file = self._files[path] = await self._in_thread(partial(self._examine, path))
+        file.is_complete = True
+        return file.time_unix_nano
+
+    async def keep(self, count: int, now_unix_nano: int, *, reads_again: bool = False) -> bool:
+        """Delete this node's backups except for the newest `count` complete ones. Return whether any was deleted.
+
+        reads_again: trust no earlier verdict, because no new backup has taken the place of what is deleted.
+        """
+        past = self._past(now_unix_nano)
+        if len(past) <= count:
+            return False
+        kept_count = 0
+        surplus = []
+        for file in past:
+            if reads_again and file.is_complete:
+                file.is_complete = None
+            if kept_count < count and await self._is_complete(file):
+                kept_count += 1
+            elif kept_count == count or file.is_complete is False:
+                surplus.append(file.path)
+        if not kept_count:
+            return False
+        for path in surplus:
+            await self._in_thread(path.unlink)
+            del self._files[path]
+            log.info("deleted a backup file=%s", path)
+        return bool(surplus)
+
+    def _newest_first(self) -> list[BackupFile]:
+        return sorted(self._files.values(), key=lambda file: file.time_unix_nano, reverse=True)
+
+    def _own(self) -> list[BackupFile]:
+        return [
+            file
+            for file in self._newest_first()
+            if file.cluster_id == self._cluster_id and self._is_named_for_node(file.path.name)
+        ]
+
+    def _past(self, now_unix_nano: int) -> list[BackupFile]:
+        return [file for file in self._own() if not is_of_the_future(file.time_unix_nano, now_unix_nano)]
+
+    def _is_named_for_node(self, name: str) -> bool:
+        match = _NAME.fullmatch(name)
+        return match is not None and match["node"] == self._node
+
+    async def _is_complete(self, file: BackupFile) -> bool:
+        """Return whether a file is known to be complete. One that cannot be read now gets no verdict."""
+        if file.is_complete is None:
+            try:
+                await self._read_through(file.path)
+                file.is_complete = True
+            except CorruptData as error:
+                log.warning("a backup is damaged and does not count: %s", error)
+                file.is_complete = False
+            except TimeoutError:
+                raise
+            except OSError as error:
+                # One bad sector in an old file must not stop new backups.
+                log.warning("a backup cannot be read and does not count file=%s reason=%s", file.path, error)
+        return bool(file.is_complete)
+
+    async def _read_through(self, path: Path) -> None:
+        """Check a file to its end. It is read in steps, so that a stall is noticed and a stop need not wait."""
+        steps = _checking(path)
+        try:
+            while await self._in_thread(partial(next, steps, False)):
+                pass
+        finally:
+            self._thread.submit(steps.close)
+
+    def _list(self) -> dict[Path, BackupFile]:
+        found = {}
+        # glob would take a share that does not answer for an empty one.
+        for path in self._folder.iterdir():
+            if _NAME.fullmatch(path.name):
+                try:
+                    found[path] = self._examine(path)
+                except OSError:
+                    # Another user's file is closed to us. A known one stays known while its share sleeps.
+                    if path in self._files:
+                        found[path] = self._files[path]
         return found
 
-    def delete_unfinished(self) -> None:
-        """Delete what a power cut or a crash left of this node's backups. No backup may be under way."""
-        for name, file in partial_files(self._folder):
-            if self._begun_ns(name) is not None:
-                with suppress(PermissionError):
-                    file.unlink(missing_ok=True)
+    def _examine(self, path: Path) -> BackupFile:
+        status = path.stat()
+        known = self._files.get(path)
+        if known and (known.size_bytes, known.modified_ns) == (status.st_size, status.st_mtime_ns):
+            return known
+        with path.open("rb") as source:
+            try:
+                header = BackupReader(source).header
+            except CorruptData:
+                return BackupFile(path, status.st_size, status.st_mtime_ns, 0, 0)
+        return BackupFile(path, status.st_size, status.st_mtime_ns, header.cluster_id, header.time_unix_nano)
 
-    def _begun_ns(self, name: str) -> int | None:
-        """Return the time in the name of a backup of this node, or None for any other name."""
-        if not name.startswith(self._prefix) or not name.endswith(SUFFIX):
-            return None
-        try:
-            return timegm(time.strptime(name[len(self._prefix) : -len(SUFFIX)], _TIMESTAMP)) * 1_000_000_000
-        except ValueError:
-            return None
+    def _delete_unfinished(self) -> None:
+        """Delete what a power cut or a crash left of this node's backups. Another cluster may be writing its own."""
+        for name, path in partial_files(self._folder):
+            with suppress(OSError):
+                if self._is_named_for_node(name) and (
+                    hex_id(self._cluster_id) in name or self._examine(path).cluster_id == self._cluster_id
+                ):
+                    path.unlink()
 
-    def begin(self, now_unix_nano: int) -> tuple[Path, AbstractContextManager[IO[Any]]]:
-        """Return the path of a new backup and a context manager that opens it for writing."""
-        timestamp = time.strftime(_TIMESTAMP, time.gmtime(now_unix_nano // 1_000_000_000))
-        file = self._folder / f"{self._prefix}{timestamp}{SUFFIX}"
-        return file, whole_file(file, is_secret=True)
+    async def _in_thread(self, work: Callable[[], Result]) -> Result:
+        async with asyncio.timeout(STALL_S_MAX):
+            return await asyncio.wrap_future(self._thread.submit(work))
 
-    def check(self, file: Path) -> None:
-        """Read a new backup from the disk to its end, and delete it if it is damaged.
 
-        Raises CorruptData and OSError.
-        """
-        try:
-            with file.open("rb") as source:
-                # Drop the kernel's cached copy, which would prove nothing about the disk.
-                os.posix_fadvise(source.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-                deque(BackupReader(source, where=str(file)).records(), maxlen=0)
-        except CorruptData:
-            file.unlink()
-            raise
-
-    def keep(self, count: int, now_unix_nano: int) -> None:
-        """Delete all backups of the past except for the newest `count`."""
-        for file in list(self.listing(now_unix_nano).past.values())[:-count]:
-            file.unlink()
+def _checking(path: Path) -> Generator[bool, None, None]:
+    """Read a backup, and yield True after each MiB. Raises CorruptData."""
+    with path.open("rb") as source:
+        # Drop the kernel's cached copy, which would prove nothing about the disk.
+        os.posix_fadvise(source.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        size_bytes = 0
+        for _, key, value in BackupReader(source, where=str(path)).records():
+            size_bytes += len(key) + len(value)
+            if size_bytes >= MIB:
+                size_bytes = 0
+                yield True

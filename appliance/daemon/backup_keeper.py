@@ -14,14 +14,13 @@ from pathlib import Path
 from typing import Final
 
 from appliance.config.sections import BackupOptions
-from appliance.daemon.backup_folder import AHEAD_NS_MAX, BackupFolder, is_below_service_roots
+from appliance.daemon.backup_folder import BackupFolder, folder_trouble, is_below_service_roots
 from appliance.daemon.backups import Backups
-from appliance.node.recovery.last_backup import record_backup
 from appliance.node.runtime import Node
 from appliance.node.status.status import Problem
 from appliance.state.settings.backups import BackupSchedule
-from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
+from raftberry.v1 import backups_pb2
 
 FOLLOW_EVERY_S: Final = 5.0
 """The time until this node notices a change that was made on another."""
@@ -30,9 +29,7 @@ FOLLOW_EVERY_S: Final = 5.0
 class BackupKeeper:
     """The automatic backups of a node whose data directory is `data`."""
 
-    def __init__(
-        self, options: BackupOptions, data: Path, node: Node, clock: Clock, *, is_service: bool
-    ) -> None:
+    def __init__(self, options: BackupOptions, data: Path, node: Node, *, is_service: bool) -> None:
         self.configured = (
             BackupSchedule(node.name, options.folder, options.every_ns, options.keep)
             if options.folder
@@ -41,10 +38,8 @@ class BackupKeeper:
         self._data = data
         self._is_service = is_service
         self._node = node
-        self._clock = clock
         self._backups: Backups | None = None
         self._restart = asyncio.Event()
-        self._recorded_ns = 0
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -68,9 +63,13 @@ class BackupKeeper:
         except TimeoutError:
             return f"{folder} does not answer"
 
+    def others(self) -> list[backups_pb2.OtherBackups]:
+        """Return the backups of other cluster ids in the folder that this node writes to."""
+        return self._backups.folder.others() if self._backups else []
+
     def problems(self) -> list[Problem]:
         """Return the problem of this node's backups, and that of a schedule which no node follows."""
-        found = [Problem("backup", self._backups.describe())] if self._backups else []
+        found = [Problem("backup", self._backups.problem())] if self._backups else []
         schedule = self._node.state.settings.backup_schedule
         if schedule and all(member.name != schedule.node for member in self._node.configuration.members):
             text = (
@@ -83,14 +82,11 @@ class BackupKeeper:
     def _trouble(self, folder: str) -> str:
         if self._is_service and not is_below_service_roots(folder):
             return f"{folder}: the service cannot keep files there"
-        return self._folder(folder).trouble()
+        return folder_trouble(Path(folder), self._data)
 
     def _schedule(self) -> BackupSchedule | None:
         schedule = self.configured or self._node.state.settings.backup_schedule
         return schedule if schedule and schedule.node == self._node.name else None
-
-    def _folder(self, folder: str) -> BackupFolder:
-        return BackupFolder(Path(folder), self._data, self._node.name)
 
     async def _follow(self) -> None:
         while True:
@@ -99,15 +95,15 @@ class BackupKeeper:
             if schedule is None:
                 await self._await_change(None)
                 continue
-            folder = self._folder(schedule.folder)
-            self._backups = Backups(schedule, folder, self._node, self._clock, self._record)
+            folder = BackupFolder(Path(schedule.folder), self._data, self._node.name)
+            self._backups = Backups(schedule, folder, self._node)
             task = asyncio.create_task(self._backups.run(), name="backups")
             try:
                 await self._await_change(schedule)
             finally:
                 task.cancel()
                 await asyncio.wait([task])
-                self._backups.close()
+                folder.close()
                 self._backups = None
 
     async def _await_change(self, schedule: BackupSchedule | None) -> None:
@@ -115,14 +111,3 @@ class BackupKeeper:
             with suppress(TimeoutError):
                 async with asyncio.timeout(FOLLOW_EVERY_S):
                     await self._restart.wait()
-
-    async def _record(self, newest_ns: int) -> None:
-        """Record the newest backup of the folder, unless the cluster knows a later one that is not of the future.
-
-        Each is recorded once. Otherwise two nodes whose clocks differ would overwrite each other for ever.
-        """
-        known_ns = self._node.state.settings.last_backup.time_unix_nano
-        if newest_ns == self._recorded_ns or newest_ns <= known_ns <= self._clock.wall_ns() + AHEAD_NS_MAX:
-            return
-        if await record_backup(self._node, self._node.name, newest_ns):
-            self._recorded_ns = newest_ns

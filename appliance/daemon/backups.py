@@ -1,171 +1,127 @@
-"""Takes automatic backups and reports failures. Loop thread; files are written in a thread of their own."""
+"""Takes a node's automatic backups when they are due, and says why the last one is too old. Loop thread."""
 
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
-from collections.abc import Awaitable, Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from functools import partial
-from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from contextlib import aclosing
+from typing import Final
 
-from appliance.daemon.backup_folder import BackupFolder
+from appliance.daemon.backup_folder import STALL_S_MAX, BackupFolder
 from appliance.errors import NoLeader, RaftberryError
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
-from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
-from appliance.node.reads.scan import RunningScan
+from appliance.node.recovery.last_backup import is_of_the_future, last_backup, record_backup
+from appliance.node.runtime import Node
 from appliance.state.settings.backups import BackupSchedule
-from appliance.times.clock import Clock
-from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import reading_pb2
 
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S: Final = 60.0
 RETRY_S: Final = 600.0
-STALL_S_MAX: Final = 120.0
-"""The longest time without progress. After it the backup ends, so that the store can free the space that it holds."""
 
-Result = TypeVar("Result")
-
-
-class BackupSource(Protocol):
-    async def backup(self, consistency: int, *, deadline_ns: int | None) -> RunningScan[bytes]: ...
-
-    async def tell_targets(self, text: str, is_wanted: Callable[[str], bool]) -> dict[str, Delivery]:
-        """Send a message from this node to alarm targets, by name. Returns the delivery for each."""
+_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 class Backups:
-    """Takes the backups of one node.
+    """Follows one schedule."""
 
-    `problem` says why there is no recent one. Empty if there is. `record` gets the time of the newest one at each
-    look.
-    """
-
-    def __init__(
-        self,
-        schedule: BackupSchedule,
-        folder: BackupFolder,
-        node: BackupSource,
-        clock: Clock,
-        record: Callable[[int], Awaitable[None]],
-    ) -> None:
+    def __init__(self, schedule: BackupSchedule, folder: BackupFolder, node: Node) -> None:
+        self.folder = folder
         self._schedule = schedule
-        self._record = record
-        self._folder = folder
         self._node = node
-        self._clock = clock
-        self._files = ThreadPoolExecutor(1, "backup")
-        self._told: set[str] = set()
-        """The alarm targets that were told of the problem."""
+        self._clock = node.cluster_clock
+        self._newest_ns: int | None = None
+        """The time of the folder's newest complete backup, 0 if it has none. None until the folder has answered."""
 
-        self._future: list[Path] = []
-        self.problem = ""
+        self._recorded_ns: int | None = None
+        self._failure = ""
+        """Why the last look has failed. That is no problem while the last backup is fresh: a NAS may sleep."""
 
     async def run(self) -> None:
         """Check repeatedly whether a backup is due. Never returns."""
         while True:
             await self.look()
-            await asyncio.sleep(RETRY_S if self.problem else LOOK_EVERY_S)
+            is_retry = self._failure and not self._is_fresh(self._newest_ns or 0)
+            await asyncio.sleep(RETRY_S if is_retry else LOOK_EVERY_S)
 
     async def look(self) -> None:
-        """Take a backup if one is due. Tell the alarm targets about a lasting problem, and about its end."""
-        problem = await self._cycle()
-        if problem and problem != self.problem:
-            log.warning("no backup: %s", problem)
-        # A disk may be missing for a moment. Only a problem that lasts is reported.
-        is_lasting = bool(problem and self.problem)
-        self.problem = problem
-        if is_lasting or (self._told and not problem):
-            await self._tell()
+        """Take a backup if one is due, and have the cluster record the newest."""
+        if self._clock.wall_ns() < CLOCK_EARLIEST_UNIX_NANO:
+            return
+        failure = await self._cycle()
+        if failure and failure != self._failure:
+            log.warning("the folder for backups fails: %s", failure)
+        self._failure = failure
+        # Each is recorded once. Otherwise two nodes whose clocks differ would overwrite each other for ever.
+        if self._newest_ns not in (None, self._recorded_ns) and await record_backup(
+            self._node, self._newest_ns or 0, written_by=self._node.name
+        ):
+            self._recorded_ns = self._newest_ns
 
-    def describe(self) -> str:
-        """Return the problem for the node's status."""
-        if self.problem:
-            return f"no fresh backup: {self.problem}"
-        if not self._future:
+    def problem(self) -> str:
+        """Return the text for the node's status, or an empty string."""
+        # The record knows manual backups, and this node's last one before its start. Another node's backups would
+        # hide for ever that this one writes none.
+        last = last_backup(self._node)
+        recorded_ns = last.time_unix_nano if last.written_by in ("", self._node.name) else 0
+        if self._failure and not self._is_fresh(max(self._newest_ns or 0, recorded_ns)):
+            return f"no fresh backup: {self._failure}"
+        if not (future := self.folder.future(self._clock.wall_ns())):
             return ""
-        more = f" and {len(self._future) - 1} more" if len(self._future) > 1 else ""
-        return f"a backup has a date of the future: {self._future[0]}{more}; check the clock, or move it away"
+        more = f" and {len(future) - 1} more" if len(future) > 1 else ""
+        return f"a backup has a date of the future: {future[0]}{more}; check the clock, or move it away"
 
-    def close(self) -> None:
-        self._files.shutdown(wait=False, cancel_futures=True)
+    def _is_fresh(self, made_ns: int) -> bool:
+        now_ns = self._clock.wall_ns()
+        return now_ns < made_ns + self._schedule.every_ns and not is_of_the_future(made_ns, now_ns)
 
     async def _cycle(self) -> str:
-        """Return why there is no recent backup, or an empty string."""
-        now_ns = self._clock.wall_ns()
-        if now_ns < CLOCK_EARLIEST_UNIX_NANO:
-            return self.problem
+        """Return what has failed, or an empty string."""
         try:
-            if trouble := await self._in_thread(self._folder.trouble):
-                return trouble
-            listing = await self._in_thread(partial(self._folder.listing, now_ns))
-            self._note_future(listing.future)
-            if listing.past and now_ns < max(listing.past) + self._schedule.every_ns:
-                await self._record(max(listing.past))
-                return ""
-            await self._take(now_ns)
-            # The name of a file has whole seconds.
-            await self._record(now_ns - now_ns % SECOND_NS)
+            await self.folder.scan(self._node.cluster_id)
+            self._newest_ns = await self.folder.newest_ns(self._clock.wall_ns())
+            if not self._is_fresh(self._newest_ns):
+                await self._take_making_space()
+                await self.folder.keep(self._schedule.keep, self._clock.wall_ns())
         except TimeoutError:
-            return f"{self._schedule.folder} takes nothing for {STALL_S_MAX:g} s"
-        except (OSError, RaftberryError) as error:
+            return f"{self._schedule.folder} does not answer for {STALL_S_MAX:g} s"
+        except OSError as error:
+            return self._describe_full() if error.errno in _FULL else str(error)
+        except RaftberryError as error:
             return str(error)
         return ""
 
-    def _note_future(self, files: list[Path]) -> None:
-        for file in sorted(set(files) - set(self._future)):
-            log.warning("a backup has a date of the future and is left alone file=%s", file)
-        self._future = files
+    async def _take_making_space(self) -> None:
+        """Take a backup. On a full disk, first delete the one that it would replace, unless that is the only one.
 
-    async def _take(self, now_ns: int) -> None:
-        """Write a backup, read it back, and delete the oldest ones."""
-        await self._in_thread(self._folder.delete_unfinished)
-        scan = await self._begin()
+        More is never deleted: whatever else fills the disk is for the owner to judge.
+        """
         try:
-            file, writing = self._folder.begin(now_ns)
-            out = await self._in_thread(writing.__enter__)
-            try:
-                async for chunks in scan:
-                    data = b"".join(chunks)
-                    await self._in_thread(partial(out.write, data))
-            except BaseException as error:
-                # A disk that fails here too must not hide the first error, which may be a cancellation.
-                with suppress(OSError):
-                    await self._in_thread(partial(writing.__exit__, type(error), error, None))
+            await self._take()
+        except OSError as error:
+            count = max(self._schedule.keep - 1, 1)
+            if error.errno not in _FULL or not await self.folder.keep(
+                count, self._clock.wall_ns(), reads_again=True
+            ):
                 raise
-            await self._in_thread(partial(writing.__exit__, None, None, None))
-        finally:
-            await scan.aclose()
-        await self._in_thread(partial(self._folder.check, file), bound_s=None)
-        await self._in_thread(partial(self._folder.keep, self._schedule.keep, now_ns))
-        log.info("wrote a backup file=%s", file)
+            await self._take()
 
-    async def _begin(self) -> RunningScan[bytes]:
-        """Start a backup of all acknowledged data, or of this node's data if there is no majority."""
+    async def _take(self) -> None:
+        """Write a backup of all acknowledged data, or of this node's data if there is no majority."""
         try:
-            return await self._node.backup(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None)
+            backup = await self._node.backup(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None)
         except NoLeader:
-            return await self._node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+            backup = await self._node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+        async with aclosing(backup):
+            path = await self.folder.write(backup, self._clock.wall_ns())
+        self._newest_ns = await self.folder.accept(path)
+        log.info("wrote a backup file=%s", path)
 
-    async def _tell(self) -> None:
-        """Tell each alarm target once that there is no recent backup, and once when there is one again."""
-        if self.problem:
-            found = await self._node.tell_targets(
-                f"There is no fresh backup: {self.problem}", lambda name: name not in self._told
-            )
-            self._told |= _sent(found)
-        else:
-            found = await self._node.tell_targets("There is a fresh backup again.", self._told.__contains__)
-            self._told -= _sent(found)
-
-    async def _in_thread(self, work: Callable[[], Result], *, bound_s: float | None = STALL_S_MAX) -> Result:
-        async with asyncio.timeout(bound_s):
-            return await asyncio.get_running_loop().run_in_executor(self._files, work)
-
-
-def _sent(found: Mapping[str, Delivery]) -> set[str]:
-    return {name for name, delivery in found.items() if delivery.verdict is DeliveryVerdict.SENT}
+    def _describe_full(self) -> str:
+        text = f"{self._schedule.folder} is full; make space, or keep fewer backups"
+        if others := self.folder.others():
+            count = sum(one.count for one in others)
+            text += f". It also has {count} of other cluster ids, such as {others[0].newest_file}"
+        return text

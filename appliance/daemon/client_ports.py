@@ -49,7 +49,7 @@ def make_local_server(
         assert life.serving is not None
         assert life.parts is not None
         assert backups is not None
-        services.append(BackupService(node, backups, node.cluster_clock))
+        services.append(BackupService(node, backups))
         services.append(address_service(config, node))
         dashboard = partial(find_dashboard, life.serving, node, life.parts.name_clash)
         services.append(logins.LoginService(Logins(node, node.cluster_clock), dashboard))

@@ -359,9 +359,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         life.card_hints = None
     life.parts = parts
     keeping = asyncio.create_task(trust.keep(lambda: addresses_of(core.contacts.peers.values())))
-    backups = BackupKeeper(
-        config.backup, config.data, parts.node, core.cluster_clock, is_service=config.is_service
-    )
+    backups = BackupKeeper(config.backup, config.data, parts.node, is_service=config.is_service)
     local_server = make_local_server(life, config, parts.node, admission, observing.peer_statuses, backups)
     async with (
         local_socket(config, local_server),

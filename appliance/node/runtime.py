@@ -337,6 +337,10 @@ class Node:
             await NewCluster().wait_for_level(self)
         return await self.write(operation, deadline_ns=deadline_ns)
 
+    @property
+    def cluster_id(self) -> int:
+        return self._core.me.cluster_id
+
     def wall_ns(self) -> int:
         """Return the time for a reading without one. Raises NotApplied while this node knows no time."""
         now = self.cluster_clock.wall_ns()
@@ -459,15 +463,6 @@ class Node:
         future: asyncio.Future[Delivery] = self._loop.create_future()
         self._core.heartbeats.announce(target, partial(settle, future))
         return await future
-
-    async def tell_targets(self, text: str, is_wanted: Callable[[str], bool]) -> dict[str, Delivery]:
-        """Send a message from this node to alarm targets. Returns the result of each by name."""
-        found: dict[str, Delivery] = {}
-        for name in filter(is_wanted, sorted(self.state.alarms.targets)):
-            future: asyncio.Future[Delivery] = self._loop.create_future()
-            self._core.notifications.tell(name, f"{self.name}: {text}", partial(settle, future))
-            found[name] = await future
-        return found
 
     def retention_doubt(self) -> str:
         return lag_problem(self._core)

@@ -36,7 +36,7 @@ Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)
 
 _READS: Final = ("Get", "List", "Preview", "Query", "Watch", "Verify", "Backup")
-"""Prefixes of the names of methods that only read. Backup also records its time, which is harmless to repeat."""
+"""Prefixes of the names of methods that only read."""
 
 
 class Token(Enum):
@@ -199,6 +199,7 @@ DELETE_ADDRESS = Method(address.DeleteAddressRequest, address.DeleteAddressRespo
 CHECKPOINT = Method(maintenance.CheckpointRequest, maintenance.CheckpointResponse)
 VERIFY = Method(maintenance.VerifyRequest, maintenance.VerifyResponse)
 BACKUP = Method(maintenance.BackupRequest, maintenance.BackupResponse)
+RECORD_BACKUP = Method(maintenance.RecordBackupRequest, maintenance.RecordBackupResponse, page=Page.OWNER)
 
 CREATE_TOKEN = Method(access.CreateTokenRequest, access.CreateTokenResponse, page=Page.OWNER)
 LIST_TOKENS = Method(access.ListTokensRequest, access.ListTokensResponse, page=Page.OWNER)

@@ -365,7 +365,7 @@ def test_every_method_is_a_read_or_may_change_something() -> None:
         *("SetAlarm", "DeleteAlarm", "MuteAlarm", "TestAlarmTarget", "SetAlarmTarget", "DeleteAlarmTarget"),
         *("SetBroker", "SetMqttUsers", "DeleteMqttUser", "SetMqttSource", "DeleteMqttSource"),
         *("DeleteMqttClients", "DeleteRetained", "SetDiscoveryPrefix"),
-        *("StartBackups", "StopBackups", "SetBackupReminder"),
+        *("StartBackups", "StopBackups", "SetBackupReminder", "RecordBackup"),
         *("AddIgnoreRule", "DeleteIgnoreRule", "DeleteIgnoredSeries"),
         *("SetAddress", "DeleteAddress", "SetDescription", "SetDevice", "CreateLogin", "EndLogin"),
     }

@@ -17,13 +17,20 @@ from appliance.config.sections import BackupOptions
 from appliance.daemon import backup_folder, backup_keeper
 from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.errors import ConditionFailed
-from appliance.node.recovery.last_backup import REMIND_AFTER_NS, is_overdue, record_backup
-from appliance.rpc.methods import BACKUP, GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
+from appliance.node.recovery.last_backup import AHEAD_NS_MAX, REMIND_AFTER_NS, is_overdue, record_backup
+from appliance.rpc.methods import (
+    BACKUP,
+    GET_BACKUPS,
+    RECORD_BACKUP,
+    SET_BACKUP_REMINDER,
+    START_BACKUPS,
+    STOP_BACKUPS,
+)
 from appliance.state.settings import operations
 from appliance.state.settings.backups import BackupSchedule, LastBackup
 from raftberry.v1 import reading_pb2
 from tests.api.harness import Api, serving
-from tests.memory_node import MemoryNode, memory_cluster, memory_node, until
+from tests.memory_node import CLUSTER_ID, NOW_NS, MemoryNode, memory_cluster, memory_node, until
 from tests.node.alarms.test_reminders import cluster, submit
 
 DAY_NS = 86_400 * 10**9
@@ -39,9 +46,9 @@ def disk() -> Iterator[Path]:
 async def keeping(
     node: MemoryNode, data: Path, folder: str = "", *, is_service: bool = False
 ) -> AsyncIterator[Api]:
-    keeper = BackupKeeper(BackupOptions(folder=folder), data, node, node.clock, is_service=is_service)
+    keeper = BackupKeeper(BackupOptions(folder=folder), data, node, is_service=is_service)
     node.other_problems.append(keeper.problems)
-    async with keeper.running(), serving(node, extras=[BackupService(node, keeper, node.clock)]) as api:
+    async with keeper.running(), serving(node, extras=[BackupService(node, keeper)]) as api:
         yield api
 
 
@@ -68,11 +75,11 @@ async def test_backups_begin_at_once_move_to_another_node_and_end_from_any(
         await until(lambda: first.state.settings.last_backup.written_by == "node-2")
         shown = await one.call(GET_BACKUPS)
         assert (shown.node, shown.folder, shown.keep, shown.is_overdue) == ("node-2", str(disk), 3, False)
-        await first.commit(operations.set_backup_schedule(BackupSchedule("node-2", "/missing", DAY_NS, 1)))
-        await until(lambda: has_backup_problem(second))
-        assert not has_backup_problem(first)
-        await one.call(STOP_BACKUPS)
-        await until(lambda: not has_backup_problem(second))
+        await first.commit(operations.set_backup_schedule(BackupSchedule("node-1", "/missing", DAY_NS, 1)))
+        await until(lambda: has_backup_problem(first))
+        assert not has_backup_problem(second)
+        await two.call(STOP_BACKUPS)
+        await until(lambda: not has_backup_problem(first))
         assert len(list(disk.iterdir())) == 2
 
 
@@ -116,7 +123,7 @@ async def test_a_configured_folder_is_written_to_and_its_backup_replaces_an_olde
     tmp_path: Path, disk: Path, known_ahead_ns: int
 ) -> None:
     async with memory_node() as node:
-        await record_backup(node, "", node.wall_ns() + known_ahead_ns)
+        await record_backup(node, node.wall_ns() + known_ahead_ns)
         async with keeping(node, tmp_path, str(disk)) as api:
             await until(lambda: node.state.settings.last_backup.written_by)
             assert (await api.call(GET_BACKUPS)).folder == str(disk)
@@ -131,7 +138,7 @@ async def test_a_schedule_whose_node_is_no_member_is_a_problem(tmp_path: Path) -
         assert node.status().alarms[-1].startswith("no fresh backup: gone wrote them and is no member")
 
 
-async def test_the_reminder_rests_for_30_days_after_a_fetched_backup_and_can_be_switched_off(
+async def test_the_reminder_rests_for_30_days_after_a_manual_backup_and_can_be_switched_off(
     tmp_path: Path,
 ) -> None:
     async with memory_node() as node, keeping(node, tmp_path) as api:
@@ -139,17 +146,47 @@ async def test_the_reminder_rests_for_30_days_after_a_fetched_backup_and_can_be_
         await api.call(SET_BACKUP_REMINDER, reminds=False)
         assert not (await api.call(GET_BACKUPS)).is_overdue
         await api.call(SET_BACKUP_REMINDER, reminds=True)
-        await api.call(BACKUP)
-        made_ns = (await api.call(GET_BACKUPS)).last_unix_nano
-        ages_ns = (0, REMIND_AFTER_NS, REMIND_AFTER_NS + 1, -REMIND_AFTER_NS - 1)
-        assert [is_overdue(node, made_ns + age_ns) for age_ns in ages_ns] == [False, False, True, True]
+        await api.call(RECORD_BACKUP)
+        for age_ns, expected in (
+            (REMIND_AFTER_NS, False),
+            (REMIND_AFTER_NS + 1, True),
+            (-AHEAD_NS_MAX, False),
+            (-AHEAD_NS_MAX - 1, True),
+        ):
+            node.clock.now_ns = NOW_NS + age_ns
+            assert is_overdue(node) == expected
 
 
-async def test_a_backup_without_a_majority_is_given_and_not_recorded() -> None:
-    async with memory_node() as node, serving(node) as api:
+async def test_a_backup_counts_when_its_client_reports_it_and_not_when_it_is_sent(tmp_path: Path) -> None:
+    async with memory_node() as node, keeping(node, tmp_path) as api:
+        assert await api.call(BACKUP)
+        for wrong in ({"cluster_id": "0000000000000abc"}, {"time_unix_nano": NOW_NS + AHEAD_NS_MAX + 1}):
+            assert not (await api.call(RECORD_BACKUP, **wrong)).is_counted
         with node.without_majority():
             assert await api.call(BACKUP, consistency=reading_pb2.CONSISTENCY_LOCAL)
+            assert not (await api.call(RECORD_BACKUP)).is_counted
         assert node.state.settings.last_backup == LastBackup()
+        for made_ns in (NOW_NS - 5, NOW_NS - 9):
+            answer = await api.call(RECORD_BACKUP, cluster_id="00000000000000ff", time_unix_nano=made_ns)
+            assert answer.is_counted
+        assert (await api.call(GET_BACKUPS)).last_unix_nano == NOW_NS - 5
+
+
+@pytest.mark.parametrize(("cluster_id", "counts"), [(CLUSTER_ID, True), (0, True), (0xABC, False)])
+async def test_the_record_of_an_earlier_cluster_id_does_not_count(
+    tmp_path: Path, cluster_id: int, counts: bool
+) -> None:
+    async with memory_node() as node, keeping(node, tmp_path) as api:
+        await node.commit(operations.set_last_backup(LastBackup(NOW_NS, "", cluster_id)))
+        shown = await api.call(GET_BACKUPS)
+        assert (shown.last_unix_nano, shown.is_overdue) == ((NOW_NS, False) if counts else (0, True))
+
+
+@pytest.mark.parametrize(("level", "cluster_id"), [(13, 0), (features.BACKUP_CLUSTER_IDS, CLUSTER_ID)])
+async def test_the_record_gets_the_cluster_id_when_all_nodes_keep_it(level: int, cluster_id: int) -> None:
+    async with memory_node(level=level) as node:
+        await record_backup(node, NOW_NS)
+        assert node.state.settings.last_backup == LastBackup(NOW_NS, "", cluster_id)
 
 
 def test_a_cluster_with_an_earlier_node_refuses_the_settings() -> None:

@@ -1,200 +1,333 @@
-"""Automatic backups: their time, place and number, and the messages when they fail."""
+"""Automatic backups: which files count, which are deleted, and when their lack is a problem."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+import errno
+import os
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import IO, Any
 
 import pytest
 
-from appliance.daemon.backup_folder import BackupFolder
+from appliance.daemon import backup_folder
+from appliance.daemon.backup_folder import BackupFolder, folder_trouble
 from appliance.daemon.backups import Backups
-from appliance.errors import NoLeader
-from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
-from appliance.node.recovery.backup_file import encode_backup
+from appliance.host.whole_file import whole_file
+from appliance.node.recovery.backup_file import BackupReader, encode_backup
+from appliance.node.recovery.last_backup import last_backup, record_backup
 from appliance.state.settings.backups import BackupSchedule
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from raftberry.internal.v1 import backup_pb2
-from raftberry.v1 import reading_pb2
+from tests.memory_node import CLUSTER_ID, NOW_NS, MemoryNode, memory_node
 
+MINUTE_NS = 60 * 10**9
 DAY_NS = 86_400 * 10**9
-NOW_NS = 1_800_000_000 * 10**9
+OTHER_ID = 0xABC
 
 
-class Clock:
-    def __init__(self) -> None:
-        self.now_ns = NOW_NS
-
-    def wall_ns(self) -> int:
-        return self.now_ns
-
-    def monotonic_ns(self) -> int:
-        return self.now_ns
-
-
-class Scan:
-    def __init__(self, chunks: list[bytes]) -> None:
-        self._chunks = chunks
-        self.is_closed = False
-
-    async def __aiter__(self) -> AsyncIterator[Sequence[bytes]]:
-        for chunk in self._chunks:
-            yield [chunk]
-
-    async def aclose(self) -> None:
-        self.is_closed = True
-
-
-class FakeNode:
-    """A node that returns backups of an empty state and records the messages to alarm targets."""
-
-    def __init__(self) -> None:
-        with MemoryStore(MemoryDisk()).snapshot() as reader:
-            self.chunks = list(encode_backup(backup_pb2.BackupHeader(node="pi-1"), reader))
-        self.scans: list[Scan] = []
-        self.said: list[tuple[str, str]] = []
-        self.verdict = DeliveryVerdict.SENT
-        self.asked: list[int] = []
-        self.is_alone = False
-
-    async def backup(self, consistency: int, *, deadline_ns: int | None) -> Any:
-        self.asked.append(consistency)
-        if self.is_alone and consistency == reading_pb2.CONSISTENCY_LINEARIZABLE:
-            raise NoLeader("no majority")
-        self.scans.append(Scan(self.chunks))
-        return self.scans[-1]
-
-    async def tell_targets(self, text: str, is_wanted: Callable[[str], bool]) -> dict[str, Delivery]:
-        names = list(filter(is_wanted, ("phone", "tablet")))
-        self.said += [(name, text) for name in names]
-        return {name: Delivery(self.verdict) for name in names}
+def backup_bytes(cluster_id: int, made_ns: int) -> bytes:
+    header = backup_pb2.BackupHeader(cluster_id=cluster_id, time_unix_nano=made_ns, node="node-1")
+    with MemoryStore(MemoryDisk()).snapshot() as reader:
+        return b"".join(encode_backup(header, reader))
 
 
 class Home:
     """A node with a backup folder on another disk. The disk is in memory."""
 
-    def __init__(self, data: Path, disk: Path, *, keep: int = 2) -> None:
-        self.disk = disk
-        self.node, self.clock = FakeNode(), Clock()
-        self.recorded: list[int] = []
-        schedule = BackupSchedule("pi-1", str(disk), DAY_NS, keep)
-        self.backups = Backups(schedule, BackupFolder(disk, data, "pi-1"), self.node, self.clock, self.record)
+    def __init__(self, node: MemoryNode, data: Path, disk: Path) -> None:
+        self.node, self.data, self.disk = node, data, disk
+        self.capacity = 100
+        """The number of backups for which the disk has space."""
 
-    async def record(self, newest_ns: int) -> None:
-        self.recorded.append(newest_ns)
+        self.start()
+
+    def start(self, *, keep: int = 2) -> None:
+        schedule = BackupSchedule("node-1", str(self.disk), DAY_NS, keep)
+        self.backups = Backups(schedule, BackupFolder(self.disk, self.data, "node-1"), self.node)
+
+    def restart(self, *, keep: int = 2) -> None:
+        self.backups.folder.close()
+        self.start(keep=keep)
 
     async def later(self, duration_ns: int = 0) -> str:
-        self.clock.now_ns += duration_ns
+        self.node.clock.now_ns += duration_ns
         await self.backups.look()
-        return self.backups.problem
+        return self.backups.problem()
+
+    def put(self, day: int, cluster_id: int = CLUSTER_ID, node: str = "node-1") -> Path:
+        """Write a backup of a day, counted from the start, under the name that released versions give it."""
+        made_ns = NOW_NS + day * DAY_NS
+        file = self.disk / time.strftime(
+            f"raftberry-{node}-%Y%m%dT%H%M%SZ.backup", time.gmtime(made_ns // 10**9)
+        )
+        file.write_bytes(backup_bytes(cluster_id, made_ns))
+        return file
 
     @property
-    def names(self) -> list[str]:
-        return sorted(file.name for file in self.disk.iterdir())
+    def files(self) -> list[Path]:
+        return sorted(self.disk.iterdir())
+
+    @property
+    def days(self) -> list[int]:
+        """The days of all backups, counted from the start."""
+        return [
+            int(file.name.split("-")[3][6:8]) - 5 for file in self.files if file.match("raftberry-node-1-*")
+        ]
+
+    @property
+    def last_ns(self) -> int:
+        return last_backup(self.node).time_unix_nano
+
+    @contextmanager
+    def whole_file(self, file: Path, **options: Any) -> Iterator[IO[Any]]:
+        with whole_file(file, **options) as out:
+            yield out
+            if len(self.files) > self.capacity:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    @contextmanager
+    def asleep(self) -> Iterator[None]:
+        away = self.disk.rename(self.disk.with_name("away"))
+        yield
+        away.rename(self.disk)
 
 
 @pytest.fixture
-def home(tmp_path: Path) -> Iterator[Home]:
+async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Home]:
     with TemporaryDirectory(dir="/dev/shm") as disk:
-        made = Home(tmp_path, Path(disk))
-        yield made
-        made.backups.close()
+        Path(disk, "backups").mkdir()
+        async with memory_node() as node:
+            made = Home(node, tmp_path, Path(disk, "backups"))
+            monkeypatch.setattr(backup_folder, "whole_file", made.whole_file)
+            yield made
+            made.backups.folder.close()
+
+
+def damage(file: Path) -> None:
+    """Change the last byte of a file, as a disk does: its size and modification time stay."""
+    before, data = file.stat(), file.read_bytes()
+    file.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
 async def test_a_backup_is_taken_when_due_and_the_oldest_is_deleted(home: Home) -> None:
-    (home.disk / "holiday.jpg").write_bytes(b"of the family")
     assert await home.later() == ""
-    assert home.names == ["holiday.jpg", "raftberry-pi-1-20270115T080000Z.backup"]
+    assert [file.name for file in home.files] == ["raftberry-node-1-20260105T100000Z-00000000000000ff.backup"]
+    index = home.node.state.position.index
     assert await home.later(DAY_NS - 1) == ""
-    assert len(home.node.scans) == 1
-    assert home.recorded == [NOW_NS, NOW_NS]
+    home.restart()
+    assert await home.later() == ""
+    assert (home.days, home.last_ns, home.node.state.position.index) == ([0], NOW_NS, index)
+    for duration_ns in (1, DAY_NS, DAY_NS):
+        await home.later(duration_ns)
+    assert (home.days, home.last_ns) == ([2, 3], NOW_NS + 3 * DAY_NS)
+
+
+async def test_the_backups_of_released_versions_count_and_are_rotated(home: Home) -> None:
+    for day in (-2, -1, 0):
+        home.put(day)
+    await home.later()
+    assert (home.days, home.last_ns) == ([-2, -1, 0], NOW_NS)
+    await home.later(DAY_NS)
+    assert home.days == [0, 1]
+
+
+async def test_the_files_of_other_cluster_ids_do_not_count_are_kept_and_are_named(home: Home) -> None:
+    others = [home.put(day, OTHER_ID) for day in (-2, -1, 0)]
+    assert await home.later() == ""
+    assert len(home.files) == 4
     for _ in range(3):
         await home.later(DAY_NS)
-    assert home.names == [
-        "holiday.jpg",
-        "raftberry-pi-1-20270118T075959Z.backup",
-        "raftberry-pi-1-20270119T075959Z.backup",
-    ]
-    assert all(scan.is_closed for scan in home.node.scans)
+    assert (home.files[:3], home.days[3:]) == (others, [2, 3])
+    (named,) = home.backups.folder.others()
+    assert (named.cluster_id, named.count, named.newest_file) == ("0000000000000abc", 3, str(others[-1]))
+    assert named.size_bytes == sum(file.stat().st_size for file in others)
 
 
-async def test_backups_with_a_future_date_are_named_and_change_nothing(
-    home: Home, caplog: pytest.LogCaptureFixture
-) -> None:
-    future = [home.disk / f"raftberry-pi-1-{year}0101T000000Z.backup" for year in (2098, 2099)]
-    for file in future:
-        file.write_bytes(b"by a wrong clock")
-    for duration_ns in (0, 60 * 10**9, DAY_NS, 60 * 10**9, DAY_NS):
-        assert await home.later(duration_ns) == ""
-    assert len(home.node.scans) == 3
-    assert [name[15:23] for name in home.names] == ["20270116", "20270117", "20980101", "20990101"]
-    assert [caplog.text.count(str(file)) for file in future] == [1, 1]
-    assert f"{future[0]} and 1 more" in home.backups.describe()
+async def test_manual_backups_and_those_of_another_node_are_not_deleted(home: Home) -> None:
+    kept = [home.put(-3).rename(home.disk / "monday.backup"), home.put(-2, node="node-1-b")]
+    for _ in range(4):
+        await home.later(DAY_NS)
+    assert all(file.exists() for file in kept)
+    assert len(home.files) == 4
+
+
+@pytest.mark.parametrize("size_bytes", [0, 20, -1])
+async def test_an_empty_or_cut_file_is_no_backup(home: Home, size_bytes: int) -> None:
+    file = home.put(0)
+    file.write_bytes(file.read_bytes()[:size_bytes])
+    await home.later(MINUTE_NS)
+    assert home.last_ns == NOW_NS + MINUTE_NS
+
+
+async def test_a_name_does_not_date_a_backup(home: Home) -> None:
+    home.put(-3).replace(home.put(0))
+    await home.later(MINUTE_NS)
+    assert home.last_ns == NOW_NS + MINUTE_NS
+
+
+async def test_a_damaged_backup_takes_the_place_of_no_good_one(home: Home) -> None:
+    home.put(-2)
+    damage(home.put(-1))
+    await home.later()
+    assert home.days == [-2, 0]
+
+
+async def test_a_backup_is_read_once_until_it_changes(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    opened: list[str] = []
+
+    def reader(source: IO[bytes], **options: str) -> BackupReader:
+        opened.append(options.get("where", "header"))
+        return BackupReader(source, **options)
+
+    monkeypatch.setattr(backup_folder, "BackupReader", reader)
+    *_, newest = (home.put(day) for day in (-2, -1, 0))
+    for _ in range(3):
+        await home.later(MINUTE_NS)
+    assert opened == ["header", "header", "header", str(newest)]
+    os.truncate(newest, 0)
+    await home.later()
+    assert home.last_ns == NOW_NS + 3 * MINUTE_NS
+
+
+async def test_a_new_backup_is_read_back(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    @contextmanager
+    def damaging(file: Path, **options: Any) -> Iterator[IO[Any]]:
+        with whole_file(file, **options) as out:
+            yield out
+        damage(file)
+
+    monkeypatch.setattr(backup_folder, "whole_file", damaging)
+    assert "cannot be restored" in await home.later()
+    assert (home.files, home.last_ns) == ([], 0)
+
+
+async def test_the_record_goes_back_when_its_file_is_lost(home: Home) -> None:
+    await home.later()
+    await home.later(DAY_NS)
+    home.capacity = 0
+    home.files[1].unlink()
+    assert (await home.later()).startswith("no fresh backup")
+    assert home.last_ns == NOW_NS
+    home.files[0].unlink()
+    await home.later()
+    assert home.last_ns == 0
+
+
+async def test_backups_with_a_future_date_are_named_and_change_nothing(home: Home) -> None:
+    future = [home.put(20), home.put(21)]
+    for duration_ns in (0, DAY_NS, DAY_NS):
+        assert f"a date of the future: {future[0]} and 1 more" in await home.later(duration_ns)
+    assert (home.days, home.last_ns) == ([1, 2, 20, 21], NOW_NS + 2 * DAY_NS)
     for file in future:
         file.unlink()
-    await home.later()
-    assert home.backups.describe() == ""
+    assert await home.later() == ""
 
 
 async def test_a_clock_that_is_set_back_deletes_no_later_backup(home: Home) -> None:
     await home.later()
     await home.later(DAY_NS)
-    names = home.names
-    await home.later(-60 * 10**9)
-    assert (home.names, home.backups.describe()) == (names, "")
-    await home.later(-30 * DAY_NS)
-    assert home.names[1:] == names
+    assert await home.later(-MINUTE_NS) == ""
+    assert home.days == [0, 1]
+    await home.later(-3 * DAY_NS)
+    assert home.days == [-2, 0, 1]
 
 
-async def test_nothing_is_written_below_the_mount_point_of_a_missing_disk(tmp_path: Path) -> None:
-    place = tmp_path / "usb"
-    place.mkdir()
-    home = Home(tmp_path, place)
-    assert "is the other disk mounted?" in await home.later()
-    assert home.names == []
-    assert home.backups.describe().startswith(f"no fresh backup: {place}")
-    place.rmdir()
-    assert "no such file or directory" in await home.later()
-    home.backups.close()
-
-
-async def test_a_backup_without_a_majority_has_the_nodes_own_data(home: Home) -> None:
-    home.node.is_alone = True
-    assert await home.later() == ""
-    assert home.node.asked == [reading_pb2.CONSISTENCY_LINEARIZABLE, reading_pb2.CONSISTENCY_LOCAL]
-    assert len(home.names) == 1
-
-
-async def test_a_new_backup_is_read_back(home: Home) -> None:
-    home.node.chunks = home.node.chunks[:-1]
-    assert "cannot be restored" in await home.later()
-    assert (home.names, home.recorded) == ([], [])
-
-
-async def test_a_lasting_problem_and_its_end_are_each_reported_once(home: Home) -> None:
-    chunks, home.node.chunks = home.node.chunks, [b"rubbish"]
+async def test_a_sleeping_share_is_a_problem_only_when_the_last_backup_is_old(home: Home) -> None:
     await home.later()
-    assert home.node.said == []
-    home.node.verdict = DeliveryVerdict.FAILED
-    await home.later(600 * 10**9)
-    home.node.verdict = DeliveryVerdict.SENT
-    home.node.said.clear()
-    await home.later(600 * 10**9)
-    await home.later(600 * 10**9)
-    assert [name for name, _ in home.node.said] == ["phone", "tablet"]
-    assert home.node.said[0][1].startswith("There is no fresh backup: ")
-    home.node.said.clear()
-    home.node.chunks = chunks
-    await home.later(600 * 10**9)
-    await home.later(600 * 10**9)
-    assert home.node.said == [(name, "There is a fresh backup again.") for name in ("phone", "tablet")]
-
-
-async def test_what_a_power_cut_left_of_this_nodes_backups_is_deleted(home: Home) -> None:
-    others = [".holiday.jpg.0123abcd.partial", ".raftberry-pi-1-b-20270101T000000Z.backup.0123abcd.partial"]
-    for name in (*others, ".raftberry-pi-1-20270101T000000Z.backup.0123abcd.partial"):
-        (home.disk / name).write_bytes(b"half")
+    with home.asleep():
+        assert await home.later(MINUTE_NS) == ""
+        home.restart()
+        assert await home.later(DAY_NS - MINUTE_NS - 1) == ""
+        assert await home.later(1) == f"no fresh backup: {home.disk}: no such file or directory"
+        assert home.last_ns == NOW_NS
+        await record_backup(home.node, NOW_NS + DAY_NS, written_by="node-2")
+        assert await home.later(1)
+        await record_backup(home.node, NOW_NS + DAY_NS + 1)
+        assert await home.later() == ""
     assert await home.later() == ""
-    assert home.names == [*others, "raftberry-pi-1-20270115T080000Z.backup"]
+    assert home.days == [0, 1]
+
+
+@pytest.mark.parametrize("keep", [2, 3])
+async def test_a_stick_that_holds_exactly_the_kept_backups_gets_new_ones(home: Home, keep: int) -> None:
+    home.restart(keep=keep)
+    home.capacity = keep
+    for _ in range(5):
+        assert await home.later(DAY_NS) == ""
+    assert home.days == [3, 4, 5][-keep:]
+
+
+@pytest.mark.parametrize(("keep", "left"), [(1, [-1]), (2, [-1]), (3, [-2, -1])])
+async def test_a_disk_that_stays_full_costs_one_backup_at_most_and_never_the_last(
+    home: Home, keep: int, left: list[int]
+) -> None:
+    home.restart(keep=keep)
+    for day in range(-keep, 0):
+        home.put(day)
+    home.capacity = 0
+    for _ in range(3):
+        assert f"no fresh backup: {home.disk} is full" in await home.later(MINUTE_NS)
+    assert home.days == left
+
+
+async def test_no_good_backup_makes_space_while_the_newer_one_has_rotted(home: Home) -> None:
+    await home.later()
+    await home.later(DAY_NS)
+    damage(home.files[1])
+    home.capacity = 0
+    for duration_ns in (DAY_NS, MINUTE_NS):
+        assert "is full" in await home.later(duration_ns)
+    assert (home.days, home.last_ns) == ([0], NOW_NS)
+
+
+async def test_a_disk_that_other_cluster_ids_fill_is_said_to_hold_them(home: Home) -> None:
+    others = [home.put(day, OTHER_ID) for day in (-2, -1)]
+    home.capacity = 2
+    assert f"2 of other cluster ids, such as {others[1]}" in await home.later()
+    assert home.files == others
+
+
+async def test_nothing_is_written_below_the_mount_point_of_a_missing_disk(home: Home, tmp_path: Path) -> None:
+    home.disk = tmp_path / "usb"
+    home.disk.mkdir()
+    home.restart()
+    assert "is the other disk mounted?" in await home.later()
+    assert home.files == []
+
+
+def test_a_folder_on_the_systems_disk_is_refused_if_the_data_is_on_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_folder, "SYSTEM_ROOT", tmp_path)
+    assert "is on the system's disk" in folder_trouble(tmp_path, Path("/dev/shm"))
+
+
+async def test_a_backup_without_a_majority_is_written_and_recorded_later(home: Home) -> None:
+    with home.node.without_majority():
+        assert await home.later() == ""
+    assert (home.days, home.last_ns) == ([0], 0)
+    await home.later(MINUTE_NS)
+    assert (home.days, home.last_ns) == ([0], NOW_NS)
+
+
+async def test_what_a_power_cut_left_is_deleted_if_it_is_of_this_node_and_cluster(home: Home) -> None:
+    def leave(name: str, data: bytes = b"") -> Path:
+        file = home.disk / f".{name}.0123abcd.partial"
+        file.write_bytes(data)
+        return file
+
+    leave("raftberry-node-1-20260101T000000Z-00000000000000ff.backup")
+    leave("raftberry-node-1-20260101T000000Z.backup", backup_bytes(CLUSTER_ID, NOW_NS)[:-9])
+    others = {
+        leave("holiday.jpg"),
+        leave("raftberry-node-1-b-20260101T000000Z-00000000000000ff.backup"),
+        leave("raftberry-node-1-20260101T000000Z-0000000000000abc.backup"),
+        leave("raftberry-node-1-20260102T000000Z.backup", backup_bytes(OTHER_ID, NOW_NS)[:-9]),
+    }
+    assert await home.later() == ""
+    assert set(home.disk.glob(".*")) == others

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -36,8 +37,14 @@ def test_a_download_holds_what_the_command_writes_and_is_restored(tmp_path: Path
                 "a backup", lambda: (got := page.get("/api/v1/backup")).is_success and got.content
             )
             downloaded.write_bytes(whole)
+            sent = page.post("/api/v1/call/BackupService/GetBackups", json={}).json()
+            assert page.post("/api/v1/call/MaintenanceService/RecordBackup", json={}).json()["is_counted"]
             known = page.post("/api/v1/call/BackupService/GetBackups", json={}).json()
-            assert (known["last_unix_nano"] != "0", known["reminds"]) == (True, False)
+            assert (sent["last_unix_nano"], known["last_unix_nano"] != "0", known["reminds"]) == (
+                "0",
+                True,
+                False,
+            )
         assert node.command("backup", str(written)).returncode == 0
     assert records_of(downloaded) == records_of(written)
     restored = raftberry("restore", str(downloaded), "--data", str(tmp_path / "new"), "--name", "new")
@@ -56,5 +63,11 @@ def test_one_command_makes_the_folder_and_begins_backups_and_one_ends_them(tmp_p
         done = node.command("auto-backup", "on", str(folder), "--timeout", "60s")
         assert done.returncode == 0, done.stderr
         wait_for("a backup", lambda: list(folder.glob("*.backup")))
+        earlier = Path(disk, "raftberry-pi-20260101T000000Z.backup")
+        shutil.copy(Path(__file__).parent.parent / "data" / "backup-format-1.backup", earlier)
+        assert node.command("auto-backup", "on", disk, "--timeout", "60s").returncode == 0
+        wait_for(
+            "the other cluster's file is named", lambda: str(earlier) in node.command("auto-backup").stderr
+        )
         assert node.command("auto-backup", "off", "--timeout", "60s").returncode == 0
         assert '"folder": ""' in node.command("auto-backup", "-o", "json").stdout

@@ -10,11 +10,10 @@ from typing import Protocol
 
 from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
 from appliance.errors import ConditionFailed
-from appliance.node.recovery.last_backup import is_overdue
+from appliance.node.recovery.last_backup import is_overdue, last_backup
 from appliance.node.runtime import Node
 from appliance.state.settings.backups import BackupSchedule
 from appliance.state.settings.operations import set_backup_reminder, set_backup_schedule
-from appliance.times.clock import Clock
 from raftberry.v1 import backups_pb2, reading_pb2
 
 
@@ -28,6 +27,9 @@ class BackupDesk(Protocol):
     async def trouble(self, folder: str, *, deadline_ns: int) -> str:
         """Return why this node cannot write backups to a folder, or an empty string."""
 
+    def others(self) -> list[backups_pb2.OtherBackups]:
+        """Return the backups of other cluster ids in the folder that this node writes to."""
+
     def restart(self) -> None:
         """Follow the present schedule at once, and try a failed backup again."""
 
@@ -35,21 +37,22 @@ class BackupDesk(Protocol):
 class BackupService(Service):
     descriptor = backups_pb2.DESCRIPTOR.services_by_name["BackupService"]
 
-    def __init__(self, node: Node, desk: BackupDesk, clock: Clock) -> None:
+    def __init__(self, node: Node, desk: BackupDesk) -> None:
         self._node = node
         self._desk = desk
-        self._clock = clock
 
     async def GetBackups(
         self, request: backups_pb2.GetBackupsRequest, context: Context
     ) -> backups_pb2.GetBackupsResponse:
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
         settings = self._node.state.settings
+        last = last_backup(self._node)
         response = backups_pb2.GetBackupsResponse(
-            last_unix_nano=settings.last_backup.time_unix_nano,
-            last_written_by=settings.last_backup.written_by,
+            last_unix_nano=last.time_unix_nano,
+            last_written_by=last.written_by,
             reminds=settings.reminds_of_backups,
-            is_overdue=is_overdue(self._node, self._clock.wall_ns()),
+            is_overdue=is_overdue(self._node),
+            others=self._desk.others(),
         )
         if schedule := self._desk.configured or settings.backup_schedule:
             response.node = schedule.node

@@ -25,8 +25,9 @@ from appliance.api.calls import (
 )
 from appliance.api.visible_status import hide_unreadable
 from appliance.errors import ConditionFailed, InvalidArgument, NoLeader
-from appliance.model import Configuration, Member
-from appliance.node.recovery.last_backup import recorded_when_sent
+from appliance.model import Configuration, Member, hex_id
+from appliance.node.recovery.last_backup import is_of_the_future, record_backup
+from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode, StandbyNode
 from appliance.node.status.status import NodeStatus
 from appliance.state.membership import (
@@ -283,7 +284,21 @@ class MaintenanceService(Service):
     ) -> AsyncIterator[maintenance_pb2.BackupResponse]:
         backup = await self._node.backup(request.consistency, deadline_ns=deadline_ns(context))
         try:
-            async for data in recorded_when_sent(self._node, backup):
-                yield maintenance_pb2.BackupResponse(data=data)
+            async for pieces in backup:
+                for data in pieces:
+                    yield maintenance_pb2.BackupResponse(data=data)
         finally:
             await backup.aclose()
+
+    async def RecordBackup(
+        self, request: maintenance_pb2.RecordBackupRequest, context: Context
+    ) -> maintenance_pb2.RecordBackupResponse:
+        node = self._node
+        made_ns = request.time_unix_nano or node.cluster_clock.wall_ns()
+        is_counted = (
+            isinstance(node, Node)
+            and request.cluster_id in ("", hex_id(node.cluster_id))
+            and not is_of_the_future(made_ns, node.cluster_clock.wall_ns())
+            and await record_backup(node, made_ns)
+        )
+        return maintenance_pb2.RecordBackupResponse(is_counted=is_counted)

@@ -14,6 +14,7 @@ from appliance.cli.common import DurationType, connect, connection_options, give
 from appliance.cli.output import emit_one
 from appliance.client.credentials import UNIX_PREFIX
 from appliance.errors import RaftberryError
+from appliance.limits import MIB
 from appliance.rpc.methods import GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
 from appliance.times.text import Instant
 from appliance.util.units import Duration, format_duration
@@ -45,6 +46,12 @@ def auto_backup(endpoints: tuple[str, ...], timeout: Duration, output: str) -> N
         "reminder": state.reminds,
     }
     emit_one(row, output)
+    for other in state.others:
+        note(
+            f"the folder also has {other.count} of cluster {other.cluster_id} ({other.size_bytes / MIB:,.1f} MiB), "
+            f"the newest is {other.newest_file}. Backups from before a restore or a recovery, or of another cluster, "
+            "are kept until you delete them"
+        )
     if not state.node:
         note(
             "to have backups written, type `sudo raftberry auto-backup on FOLDER` on a node with a second disk"
@@ -72,8 +79,8 @@ def auto_backup(endpoints: tuple[str, ...], timeout: Duration, output: str) -> N
 def on(folder: Path, every_nano: Duration, keep: int, endpoints: tuple[str, ...], timeout: Duration) -> None:
     """Make FOLDER, and have this machine's node write backups there from now on.
 
-    FOLDER must be on another disk than the readings, below /media, /mnt or /srv. One node of a cluster writes these
-    backups: the one on which this command was typed last.
+    FOLDER must be on another disk than the readings and the system, below /media, /mnt or /srv. One node of a cluster
+    writes these backups: the one on which this command was typed last.
 
     \b
     Example: sudo raftberry auto-backup on /media/usb/raftberry

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections import Counter
 from collections.abc import Generator, Iterator
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO
@@ -20,14 +21,15 @@ from appliance.cli.output import emit_one
 from appliance.cli.questions import confirm, is_at_terminal
 from appliance.config.load import Config, load
 from appliance.errors import RaftberryError
+from appliance.host import container
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, machine_id
 from appliance.host.whole_file import whole_file
 from appliance.model import hex_id
-from appliance.node.recovery.backup_file import BackupReader
+from appliance.node.recovery.backup_file import BLOCK_BYTES_MAX, BackupReader
 from appliance.node.recovery.restoring import NewNode, Restored, is_occupied, opened_for_its_owner, restore
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
-from appliance.rpc.methods import BACKUP
+from appliance.rpc.methods import BACKUP, RECORD_BACKUP
 from appliance.security.keyring import Keyring
 from appliance.state.alarms.urls import shown
 from appliance.storage.spool_file import SPOOL_FILE
@@ -73,10 +75,18 @@ class _Received:
     type=click.Path(path_type=Path),
     help="Ask no node, and read this data directory: that of a stopped node, or of another machine's card.",
 )
+# The script of a container's host writes FILE itself. It has the bytes sent, and then gives them back for the check.
+@click.option("--for-host", type=click.Choice(["send", "check"]), hidden=True)
 @connection_options
 @output_option
 def backup_command(
-    file: Path, local: bool, data: Path | None, endpoints: tuple[str, ...], timeout: Duration, output: str
+    file: Path,
+    local: bool,
+    data: Path | None,
+    for_host: str | None,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
 ) -> None:
     """Write a backup of the whole cluster to FILE. The cluster keeps taking writes meanwhile.
 
@@ -90,11 +100,48 @@ def backup_command(
     consistency = reading_pb2.CONSISTENCY_LOCAL if local else reading_pb2.CONSISTENCY_LINEARIZABLE
     request = maintenance_pb2.BackupRequest(consistency=consistency)
     source = _of_directory(data) if data else _of_node(endpoints, timeout, request)
-    with closing(source), whole_file(file, is_secret=True) as kept:
+    if for_host == "check":
+        source = _of_standard_input()
+    with closing(source), _destination(file, for_host) as kept:
         received = _Received(source, kept)
         reader = BackupReader(received)
         tables = Counter(table for table, _, _ in reader.records())
+    if for_host == "send":
+        return
+    if not for_host and _ends_with_container(file):
+        note(
+            f"warning: {click.format_filename(file)} is in the container or its volume, and is deleted with them. "
+            "Copy it to the host with `docker cp`"
+        )
+    elif not data:
+        _record(endpoints, timeout, reader)
     _print_checked(reader, tables, output, file=click.format_filename(file), size_bytes=received.size_bytes)
+
+
+def _destination(file: Path, for_host: str | None) -> AbstractContextManager[IO[bytes]]:
+    if for_host == "send":
+        return nullcontext(sys.stdout.buffer)
+    return whole_file(Path(os.devnull) if for_host else file, is_secret=True)
+
+
+def _ends_with_container(file: Path) -> bool:
+    volume = container.volume()
+    if volume is None or not file.is_file():
+        return False
+    return file.resolve().is_relative_to(volume) or file.stat().st_dev == Path("/").stat().st_dev
+
+
+def _record(endpoints: tuple[str, ...], timeout: Duration, backup: BackupReader) -> None:
+    """Tell the cluster that the file is written. A failure costs only a needless reminder, so it is no error."""
+    request = maintenance_pb2.RecordBackupRequest(
+        cluster_id=hex_id(backup.header.cluster_id), time_unix_nano=backup.header.time_unix_nano
+    )
+    with suppress(RaftberryError), connect(endpoints, timeout) as connection:
+        connection.call(RECORD_BACKUP, request)
+
+
+def _of_standard_input() -> Generator[bytes, None, None]:
+    yield from iter(partial(sys.stdin.buffer.read, BLOCK_BYTES_MAX), b"")
 
 
 def _of_node(

@@ -42,14 +42,17 @@ class DirectNotes:
         self._sender = sender
         self._listeners: dict[str, _Listener] = {}
 
-    def tell(self, text: str, *, is_problem: bool, except_for: Container[str] = ()) -> None:
-        """Tell each target that wants problems of nodes, unless `except_for` has its name.
+    def tell(
+        self, text: str, *, is_problem: bool, except_for: Container[str] = (), to_all: bool = False
+    ) -> None:
+        """Tell each target that wants problems of nodes, or all with `to_all`, unless `except_for` has its name.
 
         A service that waits for heartbeats is left out: it would take the note for one.
         """
         for name, target in self._node.state.alarms.targets.items():
             is_heartbeat_service = target.heartbeat_ns and target.kind == "json"
-            if target.wants_node_problems and not is_heartbeat_service and name not in except_for:
+            is_wanted = to_all or target.wants_node_problems
+            if is_wanted and not is_heartbeat_service and name not in except_for:
                 listener = self._listeners.setdefault(name, _Listener())
                 listener.waiting = Message(target, note=text, is_problem=is_problem)
                 listener.is_ending = False

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -66,9 +65,6 @@ class NotificationDelivery:
 
         self._reached: dict[str, Reached] = {}
         """The deliveries to single recipients of the messages that still wait, by target."""
-
-        self._unfinished_notes: dict[str, Message] = {}
-        """The last note to each target that only some of its recipients got."""
 
         self._sending: dict[str, tuple[NotificationKey, ...]] = {}
         """Messages in the running request, by target."""
@@ -244,22 +240,6 @@ class NotificationDelivery:
         self._tested_ns = {
             one: at_ns for one, at_ns in self._tested_ns.items() if now_ns - at_ns < TEST_EVERY_NS
         } | {target: now_ns}
-
-    def tell(self, name: str, note: str, done: Callable[[Delivery], None]) -> None:
-        """Send a message that belongs to no alarm. Any node may send it. Raises NotFound.
-
-        If the caller repeats a note that failed, the recipients that it reached are left out.
-        """
-        message = Message(self._target(name), note=note)
-        earlier = self._unfinished_notes.pop(name, message)
-
-        def ended(delivery: Delivery) -> None:
-            if delivery.reached:
-                self._unfinished_notes[name] = replace(message, reached=delivery.reached)
-            done(delivery)
-
-        reached = earlier.reached if earlier.note == note else frozenset()
-        self._sender.send(replace(message, reached=reached), lambda: True, ended)
 
     def _target(self, name: str) -> Target:
         target = self._node.state.alarms.targets.get(name)

@@ -1,4 +1,7 @@
-"""Records the time of the newest backup in the replicated state, so that every node can remind the owner of it.
+"""The replicated record of the last backup, by which every node can remind the owner.
+
+The last backup is the newest complete file with this cluster's id that is not dated in the future. Only the writer of
+a file knows that it is complete, so the writer has it recorded: a node for its folder, a client by `RecordBackup`.
 
 Invariant: a backup never fails because it could not be recorded. Loop thread.
 """
@@ -7,12 +10,11 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import AsyncIterable, AsyncIterator, Iterable
 from typing import Final
 
 from appliance import features
 from appliance.errors import RaftberryError
-from appliance.node.standby import AnyNode
+from appliance.node.runtime import Node
 from appliance.state.settings.backups import LastBackup
 from appliance.state.settings.operations import set_last_backup
 from appliance.times.nanoseconds import SECOND_NS
@@ -22,13 +24,39 @@ log = logging.getLogger(__name__)
 RECORD_WITHIN_NS: Final = 5 * SECOND_NS
 REMIND_AFTER_NS: Final = 30 * 86_400 * SECOND_NS
 
+AHEAD_NS_MAX: Final = 300 * SECOND_NS
+"""The most by which a backup's date may lie ahead, as after a small correction of the clock."""
 
-async def record_backup(node: AnyNode, written_by: str = "", time_unix_nano: int | None = None) -> bool:
-    """Record a backup, by default one that a client has fetched now. Return whether it was recorded."""
+
+def is_of_the_future(made_unix_nano: int, now_unix_nano: int) -> bool:
+    return made_unix_nano > now_unix_nano + AHEAD_NS_MAX
+
+
+def last_backup(node: Node) -> LastBackup:
+    """Return the recorded backup if it counts. A restore and a recovery bring the record of an earlier id along."""
+    last = node.state.settings.last_backup
+    if last.cluster_id not in (0, node.cluster_id) or is_of_the_future(
+        last.time_unix_nano, node.cluster_clock.wall_ns()
+    ):
+        return LastBackup()
+    return last
+
+
+async def record_backup(node: Node, time_unix_nano: int, *, written_by: str = "") -> bool:
+    """Record a complete backup of this cluster, unless a newer one is known. Return False if that has failed.
+
+    A node's report replaces its own earlier one in any case, since files can be lost. It reports 0 if it has none.
+    """
+    known = last_backup(node)
+    has_ids = node.state.feature_level >= features.BACKUP_CLUSTER_IDS
+    last = LastBackup(time_unix_nano, written_by, node.cluster_id if has_ids else 0)
+    is_correction = bool(written_by) and written_by == known.written_by and last != known
+    if time_unix_nano <= known.time_unix_nano and not is_correction:
+        return True
     if not node.has_quorum():
         return False
     try:
-        operation = set_last_backup(LastBackup(time_unix_nano or node.wall_ns(), written_by))
+        operation = set_last_backup(last if time_unix_nano else LastBackup())
         await node.commit(operation, deadline_ns=time.monotonic_ns() + RECORD_WITHIN_NS)
     except RaftberryError as error:
         log.debug("the time of a backup was not recorded: %s", error)
@@ -36,19 +64,10 @@ async def record_backup(node: AnyNode, written_by: str = "", time_unix_nano: int
     return True
 
 
-async def recorded_when_sent(node: AnyNode, backup: AsyncIterable[Iterable[bytes]]) -> AsyncIterator[bytes]:
-    """Yield the pieces of a backup, and record it after the last one. The caller closes the backup."""
-    async for pieces in backup:
-        for piece in pieces:
-            yield piece
-    await record_backup(node)
-
-
-def is_overdue(node: AnyNode, now_unix_nano: int) -> bool:
-    """Return whether the owner shall be reminded of a backup. One that is dated far ahead has an unknown age."""
-    settings = node.state.settings
+def is_overdue(node: Node) -> bool:
+    """Return whether the owner shall be reminded of a backup."""
     return (
         node.state.feature_level >= features.BACKUP_SETTINGS
-        and settings.reminds_of_backups
-        and abs(now_unix_nano - settings.last_backup.time_unix_nano) > REMIND_AFTER_NS
+        and node.state.settings.reminds_of_backups
+        and node.cluster_clock.wall_ns() - last_backup(node).time_unix_nano > REMIND_AFTER_NS
     )

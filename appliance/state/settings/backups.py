@@ -51,9 +51,14 @@ class LastBackup:
     written_by: str = ""
     """The node that wrote it by itself. Empty if a client fetched it."""
 
+    cluster_id: int = 0
+    """The id in its file. 0 in a record from before features.BACKUP_CLUSTER_IDS."""
+
     @classmethod
     def of(cls, message: settings_pb2.LastBackup) -> LastBackup:
-        return cls(message.time_unix_nano, message.written_by)
+        return cls(message.time_unix_nano, message.written_by, message.cluster_id)
 
     def message(self) -> settings_pb2.LastBackup:
-        return settings_pb2.LastBackup(time_unix_nano=self.time_unix_nano, written_by=self.written_by)
+        return settings_pb2.LastBackup(
+            time_unix_nano=self.time_unix_nano, written_by=self.written_by, cluster_id=self.cluster_id
+        )

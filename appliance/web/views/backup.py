@@ -21,8 +21,6 @@ from appliance.errors import RaftberryError
 from appliance.host.streamed_response import StreamedResponse
 from appliance.limits import STREAM_STALL_S_MAX
 from appliance.node.reads.scan import RunningScan
-from appliance.node.recovery.last_backup import recorded_when_sent
-from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.web.logins.sessions import require_owner
 from raftberry.v1 import reading_pb2
@@ -43,17 +41,15 @@ async def get_backup(request: Request) -> Response:
         reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=time.monotonic_ns() + BARRIER_NS
     )
     return _BackupDownload(
-        node, backup, time.strftime("raftberry-%Y-%m-%d.backup"), lambda: require_owner(request, page_key)
+        backup, time.strftime("raftberry-%Y-%m-%d.backup"), lambda: require_owner(request, page_key)
     )
 
 
 class _BackupDownload(StreamedResponse):
-    def __init__(
-        self, node: AnyNode, backup: RunningScan[bytes], file_name: str, check_owner: Callable[[], object]
-    ) -> None:
+    def __init__(self, backup: RunningScan[bytes], file_name: str, check_owner: Callable[[], object]) -> None:
         headers = {"content-disposition": f'attachment; filename="{file_name}"', "cache-control": "no-store"}
-        pieces = recorded_when_sent(node, backup)
-        super().__init__(pieces, headers=headers, media_type="application/octet-stream")
+        body = (piece async for pieces in backup for piece in pieces)
+        super().__init__(body, headers=headers, media_type="application/octet-stream")
         self._backup = backup
         self._check_owner = check_owner
 

@@ -87,6 +87,15 @@ def test_the_records_about_backups_have_their_golden_bytes_and_none_by_default()
     assert table_with(*changes, *undone).records() == [golden[1]]
 
 
+def test_the_last_backup_with_its_cluster_id_has_its_golden_bytes() -> None:
+    last = LastBackup(5, "pi", 0x0102)
+    golden = [(b"l", b"\x01\x08\x05\x12\x02pi\x19\x02\x01\0\0\0\0\0\0")]
+    assert table_with(operations.set_last_backup(last)).records() == golden
+    loaded = SettingsTable()
+    loaded.load(golden)
+    assert loaded.last_backup == last
+
+
 def test_settings_and_their_deletion_survive_a_restart() -> None:
     node = Cluster()
     deletions = (

@@ -43,6 +43,9 @@ def backup(tour: Tour) -> None:
         with page.expect_download() as download:
             page.get_by_role("button", name="Download a backup").click()
         assert download.value.suggested_filename.endswith(".backup")
+        download.value.path()
+        tour.shoot(page, "settings-backup-saved")
+        press(page, "It is saved")
         expect(part(page, "Backup")).to_contain_text("Last backup:", timeout=30_000)
         restored = answer_of(
             "restore", str(download.value.path()), "--data", f"{folder}/data", "--name", "new"
