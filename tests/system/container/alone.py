@@ -155,20 +155,26 @@ def test_a_stalled_commit_fails_the_health_check_and_a_node_that_hangs_is_restar
     assert "22.5" in nas.sh("raftberry", "latest")
 
 
-def test_a_backup_is_restored_at_a_terminal_and_in_a_container_of_its_own(on: Make) -> None:
+def test_the_hosts_backup_is_restored_at_a_terminal_and_in_a_container_of_its_own(
+    on: Make, tmp_path: Path
+) -> None:
     nas, pc = on("nas"), on("pc")
     nas.create()
     nas.await_log()
     nas.sh("raftberry", "write", "kitchen", "temperature", "21.5")
-    nas.sh("raftberry", "backup", "home.backup")
+    nas.on_host(tmp_path, "backup", "home.backup")
+    assert json.loads(nas.on_host(tmp_path, "auto-backup", "-o", "json"))["last"]
+    nas.on_host(tmp_path, "export", "home.csv")
+    nas.on_host(tmp_path, "import", "home.csv", "--prefix", "copied-")
+    assert "copied-kitchen" in nas.sh("raftberry", "latest")
+    assert not list(nas.volume.glob("home.*"))
     nas.sh("raftberry", "write", "kitchen", "temperature", "30")
-    assert LINK.search(nas.at_terminal("raftberry", "restore", "home.backup"))
+    assert LINK.search(nas.on_host(tmp_path, "restore", "home.backup", answer="y"))
     assert "21.5" in nas.sh("raftberry", "latest")
     nas.stop()
     assert "cluster_id" in nas.once("recover", "--force-new-cluster", "--yes", "-o", "json")
 
-    (nas.volume / "home.backup").rename(pc.volume / "home.backup")
-    pc.once("restore", "home.backup")
+    pc.once("restore", "/home.backup", options=("--volume", f"{tmp_path}/home.backup:/home.backup"))
     for container in (nas, pc):
         container.create(AS_IN_COMPOSE)
         assert LINK.search(container.await_log())

@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from tests.system.machines import wait_until
 
 IMAGE: Final = "localhost/raftberry"
+SCRIPT: Final = Path(__file__).resolve().parents[3] / "packaging/container/raftberry"
 ON_HOST_NETWORK: Final = ("--network", "host")
 AS_IN_COMPOSE: Final = (*ON_HOST_NETWORK, "--cap-add", "NET_ADMIN,NET_RAW")
 LOGIN_ADVICE: Final = "prints a link that logs a browser in"
@@ -66,10 +69,35 @@ class Container:
         """Run a command as `docker exec -it` does, and answer its question."""
         return self.podman("exec", "-it", self.name, *command, typed=f"{answer}\n")
 
-    def once(self, *words: str) -> str:
+    def on_host(self, folder: Path, *words: str, answer: str | None = None) -> str:
+        """Type `raftberry WORDS` in a folder of the host, which has the script. With an answer, at a terminal."""
+        # The script takes `docker` if there is one, and knows the container only as raftberry.
+        with TemporaryDirectory() as tools:
+            engine = Path(tools, "docker")
+            engine.write_text(f'#!/bin/sh\nmode=$2; shift 3\nexec podman exec "$mode" {self.name} "$@"\n')
+            engine.chmod(0o755)
+            command = [str(SCRIPT), *words]
+            if answer is not None:
+                command = ["script", "--quiet", "--return", "--command", shlex.join(command), os.devnull]
+            done = subprocess.run(
+                command,
+                cwd=folder,
+                env=os.environ | {"PATH": f"{tools}:{os.environ['PATH']}"},
+                input=f"{answer or ''}\n",
+                capture_output=True,
+                text=True,
+                timeout=600,
+                check=False,
+            )
+        assert done.returncode == 0, f"{words}: {done.returncode}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def once(self, *words: str, options: Sequence[str] = ()) -> str:
         """Run `raftberry WORDS` in a container of its own, as `docker compose run` does."""
         volume = ("--volume", f"{self.volume}:/data")
-        return self.podman("run", "--rm", *ON_HOST_NETWORK, *volume, IMAGE, *words, with_errors=True)
+        return self.podman(
+            "run", "--rm", *ON_HOST_NETWORK, *volume, *options, IMAGE, *words, with_errors=True
+        )
 
     def is_healthy(self) -> bool:
         """Run the image's health check."""

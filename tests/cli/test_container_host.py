@@ -1,0 +1,142 @@
+"""The script for a container's host, with the real commands behind a stand-in for `docker`."""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+import click
+import pytest
+
+from appliance.cli.main import cli
+from appliance.host import container
+from tests.cli.conftest import Raftberry
+from tests.cli.served_node import ServedNode
+
+SCRIPT: Final = Path(__file__).resolve().parents[2] / "packaging/container/raftberry"
+
+ENGINE: Final = """#!/bin/sh
+shift 3
+printf '%s\\n' "$*" >>"$RAFTBERRY_VOLUME/../calls"
+cd "$RAFTBERRY_VOLUME" && exec "$@"
+"""
+"""`docker exec -i raftberry`. Its commands run in the volume, so they find no relative path of the host."""
+
+
+class Host:
+    def __init__(self, root: Path, node: ServedNode) -> None:
+        self.home, self.volume, self._tools = (root / name for name in ("home", "volume", "bin"))
+        for folder in (self.home, self.volume, self._tools):
+            folder.mkdir()
+        self.install("docker", ENGINE)
+        self._calls = root / "calls"
+        self._environment = {
+            "PATH": f"{self._tools}:{Path(sys.executable).parent}:{os.defpath}",
+            "RAFTBERRY_ENDPOINTS": node.address,
+            container.VOLUME_VARIABLE: str(self.volume),
+        }
+
+    def install(self, name: str, script: str) -> None:
+        (self._tools / name).write_text(script)
+        (self._tools / name).chmod(0o755)
+
+    def type(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [SCRIPT, *words],
+            cwd=self.home,
+            env=self._environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            umask=0o022,
+            check=False,
+        )
+
+    @property
+    def calls(self) -> list[str]:
+        return self._calls.read_text().splitlines()
+
+
+@pytest.fixture
+def host(tmp_path: Path, node: ServedNode) -> Host:
+    node.store("kitchen", "temperature", {10**18: 21.5})
+    return Host(tmp_path, node)
+
+
+def last_backup_ns(node: ServedNode) -> int:
+    return node.node.state.settings.last_backup.time_unix_nano
+
+
+@pytest.mark.slow
+def test_a_backup_is_written_to_the_host_counts_and_is_restored_from_there(
+    host: Host, node: ServedNode
+) -> None:
+    done = host.type("backup", "-o", "json", "my home.backup")
+    file = host.home / "my home.backup"
+    assert (done.returncode, done.stderr) == (0, "")
+    shown = json.loads(done.stdout)
+    assert (shown["file"], shown["size_bytes"]) == (file.name, file.stat().st_size)
+    assert (list(host.home.iterdir()), list(host.volume.iterdir())) == ([file], [])
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+    assert last_backup_ns(node)
+
+    restored = host.type("restore", "--data", "new", "--name", "nas", file.name)
+    assert "readings: 1" in restored.stdout, restored.stderr
+    assert not Path(host.calls[-1].removeprefix("rm -rf ")).exists()
+
+
+@pytest.mark.slow
+def test_an_export_is_written_to_the_host_and_imported_from_there(host: Host, node: ServedNode) -> None:
+    assert host.type("export", "--sensor", "kitchen", "cellar.csv", "--metric", "temperature").returncode == 0
+    assert stat.S_IMODE((host.home / "cellar.csv").stat().st_mode) == 0o644
+    done = host.type("import", "--metric", "humidity", "cellar.csv")
+    assert done.returncode == 0, done.stderr
+    assert node.series["cellar", "humidity"] == {10**18: 21.5}
+    assert list(host.volume.iterdir()) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("words", "broken", "status"),
+    [(("backup",), "cat", 1), (("backup",), "sync", 1), (("export", "--sensor", "none"), "", 4)],
+)
+def test_a_failure_on_either_side_leaves_the_old_file_and_records_nothing(
+    host: Host, node: ServedNode, words: tuple[str, ...], broken: str, status: int
+) -> None:
+    if broken:
+        host.install(broken, "#!/bin/sh\nexit 1")
+    (host.home / "file").write_text("old")
+    assert host.type(*words, "file").returncode == status
+    assert [file.read_text() for file in host.home.iterdir()] == ["old"]
+    assert not last_backup_ns(node)
+
+
+@pytest.mark.parametrize("name", ["backup", "export", "import", "restore"])
+def test_no_value_of_an_option_is_taken_for_a_file(host: Host, raftberry: Raftberry, name: str) -> None:
+    (host.volume / "help").write_text(raftberry(name, "--help").out)
+    host.install("raftberry", '#!/bin/sh\n[ "$2" != --help ] || cat help')
+    (host.home / "value").touch()
+    command = cli.get_command(click.Context(cli), name)
+    assert command is not None
+    words = [
+        word
+        for option in command.params
+        if isinstance(option, click.Option) and not option.hidden
+        for spelling in option.opts
+        for word in ([spelling] if option.is_flag else [spelling, "value"])
+    ]
+    assert host.type(name, *words, "/only/in/the/container").returncode == 0
+    assert host.calls[1:] == [" ".join(["raftberry", name, *words, "/only/in/the/container"])]
+
+
+def test_a_backup_into_the_volume_gets_a_warning_and_does_not_count(
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(container.VOLUME_VARIABLE, str(tmp_path))
+    result = raftberry("backup", str(tmp_path / "home.backup"))
+    assert (result.status, "is deleted with them" in result.err, last_backup_ns(node)) == (0, True, 0)
