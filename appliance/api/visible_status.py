@@ -38,6 +38,7 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "not_connected",
         "peer_refused",
         "quarantined",
+        "quota_reached",
         "removed",
         "retention_held",
         "shared_address",

@@ -1,7 +1,8 @@
 """Free space for this node: the quota of journal and store, and the free space of the disk.
 
 Invariant: writes that need space are refused long before the disk is full, and accepted again when there is space.
-Deletes, elections and retention continue. Loop thread.
+Deletes, elections and retention continue. With `drop_oldest`, a full store keeps its size instead, and only a lower
+`storage.size_max` shrinks it. Loop thread.
 """
 
 from __future__ import annotations
@@ -11,15 +12,17 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from appliance.limits import MIB
-from appliance.node.disk_quota import QUOTA_BYTES_MAX
 from appliance.node.disk_space import DiskSpace
+from appliance.node.kept_size import KeptSize
 from appliance.node.options import DROP_OLDEST, WRITE_LIMIT_PERCENT, NodeOptions
 from appliance.state.broker.table import grows
-from appliance.tsdb.compaction.oldest_readings import Oldest
 from raftberry.internal.v1 import command_pb2
 
 DROP_AT_PERCENT: Final = 80
 """Part of the quota at which `drop_oldest` starts. It is below the limit at which writes are refused."""
+
+KEPT_MIN_PART: Final = 16
+"""The fraction of `disk_free_bytes_min` to which any store may grow. An empty one would otherwise keep no reading."""
 
 LOG_PART: Final = 8
 LOG_SLACK_PART: Final = 32
@@ -54,59 +57,132 @@ def needs_space(operation: command_pb2.Operation) -> bool:
 
 
 class Space:
-    def __init__(self, options: Callable[[], NodeOptions]) -> None:
+    def __init__(self, options: Callable[[], NodeOptions], kept: KeptSize) -> None:
         """Watch the space. options: returns the present options, which an operator may change while the node runs."""
         self._options = options
+        self.kept = kept
         self.store_bytes = 0
         """Size without the pages that can be reused. The size of the journal excludes them too."""
 
         self.journal_bytes = 0
-        self.disk = DiskSpace(options)
-        self.others_excess_bytes = 0
-        """The most that another voter asks to be dropped for its disk, as far as the leader knows. 0 on followers."""
-
+        self.disk = DiskSpace(options, self.high_watermark_bytes)
         self.disk_quotas_bytes: Collection[int] = ()
         """The quotas that the disks of the other members allow, as far as the leader knows them. Empty on followers."""
 
         self.log_can_shrink = False
         """True if a checkpoint will allow the log to be trimmed. This happens before readings are dropped."""
 
-        self.waits_for_compaction = False
-        """True while the store may hold dropped readings. The used space is known after they are compacted."""
-
         self.holds_deleted_readings = False
         """True from a deletion of readings until its space is known."""
 
-        self._waits_for_checkpoint = False
-        self._obstacle = ""
-        """Reason why no readings are dropped although space is needed."""
+        self.bytes_to_drop = 0
+        """On a leader with `drop_oldest`, the most that a voter has to give up, by a measurement that is current."""
 
-        self.freed_bytes = 0
-        """Bytes that the last checkpoint after a drop of readings freed."""
+        self.obstacle = ""
+        """Reason why no readings are dropped although space is needed."""
 
     @property
     def used_bytes(self) -> int:
         return self.store_bytes + self.journal_bytes
 
     @property
+    def drops(self) -> bool:
+        return self._options().when_full == DROP_OLDEST
+
+    @property
+    def _quotas_bytes(self) -> tuple[int, ...]:
+        """The configured quota, or else those that the disks of the voters allow."""
+        options = self._options()
+        return options.store_bytes_max, *(self.disk_quotas_bytes if options.is_quota_of_disk else ())
+
+    @property
     def quota_bytes(self) -> int:
         """Return the configured quota, or else the one that all disks of the cluster allow.
 
-        A disk whose quota is below the size of the store does not count, not even this node's own. Its node must not
-        make the others refuse, nor drop their history when it leads. A store that fits no disk is full, unless
-        `drop_oldest` would then cut it down. There the disk's free space is the limit.
+        A disk that is too small for the store must not make the cluster refuse. With `drop_oldest` the quota is
+        therefore never less than the kept size needs. Otherwise such a disk does not count, unless all are too small.
         """
-        options = self._options()
-        if not options.is_quota_of_disk:
-            return options.store_bytes_max
-        quotas = (options.store_bytes_max, *self.disk_quotas_bytes)
-        largest = QUOTA_BYTES_MAX if options.when_full == DROP_OLDEST else max(quotas)
-        return min((quota for quota in quotas if quota >= self.used_bytes), default=largest)
+        quotas = self._quotas_bytes
+        if self.drops and self._options().is_quota_of_disk:
+            return max(min(quotas), (self.kept.size_bytes + self.journal_bytes) * 100 // DROP_AT_PERCENT)
+        return min((quota for quota in quotas if quota >= self.used_bytes), default=max(quotas))
+
+    # drop_oldest -----------------------------------------------------------------------------------------
+
+    def _quota_limit_bytes(self) -> int:
+        """Return the size at which the store is at its quota."""
+        quota_bytes = min(self._quotas_bytes)
+        # The log counts at its usual size, so that its ups and downs cost no readings.
+        log_bytes = min(
+            self._options().watch_keep_bytes, quota_bytes // LOG_PART + quota_bytes // LOG_SLACK_PART
+        )
+        return DROP_AT_PERCENT * quota_bytes // 100 - log_bytes
+
+    def _full_bytes(self) -> int:
+        """Return the size at which the store is full: at its quota, or at `disk_free_bytes_min`."""
+        if (disk_bytes := self.disk.store_bytes_max) is None:
+            return self._quota_limit_bytes()
+        return min(
+            self._quota_limit_bytes(), max(disk_bytes, self._options().disk_free_bytes_min // KEPT_MIN_PART)
+        )
+
+    def high_watermark_bytes(self) -> int:
+        """Return the size above which the oldest readings are dropped."""
+        return max(self._full_bytes(), self.kept.size_bytes)
+
+    def update_kept_size(self) -> None:
+        """Keep what fits now, and decide whether new entries must displace old readings."""
+        full_bytes = self._full_bytes()
+        # Below the floor no drop helps, so what the other nodes accept meanwhile is kept, also when space returns.
+        self.kept.is_charging = self.drops and self.store_bytes >= full_bytes and not self.disk.is_below_floor
+        if self.disk.free_bytes is not None:
+            self.kept.keep(min(self.store_bytes, full_bytes))
+
+    @property
+    def excess_bytes(self) -> int:
+        """The bytes by which the store has grown although it is full. Any voter may ask for their drop."""
+        is_asking = self.drops and not self.disk.is_below_floor
+        return max(self.store_bytes - self.high_watermark_bytes(), 0) if is_asking else 0
+
+    @property
+    def own_excess_bytes(self) -> int:
+        """The excess, or more if `storage.size_max` was lowered. Only the leader's setting shrinks the store."""
+        if self.drops and not self._options().is_quota_of_disk:
+            return max(self.excess_bytes, self.store_bytes - self._quota_limit_bytes())
+        return self.excess_bytes
+
+    @property
+    def is_drop_urgent(self) -> bool:
+        """Whether the log would fill the quota before the next regular checkpoint removes the dropped readings."""
+        reserve_bytes = (WRITE_LIMIT_PERCENT - DROP_AT_PERCENT) * self.quota_bytes // 100
+        return self.own_excess_bytes + self.log_slack_bytes() >= reserve_bytes
+
+    def quota_problem(self) -> str:
+        """Return the problem of a store that `drop_oldest` holds at its quota, or an empty text."""
+        # A store that keeps its size hovers around the limit. The problem begins a little earlier, so it does not flap.
+        is_near = self.store_bytes + self.log_slack_bytes() >= self._quota_limit_bytes()
+        if not (self.drops and is_near) or self.is_quota_full:
+            return ""
+        return (
+            f"the store is {100 * self.used_bytes // self.quota_bytes}% full: from {DROP_AT_PERCENT}% on, "
+            "new readings replace the oldest on all nodes; to keep more, raise storage.size_max"
+        )
+
+    def low_disk_problem(self) -> str:
+        """Return the problem of a disk that takes writes only because of `drop_oldest`, or an empty text."""
+        bytes_max = self.disk.store_bytes_max
+        if not self.drops or bytes_max is None or self.store_bytes <= bytes_max or self.disk.is_full:
+            return ""
+        return (
+            f"readings and other files leave only {(self.disk.free_bytes or 0) // MIB} MiB of the disk free: "
+            "remove some; while a voter's disk is so full, new readings replace the oldest on all nodes"
+        )
+
+    # refusals --------------------------------------------------------------------------------------------
 
     def capacity_bytes(self) -> int:
         """Return how much the store may grow before writes are refused or readings dropped."""
-        options = self._options()
-        percent = DROP_AT_PERCENT if options.when_full == DROP_OLDEST else WRITE_LIMIT_PERCENT
+        percent = DROP_AT_PERCENT if self.drops else WRITE_LIMIT_PERCENT
         capacity = percent * self.quota_bytes // 100 - self.used_bytes
         if (bytes_max := self.disk.store_bytes_max) is not None:
             capacity = min(capacity, bytes_max - self.disk.pages.used_bytes)
@@ -123,8 +199,8 @@ class Space:
         percent = 100 * self.used_bytes // self.quota_bytes
         if self.is_quota_full:
             what = "delete series, or set storage.when_full = drop_oldest"
-            if options.when_full == DROP_OLDEST:
-                what = self._obstacle or _DROPPING
+            if self.drops:
+                what = self.obstacle or _DROPPING
             if self.log_can_shrink:
                 what = "a checkpoint is making room in the log, retry later"
             return (
@@ -142,16 +218,6 @@ class Space:
             )
         return ""
 
-    def low_disk_problem(self) -> str:
-        """Return the problem of a disk that takes writes only because of `drop_oldest`, or an empty text."""
-        if not self.disk.is_low or self.disk.is_full:
-            return ""
-        free_mib = (self.disk.free_bytes or 0) // MIB
-        return (
-            f"other files leave only {free_mib} MiB of the disk free: remove some; "
-            "while a voter's disk is so full, new readings replace the oldest on all nodes"
-        )
-
     @property
     def may_free_soon(self) -> bool:
         """Whether a drop, a checkpoint or the end of a reader may soon end the refusal."""
@@ -159,31 +225,23 @@ class Space:
             return False
         if self.disk.waits_for_reader:
             return True
-        return self.holds_deleted_readings or self.log_can_shrink or (self.has_excess and not self._obstacle)
+        return (
+            self.holds_deleted_readings
+            or self.log_can_shrink
+            or (self.own_excess_bytes > 0 and not self.obstacle)
+        )
 
     def _remedy_for_disk(self) -> str:
         if self.disk.waits_for_reader:
             return "and a backup or a snapshot holds the space of deleted readings, retry later"
-        if self._options().when_full == DROP_OLDEST and self.disk.excess_bytes:
-            return f"remove other files; {self._obstacle}" if self._obstacle else f"and {_DROPPING}"
+        if self.excess_bytes:
+            return f"remove other files; {self.obstacle}" if self.obstacle else f"and {_DROPPING}"
         what = "remove other files"
         if self.disk.can_delete_help:
             if self.holds_deleted_readings:
                 return "and the space of deleted readings is being freed, retry later"
             what += " or delete series"
         return f"and {math.ceil(self.disk.missing_bytes / MIB)} MiB must be freed: {what}"
-
-    def wants_less(self) -> bool:
-        """Return whether to drop the oldest readings now."""
-        is_size_known = not (self._waits_for_checkpoint or self.log_can_shrink or self.waits_for_compaction)
-        return is_size_known and self.has_excess
-
-    @property
-    def has_excess(self) -> bool:
-        """Whether `drop_oldest` is on, and the store is too large for the quota or for a voter's disk."""
-        if self._options().when_full != DROP_OLDEST:
-            return False
-        return self.is_tight or self.disk.excess_bytes > 0 or self.others_excess_bytes > 0
 
     @property
     def is_quota_full(self) -> bool:
@@ -193,10 +251,15 @@ class Space:
     def is_tight(self) -> bool:
         return 100 * self.used_bytes >= DROP_AT_PERCENT * self.quota_bytes
 
+    @property
+    def must_give_up_log(self) -> bool:
+        """Whether only the log fills the quota, as for a slow follower. `drop_oldest` drops no readings for that."""
+        return self.drops and self.is_quota_full and not self.own_excess_bytes
+
     def log_bytes_kept(self) -> int:
         """Return how much log to keep after a checkpoint, for watches and followers."""
         options = self._options()
-        keep = options.watch_keep_bytes
+        keep = 0 if self.must_give_up_log else options.watch_keep_bytes
         # The store cannot use pages that the journal has once had, so the log must stay short from the beginning.
         if (bytes_max := self.disk.store_bytes_max) is not None:
             share_bytes = max(bytes_max, self.disk.pages.file_bytes) // LOG_PART
@@ -209,45 +272,6 @@ class Space:
 
     def segment_bytes_max(self) -> int | None:
         """Return the size of segments above which all of them are compacted. None: no limit."""
-        if self.disk.excess_bytes or self.disk.is_full:
+        if self.excess_bytes or self.disk.is_full:
             return min(self.log_slack_bytes(), self.disk.pages.file_bytes // LOG_SLACK_PART)
         return self.log_slack_bytes() if self.is_tight else None
-
-    def dropped(self) -> None:
-        """Wait for the checkpoint that removes the dropped readings. Only then is the used space known."""
-        self._waits_for_checkpoint = True
-        self._obstacle = ""
-
-    def weigh(self, oldest: Oldest, key_bytes: int) -> bool:
-        """Return whether dropping all readings that may be dropped would free enough space.
-
-        If not, none are dropped, and `refusal` says why. The next checkpoint is waited for in this case too, because
-        it frees the space of deleted data. key_bytes: size of the keys and their values.
-        """
-        droppable_bytes = oldest.droppable_bytes
-        waiting_bytes = oldest.waiting_bytes
-        if oldest.drops and self._reaches_mark(droppable_bytes, waiting_bytes + key_bytes):
-            return True
-        if waiting_bytes and self._reaches_mark(droppable_bytes + waiting_bytes, key_bytes):
-            self._obstacle = "no reading may be dropped before it is rolled up"
-        else:
-            self._obstacle = (
-                f"dropping readings cannot make room enough, keys have {key_bytes} bytes: delete some"
-            )
-        self._waits_for_checkpoint = True
-        return False
-
-    def _reaches_mark(self, droppable_bytes: int, kept_bytes: int) -> bool:
-        """Return whether enough would be freed. Pages and indexes count in proportion to their content."""
-        quota_excess_bytes = self.used_bytes - DROP_AT_PERCENT * self.quota_bytes // 100
-        excess_bytes = max(quota_excess_bytes, self.disk.excess_bytes, self.others_excess_bytes)
-        content_bytes = max(droppable_bytes + kept_bytes, 1)
-        return excess_bytes <= self.store_bytes * droppable_bytes // content_bytes
-
-    @property
-    def needs_checkpoint(self) -> bool:
-        return self._waits_for_checkpoint
-
-    def checkpointed(self, freed_bytes: int) -> None:
-        self._waits_for_checkpoint = False
-        self.freed_bytes = freed_bytes

@@ -98,11 +98,6 @@ class CheckpointWork:
         self.is_encoded = False
         """True once `batches` has yielded the last one."""
 
-    @property
-    def purged_bytes(self) -> int:
-        """Bytes of blocks that were removed because their readings were dropped. Known when the batch is made."""
-        return self._series.purged_bytes
-
     def capture_some(self) -> bool:
         """Capture another slice. Return True when everything is captured and the batch may be made."""
         return self._series.capture_some() and self._producers.capture_some() and self._alarms.capture_some()

@@ -9,9 +9,9 @@ import pytest
 from appliance.limits import GIB
 from appliance.node.disk_quota import quota_of_disk
 from appliance.node.options import DROP_OLDEST, NodeOptions
-from appliance.node.space import Space
 from appliance.storage.store import StorePages
 from tests.node.harness import cluster
+from tests.node.test_disk_space import space_of
 
 DEFAULT = NodeOptions(store_bytes_max=30 * GIB, is_quota_of_disk=True, disk_quota_bytes=30 * GIB)
 
@@ -24,29 +24,27 @@ def test_the_default_is_half_of_the_disk_within_bounds(disk: int | None, quota: 
 
 
 def test_the_smallest_disk_sets_the_default_and_not_a_configured_quota() -> None:
-    options = DEFAULT
-    space = Space(lambda: options)
+    space = space_of(DEFAULT)
     assert space.quota_bytes == 30 * GIB
-    space.disk_quotas_bytes = [40 * GIB, 14 * GIB]
-    assert space.quota_bytes == 14 * GIB
-    options = replace(DEFAULT, is_quota_of_disk=False)
-    assert space.quota_bytes == 30 * GIB
+    configured = space_of(replace(DEFAULT, is_quota_of_disk=False))
+    space.disk_quotas_bytes = configured.disk_quotas_bytes = [40 * GIB, 14 * GIB]
+    assert (space.quota_bytes, configured.quota_bytes) == (14 * GIB, 30 * GIB)
 
 
 @pytest.mark.parametrize(("own", "other"), [(30, 14), (14, 30), (14, 14)])
-def test_a_disk_that_is_too_small_for_the_store_sets_no_quota(own: int, other: int) -> None:
-    space = Space(lambda: replace(DEFAULT, when_full=DROP_OLDEST, store_bytes_max=own * GIB))
+@pytest.mark.parametrize("size", [12, 13, 14, 20])
+def test_a_smaller_disk_makes_drop_oldest_neither_drop_nor_refuse(own: int, other: int, size: int) -> None:
+    space = space_of(replace(DEFAULT, when_full=DROP_OLDEST, store_bytes_max=own * GIB), size * GIB)
     space.disk_quotas_bytes = [other * GIB]
-    space.store_bytes = 14 * GIB
-    assert space.wants_less()
-    space.store_bytes += 1
-    assert not space.wants_less()
-    assert space.refusal() == ""
+    assert (space.own_excess_bytes, space.refusal()) == (0, "")
+    assert "new readings replace the oldest" in space.quota_problem()
+    space.store_bytes += 7
+    assert space.own_excess_bytes == 7
 
 
 @pytest.mark.parametrize(("other", "quota"), [(9, 14), (14, 14), (15, 15)])
 def test_a_store_that_fits_no_disk_is_full(other: int, quota: int) -> None:
-    space = Space(lambda: replace(DEFAULT, store_bytes_max=14 * GIB))
+    space = space_of(replace(DEFAULT, store_bytes_max=14 * GIB))
     space.disk_quotas_bytes = [other * GIB]
     space.store_bytes = 16 * GIB
     assert space.quota_bytes == quota * GIB
@@ -54,7 +52,7 @@ def test_a_store_that_fits_no_disk_is_full(other: int, quota: int) -> None:
 
 
 def test_room_ends_at_the_quota_or_where_the_disk_is_full() -> None:
-    space = Space(lambda: replace(DEFAULT, store_bytes_max=100 * GIB))
+    space = space_of(replace(DEFAULT, store_bytes_max=100 * GIB))
     space.store_bytes = 80 * GIB
     assert space.capacity_bytes() == 5 * GIB
     pages = StorePages(80 * GIB, 80 * GIB, 0)

@@ -28,7 +28,7 @@ from appliance.state import KeyRecord, StateMachine
 from appliance.state.operations import delete_key, delete_series, encode_columns, write_readings
 from appliance.state.retention.policies import Policy, set_policy
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.tsdb.compaction.oldest_readings import Oldest
+from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series import stats
 from appliance.tsdb.series import table as series_table
@@ -262,7 +262,7 @@ def test_retention_drops_a_few_series_per_entry(by: str, monkeypatch: pytest.Mon
             leader.core.submit(policy, made.clock.now_ns + 10**10, lambda _: None)
         else:
             keeper = leader.core.housekeeping.retention
-            keeper._drop(Oldest(now, [(f"s{number:04}", "m", now) for number in range(100)], 0, 1, 0))
+            keeper._evict([Drop(f"s{number:04}", "m", now) for number in range(100)])
         made.run_for(5_000)
         assert sum(drops) == 100
         assert max(drops) <= retention.DROPS_PER_ENTRY

@@ -41,6 +41,8 @@ class Telling:
 TOLD: Final[Mapping[str, Telling]] = {
     "address_conflict": Telling("no other machine answers for the shared address any more"),
     "retention_held": Telling("retention is no longer held", by_leader=True),
+    "disk_low": Telling("its disk is no longer low on space"),
+    "quota_reached": Telling("its store is no longer near its quota"),
     "spool_damaged": Telling("its spool no longer reports damage"),
     "spool_failed": Telling("its spool works again"),
     "spool_full": Telling("its spool has space again"),

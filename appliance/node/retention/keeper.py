@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from enum import Enum, auto
 from typing import Final
 
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Verdict
 from appliance.names.roll_ups import format_width
 from appliance.node.parts import NodeParts
+from appliance.node.retention.eviction import Eviction
 from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.node.retention.roll_ups import RollUpJob, RollUpPhase, compute, prepare
@@ -27,9 +27,8 @@ from appliance.node.space import Space
 from appliance.state import Applied
 from appliance.state.retention.policies import Policy, drop_readings, mark_roll_ups
 from appliance.state.retention.zones import set_zone
-from appliance.times.retry_delay import RetryDelay
 from appliance.times.text import format_time
-from appliance.tsdb.compaction.oldest_readings import Drop, Oldest, Survey, choose_oldest
+from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
 from appliance.tsdb.series.row import Series
 from raftberry.internal.v1 import command_pb2
@@ -50,34 +49,7 @@ STEPS: Final = 64
 ROLL_UP_DELAY_NS: Final = 60_000_000_000
 """Delay between the end of a window and its roll-up. Later readings cause the window to be computed again."""
 
-FREED_PER_STEP: Final = 0.05
-"""Part of a full store's bytes that `drop_oldest` frees in one step."""
-
-FREED_MAX: Final = 0.25
-"""Largest part that one step frees for a disk."""
-
-FREED_MIN: Final = FREED_PER_STEP / 10
-"""Least part that a successful round frees."""
-
-PAUSE_NS_MIN: Final = 1_000_000_000
-PAUSE_NS_MAX: Final = 600_000_000_000
-"""Longest pause after an unsuccessful round. Each pause is twice as long as the one before."""
-
 Name = tuple[str, str]
-
-
-class FreeingPhase(Enum):
-    """Phases of a round that drops the oldest readings of a full store, in their order."""
-
-    IDLE = auto()
-    SURVEYING = auto()
-    """The series are captured, some in each cycle."""
-
-    CHOOSING = auto()
-    """The pool chooses the time before which readings are dropped."""
-
-    DROPPING = auto()
-    """The drops are proposed. The next round begins with a look at what they freed."""
 
 
 class RetentionKeeper:
@@ -85,7 +57,6 @@ class RetentionKeeper:
 
     def __init__(self, node: NodeParts, space: Space) -> None:
         self._node = node
-        self._space = space
         self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
         self._names: Iterator[SeriesKey] | None = None
         self._zones: list[str] = []
@@ -97,13 +68,7 @@ class RetentionKeeper:
         self._oldest: list[Drop] = []
         """Drops because the store is full."""
 
-        self._freeing = FreeingPhase.IDLE
-        self._survey: Survey | None = None
-        self._deleted_bytes = 0
-        """Bytes of whole series that the last round dropped."""
-
-        self._retry_delay_ns = RetryDelay(PAUSE_NS_MIN, PAUSE_NS_MAX)
-        self._paused_until_ns = 0
+        self._eviction = Eviction(node, space, self._evict)
         self._rolling: list[Name] = []
         self._proposed_at = 0
         self._job: RollUpJob | None = None
@@ -125,8 +90,8 @@ class RetentionKeeper:
             self._oldest = self._propose_drops(self._oldest)
         elif self._job is not None:
             self._go_on_rolling()
-        elif self._space.wants_less() and not self._is_paused():
-            self._drop_oldest()
+        elif self._eviction.is_due():
+            self._eviction.step()
         elif self._zones and node.cluster_clock.wall_ns() >= CLOCK_EARLIEST_UNIX_NANO:
             self._look_at_zone(self._zones.pop(), node.cluster_clock.wall_ns())
         elif self._names is not None:
@@ -156,9 +121,7 @@ class RetentionKeeper:
         self._rolling = []
         self._drops = []
         self._oldest = []
-        self._survey = None
-        if self._freeing is not FreeingPhase.DROPPING:
-            self._freeing = FreeingPhase.IDLE
+        self._eviction.cancel()
         self._proposed_at = 0
         self._generation += 1
         self.refusals.clear()
@@ -265,7 +228,7 @@ class RetentionKeeper:
             self._propose(job.take())
         elif job.phase is RollUpPhase.WRITING:
             self._job = None
-            self._paused_until_ns = 0  # readings that were rolled up may be dropped
+            self._eviction.paused_until_ns = 0  # readings that were rolled up may be dropped
             if job.again:
                 self._rolling += job.again
                 self._names = self._names or iter(())
@@ -285,64 +248,10 @@ class RetentionKeeper:
 
         node.workers.read(lambda: compute(job, prepared), done)
 
-    # by size ---------------------------------------------------------------------------------------------
+    # proposals -------------------------------------------------------------------------------------------
 
-    def _is_paused(self) -> bool:
-        """Return whether to wait, because the last round freed nothing or almost nothing."""
-        if self._freeing is FreeingPhase.DROPPING:
-            self._freeing = FreeingPhase.IDLE
-            freed_bytes = self._space.freed_bytes + self._deleted_bytes
-            if freed_bytes < FREED_MIN * self._space.used_bytes:
-                self._pause()
-            else:
-                self._retry_delay_ns.reset()
-        return self._node.clock.monotonic_ns() < self._paused_until_ns
-
-    def _pause(self) -> None:
-        self._paused_until_ns = self._node.clock.monotonic_ns() + self._retry_delay_ns.take()
-
-    def _drop_oldest(self) -> None:
-        """Choose a time, and drop the readings of all series before it. It frees FREED_PER_STEP or more."""
-        if self._freeing is FreeingPhase.CHOOSING:
-            return
-        if self._survey is None:
-            self._freeing = FreeingPhase.SURVEYING
-            self._survey = self._node.state.begin_survey()
-        if not self._survey.capture_some():
-            self._node.request_wake()
-            return
-        survey = self._survey.results()
-        self._survey = None
-        self._freeing = FreeingPhase.CHOOSING
-        generation = self._generation
-
-        def chosen(oldest: Oldest) -> None:
-            if generation == self._generation:
-                self._freeing = FreeingPhase.IDLE
-                self._drop(oldest)
-
-        reader = self._node.store.snapshot()
-        now = self._node.cluster_clock.wall_ns()
-        # The next round waits for a checkpoint, which brings new readings. So one round should be enough.
-        excess_bytes = max(self._space.disk.excess_bytes, self._space.others_excess_bytes)
-        asked_share = excess_bytes / max(self._space.store_bytes, 1)
-        share = min(max(FREED_PER_STEP, asked_share), FREED_MAX)
-        self._node.workers.read(lambda: choose_oldest(survey, reader, share=share, now=now), chosen)
-
-    def _drop(self, oldest: Oldest) -> None:
-        node = self._node
-        if not self._space.weigh(oldest, node.state.key_bytes):
-            self._pause()
-            return
-        self._freeing = FreeingPhase.DROPPING
-        self._oldest = oldest.drops
-        self._deleted_bytes = oldest.size_bytes
-        node.events.record(
-            "dropped_oldest", node.engine.term, node.log.last_index, before_unix_nano=oldest.before
-        )
-        log.warning("dropping the oldest readings to free space: before=%s", format_time(oldest.before))
-        self._space.dropped()
-        node.request_wake()
+    def _evict(self, drops: list[Drop]) -> None:
+        self._oldest = drops
 
     def _propose_drops(self, drops: list[Drop]) -> list[Drop]:
         """Propose the drops of one entry, and return the others."""

@@ -38,18 +38,18 @@ class CheckpointRun:
         own_records: list[Record],
         *,
         log_bytes: int,
-        is_freeing: bool,
+        charged_bytes: int,
         on_written: Callable[[CheckpointRun], None],
     ) -> None:
         """Begin a checkpoint of the node's present state.
 
         own_records: those of this member alone, written too. log_bytes: log applied since the last checkpoint.
-        is_freeing: whether this checkpoint removes readings from the store that were dropped to free space.
+        charged_bytes: the part of it that was applied while the store was full (node/kept_size.py).
         on_written: called when the checkpoint is on disk.
         """
         self.phase = Phase.CAPTURING
         self.log_bytes = log_bytes
-        self.is_freeing = is_freeing
+        self.charged_bytes = charged_bytes
         self.store_bytes = 0
         """Size of the store with this checkpoint. It is known after the last write."""
 
@@ -71,11 +71,6 @@ class CheckpointRun:
     def position(self) -> Position:
         """The last entry that the checkpoint covers."""
         return self._work.position
-
-    @property
-    def purged_bytes(self) -> int:
-        """Size of the blocks that were removed from the store because their readings were dropped."""
-        return self._work.purged_bytes
 
     def advance(self) -> None:
         """Do the next slice of the loop's part."""

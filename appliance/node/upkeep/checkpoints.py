@@ -16,7 +16,6 @@ from appliance.node.parts import NodeParts
 from appliance.node.space import Space, deletes_readings, frees_space
 from appliance.node.upkeep.checkpoint_run import CheckpointRun, Phase
 from appliance.node.upkeep.compaction import Compactions
-from appliance.node.upkeep.last_drop import dropped_records, read_dropped_index
 from appliance.node.upkeep.replay_cost import replay_cost_us, replay_limit_us
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
@@ -62,6 +61,9 @@ class Checkpoints:
         self.applied_bytes = 0
         """Log that was applied since the last checkpoint began."""
 
+        self._charged_bytes = 0
+        """The part of that log which must displace old readings."""
+
         self._replay_us = 0
         """The time that a start needs for that log."""
 
@@ -72,11 +74,11 @@ class Checkpoints:
         self._deleted_index = 0
         """Last entry that deleted something. The checkpoint that covers it frees the space."""
 
-        self.dropped_index = read_dropped_index(node.store)
-        """Last entry that dropped old readings."""
+        self.deleted_readings_index = latest.index
+        """Last entry that deleted readings, or a later one."""
 
-        self._deleted_readings_index = 0
-        """Last entry that deleted readings. 0 after its checkpoint and the compactions that follow it."""
+        self.holds_deleted_readings = False
+        """Whether a checkpoint or a compaction has still to free the space of deleted readings."""
 
         self._freed_disk_ns = -FULL_DISK_PAUSE_NS
 
@@ -100,24 +102,20 @@ class Checkpoints:
         listed_count = 0
         if self._node.state.feature_level < features.SEGMENTS:
             listed_count = sum([operation.write_listed.count for operation in operations])
-        self.applied_bytes += max(command_bytes(entry), LISTED_READING_BYTES * listed_count)
+        entry_bytes = max(command_bytes(entry), LISTED_READING_BYTES * listed_count)
+        self.applied_bytes += entry_bytes
+        # The history that a new member gets before its vote is no growth of the cluster.
+        if (
+            self._space.kept.charges(applied.index)
+            and self._node.me.member_id in self._node.state.configuration.voters
+        ):
+            self._charged_bytes += entry_bytes
         self._replay_us += replay_cost_us(applied, entry, has_alarms=bool(self._node.state.alarms.rules))
         if not applied.has_only_writes and any(map(frees_space, operations)):
             self._deleted_index = applied.index
             if any(map(deletes_readings, operations)):
-                self._deleted_readings_index = applied.index
-            if any(operation.HasField("drop_readings") for operation in operations):
-                self.dropped_index = applied.index
-
-    @property
-    def has_drop_pending(self) -> bool:
-        """Whether the store still holds readings that were dropped."""
-        return self.dropped_index > self.latest.index
-
-    @property
-    def holds_deleted_readings(self) -> bool:
-        """Whether a checkpoint or a compaction has still to free the space of deleted readings."""
-        return self._deleted_readings_index > 0
+                self.deleted_readings_index = applied.index
+                self.holds_deleted_readings = True
 
     def pace_ns(self) -> int:
         """Return the least time between two entries. It slows writers that fill memory faster than it is stored."""
@@ -134,16 +132,18 @@ class Checkpoints:
         self._next_callers = [*self._callers, *self._next_callers]
         self._callers = []
         self.latest = position
-        self.dropped_index = read_dropped_index(self._node.store)
+        self.deleted_readings_index = position.index
         self.applied_bytes = 0
+        self._charged_bytes = 0
         self._replay_us = 0
         self._rewritten_bytes = 0
         self.store_bytes = self._node.store.size_bytes()
+        self._space.kept.size_bytes = self.store_bytes
 
     def cycle(self, *, is_dropping: bool) -> None:
         """Continue the running checkpoint, or begin one that is due. is_dropping: retention has more to delete."""
-        if self._deleted_readings_index <= self.latest.index and not self.compactions.is_active:
-            self._deleted_readings_index = 0
+        if self.deleted_readings_index <= self.latest.index and not self.compactions.is_active:
+            self.holds_deleted_readings = False
         receiver = self._node.receiver
         if self.run is not None:
             if not receiver.is_finishing:  # its store is about to be replaced
@@ -151,20 +151,17 @@ class Checkpoints:
             return
         if receiver.is_receiving or receiver.is_finishing:
             return
-        is_freeing = self._space.needs_checkpoint and not is_dropping
         has_deleted = self._needs_deleted_space() and not is_dropping
-        is_needed = bool(self._next_callers) or is_freeing or has_deleted or self._space.log_can_shrink
+        is_needed = bool(self._next_callers) or has_deleted or self._space.log_can_shrink
         if self.compactions.has_turn or not (is_needed or self._is_due()):
             self.compactions.cycle()
             return
         if self._node.state.position.index <= self.latest.index:
             self.answer_callers()
-            if is_freeing:
-                self._space.checkpointed(0)
             return
         if has_deleted:
             self._freed_disk_ns = self._node.clock.monotonic_ns()
-        self.run = self._begin(is_freeing=is_freeing)
+        self.run = self._begin()
         self._advance(self.run)
 
     def _needs_deleted_space(self) -> bool:
@@ -172,7 +169,9 @@ class Checkpoints:
         if self._deleted_index <= self.latest.index:
             return False
         disk = self._space.disk
-        if self._space.is_quota_full or (self.has_drop_pending and self._space.has_excess):
+        if self._space.is_quota_full or (
+            self.deleted_readings_index > self.latest.index and self._space.is_drop_urgent
+        ):
             return True
         pause_ns = DELETED_READINGS_PAUSE_NS if self.holds_deleted_readings else FULL_DISK_PAUSE_NS
         is_paused = self._node.clock.monotonic_ns() < self._freed_disk_ns + pause_ns
@@ -203,15 +202,16 @@ class Checkpoints:
         self._rewritten_bytes = self._node.state.rewritten_bytes()
         return self._replay_us >= replay_limit_us(checkpoint_bytes, self._rewritten_bytes)
 
-    def _begin(self, *, is_freeing: bool) -> CheckpointRun:
+    def _begin(self) -> CheckpointRun:
         run = CheckpointRun(
             self._node,
-            [*self._own_records(), *dropped_records(self.dropped_index)],
+            [*self._own_records(), self._space.kept.record(self.applied_bytes - self._charged_bytes)],
             log_bytes=self.applied_bytes,
-            is_freeing=is_freeing,
+            charged_bytes=self._charged_bytes,
             on_written=self._written,
         )
         self.applied_bytes = 0
+        self._charged_bytes = 0
         self._replay_us = 0
         self._rewritten_bytes = 0
         self._due_bytes = self._node.options.checkpoint_bytes_min
@@ -222,6 +222,10 @@ class Checkpoints:
     def _written(self, run: CheckpointRun) -> None:
         if run is self.run:
             self.latest = run.position
+            # Only a checkpoint shows what entries take in the store. They share its growth by their size in the log.
+            growth_bytes = run.store_bytes - self.store_bytes
+            uncharged_bytes = growth_bytes - growth_bytes * run.charged_bytes // max(run.log_bytes, 1)
+            self._space.kept.keep(min(self.store_bytes, self._space.high_watermark_bytes()) + uncharged_bytes)
             self.store_bytes = run.store_bytes
             self.compactions.checkpointed()
             self._node.request_wake()
@@ -236,8 +240,6 @@ class Checkpoints:
     def _end(self, run: CheckpointRun) -> None:
         node = self._node
         self.run = None
-        if run.is_freeing:
-            self._space.checkpointed(run.purged_bytes)
         node.events.record("checkpointed", node.log.term, run.position.index, log_bytes=run.log_bytes)
         callers = self._callers
         self._callers = []

@@ -10,8 +10,8 @@ from __future__ import annotations
 from appliance.errors import OutOfSpace, Overloaded
 from appliance.model import MemberId, Position
 from appliance.node.clocks.exchange import ClockExchange
-from appliance.node.disk_space import DISK_KEY
 from appliance.node.integrity.scrub import Scrub
+from appliance.node.kept_size import DISK_KEY, KeptSize
 from appliance.node.parts import NodeParts
 from appliance.node.retention.keeper import RetentionKeeper
 from appliance.node.retention.key_expiry import KeyExpiry
@@ -40,19 +40,19 @@ class Housekeeping:
         """Result of `no_room` in this cycle. None if it was not computed yet."""
 
         self.clocks = ClockExchange(node, self._add_space, self._disk_state)
-        self.space = Space(lambda: node.options)
         self.members_with_space = MembersWithSpace(node.clock)
         self._refusals = SpaceRefusals(node.clock)
         with node.store.snapshot() as reader:
             self.growth = StoreGrowth(node.clock, node.me.member_id, reader.get("meta", GROWTH_KEY))
-            self.space.disk.restore(node.me.member_id, reader.get("meta", DISK_KEY))
+            kept = KeptSize(
+                node.me.member_id, reader.get("meta", DISK_KEY), node.store.size_bytes(), node.log.last_index
+            )
+        self.space = Space(lambda: node.options, kept)
         self.budget = WriteBudget(node.clock, lambda: node.options.write_budget_bytes)
         self.scrub = Scrub(node, node.me.member_id, journal)
         self.checkpoints = Checkpoints(node, checkpoint, self.space, self._own_records)
         self.key_expiry = KeyExpiry(node)
         self.retention = RetentionKeeper(node, self.space)
-        self._history_index = 0
-        """The last entry whose readings are no growth of the store. They reach it later, with a checkpoint."""
 
     # events ----------------------------------------------------------------------------------------------
 
@@ -60,16 +60,8 @@ class Housekeeping:
         self.checkpoints.applied(applied, entry)
         self.sizes.added(applied.index, len(entry))
         self.retention.applied(applied)
-        voters = self._node.state.configuration.voters
-        if voters and self._node.me.member_id not in voters:
-            self._keep_history(applied.index)
         if applied.command is not None:
             self._node.cluster_clock.note_entry(applied.index, applied.command.time_unix_nano)
-
-    def _keep_history(self, index: int) -> None:
-        """Ask for no drop because of the readings up to this entry."""
-        self._history_index = index
-        self.space.disk.awaits_history = True
 
     def installed(self, position: Position) -> None:
         """Start again with the store, state and log of an installed snapshot."""
@@ -93,18 +85,15 @@ class Housekeeping:
         self.key_expiry.cycle()
         if not self._node.state.forget_some():
             self._node.request_wake()
+        self._measure()
         self.clocks.cycle()
         self.scrub.cycle()
-        self._measure()
         self.space.log_can_shrink = self._can_shrink_log()
-        self.space.waits_for_compaction = (
-            self.checkpoints.compactions.is_active or self.checkpoints.has_drop_pending
-        )
         self.retention.cycle()
         self._judge_space()
 
     def _own_records(self) -> list[Record]:
-        return [self.scrub.record(), self.growth.record(), *self.space.disk.records(self._node.me.member_id)]
+        return [self.scrub.record(), self.growth.record()]
 
     def _add_space(self, sample: peer_pb2.ClockSample) -> None:
         sample.no_room = self.space.refusal()
@@ -112,16 +101,17 @@ class Housekeeping:
             sample.majority_refusal = self.members_with_space.refusal(self._node.members, "")
         sample.disk_quota_bytes = self._node.options.disk_quota_bytes
         if self._is_store_size_settled():
-            sample.disk_excess_bytes = self.space.disk.excess_bytes
-            sample.checkpoint_index = self.checkpoints.latest.index
+            sample.disk_excess_bytes = self.space.excess_bytes
+            sample.checkpoint_index = self._node.state.position.index
 
     def _is_store_size_settled(self) -> bool:
-        # A compaction may still free the space of the last drop, and a snapshot takes space only for a while.
-        return not self.checkpoints.compactions.is_active and not self._node.receiver.is_receiving
+        """Return whether the store's size counts all deletions. If not, one shortage could cause two drops."""
+        checkpoints = self.checkpoints
+        return not (checkpoints.holds_deleted_readings or checkpoints.compactions.is_active)
 
     def _disk_state(self) -> tuple[bool, bool, bool]:
         """Return whether a sample would say that this node has no space, that no majority has, and ask for a drop."""
-        needs_drop = self._is_store_size_settled() and self.space.disk.excess_bytes > 0
+        needs_drop = self._is_store_size_settled() and self.space.excess_bytes > 0
         node = self._node
         lacks_majority = node.engine.is_leader and self.members_with_space.lacks_majority(node.members)
         return self.space.is_quota_full or self.space.disk.is_full, lacks_majority, needs_drop
@@ -145,6 +135,7 @@ class Housekeeping:
         # The copy that a snapshot brings takes space only for a while.
         if not self._node.receiver.is_receiving:
             self.space.disk.observe(free_bytes, self._node.store.pages())
+        self._measure()
         self.growth.observe(self.checkpoints.store_bytes)
         self._no_room = None
 
@@ -187,17 +178,13 @@ class Housekeeping:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes
-        if self.space.disk.free_bytes is not None:
-            self.space.disk.note_pages(self._node.store.pages())
-        if self.space.disk.is_below_floor:
-            self._keep_history(self._node.state.position.index)
-        elif self.checkpoints.latest.index >= self._history_index:
-            self.space.disk.awaits_history = False
+        self.space.disk.pages = self._node.store.pages()
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
-        self.space.others_excess_bytes = self.members_with_space.excess_bytes(
-            members, self.checkpoints.dropped_index
-        )
+        self.space.update_kept_size()
+        own_bytes = self.space.own_excess_bytes if self._is_store_size_settled() else 0
+        others_bytes = self.members_with_space.excess_bytes(members, self.checkpoints.deleted_readings_index)
+        self.space.bytes_to_drop = max(own_bytes, others_bytes) if self.space.drops else 0
 
     def _can_shrink_log(self) -> bool:
         """Return whether the store is nearly full and a checkpoint would allow the log to be trimmed."""
@@ -227,7 +214,8 @@ class Housekeeping:
         oldest = node.sender.oldest_index()
         if oldest is not None:
             index = min(index, oldest)
-        index = max(index, self.sizes.index_to_trim_to(options.journal_bytes_max))
+        bytes_max = 0 if self.space.must_give_up_log else options.journal_bytes_max
+        index = max(index, self.sizes.index_to_trim_to(bytes_max))
         index = min(index, self.checkpoints.latest.index, node.log.durable_index)
         if index > node.log.anchor.index:
             node.log.trim_to(index)

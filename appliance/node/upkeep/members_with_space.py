@@ -24,7 +24,7 @@ class MembersWithSpace:
         self._heard_ns: dict[MemberId, int] = {}
         self._disk_quotas_bytes: dict[MemberId, int] = {}
         self._excesses: dict[MemberId, tuple[int, int]] = {}
-        """The bytes that a member asks to be dropped for its disk, and the index of the checkpoint that it measured."""
+        """The bytes that a member asks to be dropped, and the index up to which that counts all deletions."""
 
         self._majority_refusals: dict[MemberId, str] = {}
 
@@ -61,12 +61,12 @@ class MembersWithSpace:
         heard_ns = self._heard_ns.get(member)
         return heard_ns is not None and self._clock.monotonic_ns() - heard_ns <= SAMPLE_AGE_MAX_NS
 
-    def excess_bytes(self, members: Mapping[MemberId, Member], dropped_index: int) -> int:
-        """Return the most that a voter asks to be dropped. A request from before the last drop may be met already."""
+    def excess_bytes(self, members: Mapping[MemberId, Member], deleted_index: int) -> int:
+        """Return the most that a voter asks to be dropped. A request from before the last deletion may be met."""
         most_bytes = 0
         for member, (excess_bytes, checkpoint_index) in self._excesses.items():
             is_voter = member in members and members[member].is_voter
-            if is_voter and checkpoint_index >= dropped_index and self._is_recent(member):
+            if is_voter and checkpoint_index >= deleted_index and self._is_recent(member):
                 most_bytes = max(most_bytes, excess_bytes)
         return most_bytes
 

@@ -50,11 +50,7 @@ class Slice(NamedTuple):
 
 
 class SeriesCapture:
-    """The series' changes for one checkpoint.
-
-    `purged_bytes` is the size of the blocks removed because of dropped readings. It is known once the records are
-    made.
-    """
+    """The series' changes for one checkpoint."""
 
     def __init__(self, table: SeriesTable, options: TsdbOptions, *, index: int, is_segmented: bool) -> None:
         """Begin the capture at the entry `index`. `is_segmented` says that all nodes can read segments."""
@@ -80,7 +76,6 @@ class SeriesCapture:
         self._segment: Segment | None = None
         self._texts = TextChanges()
         self._is_released = False
-        self.purged_bytes = 0
 
     def capture_some(self, groups: int = GROUPS_PER_TURN) -> bool:
         """Capture another slice. Return True when the records may be made."""
@@ -110,7 +105,6 @@ class SeriesCapture:
         for written in (writer, self._texts):
             puts.extend(written.puts)
             deletes.extend(written.deletes)
-            self.purged_bytes += written.purged_bytes
         if self._segment is not None:
             puts.append(self._segment.record)
         if self._is_segmented:

@@ -1,37 +1,36 @@
 """Selects the readings to drop when there are too many bytes: those of all series before one time.
 
-The distribution of bytes over time is read from blocks and texts. First and last times say little: one reading of a
-sensor whose clock was wrong moves them by years. In a large store, a sample of the records is read. Pool thread, except
+The distribution of bytes over time is read from blocks and texts, the oldest first, until they add up to the amount.
+First and last times say little: one reading of a sensor whose clock was wrong moves them by years. Pool thread, except
 for `bytes_of`, which runs on the loop.
 """
 
 from __future__ import annotations
 
-import math
+import heapq
 from array import array
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from appliance.errors import CorruptData
+from appliance.limits import MIB
 from appliance.storage.store import StoreReader
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.format.blocks import decode_block
-from appliance.tsdb.format.ids import decode_id, encode_id
+from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.texts import decode_texts
 from appliance.tsdb.series.row import Series
 from appliance.util.capture import ITEMS_PER_TURN
 
-SAMPLES_MAX: Final = 1_024
-"""The size of the sample. At most twice as many blocks are read: 16 MB."""
-
+ROUND_BYTES_MAX: Final = 256 * MIB
+"""The most that one round drops. The choice and the next checkpoint read as much."""
 
 BYTES_PER_READING: Final = 4
 """An estimate for readings that are in no block."""
-
-_ID_BYTES: Final = len(encode_id(0))
 
 
 class SeriesBytes(NamedTuple):
@@ -117,99 +116,98 @@ def bytes_of(series: Series, droppable_before: int) -> SeriesBytes | None:
 
 
 class Oldest(NamedTuple):
-    """The readings to drop.
-
-    `drops` has one item for each series, and is empty if nothing can be dropped. `size_bytes`
-    counts the series that are dropped whole, `droppable_bytes` all readings that can be dropped, and `waiting_bytes`
-    those that must stay until they are rolled up.
-    """
+    """The readings to drop: one item for each series, or none if all that may be dropped would not be enough."""
 
     before: int
     drops: list[Drop]
+    waits_for_roll_up: bool = False
+    """True if there are enough readings, but too many of them must stay until they are rolled up."""
+
+
+class _Piece(NamedTuple):
+    """The time range and the size of a chunk, or of a record of texts."""
+
+    first_time: int
+    last_time: int
     size_bytes: int
-    droppable_bytes: int
-    waiting_bytes: int
 
 
-def choose_oldest(survey: Iterable[SeriesBytes], reader: StoreReader, *, share: float, now: int) -> Oldest:
-    """Return the oldest readings, which are about `share` of the droppable bytes. Closes reader."""
+def choose_oldest(
+    survey: Iterable[SeriesBytes], reader: StoreReader, *, share: float, other_bytes: int, now: int
+) -> Oldest:
+    """Return the oldest readings that make up `share` of the store's content. Closes reader.
+
+    other_bytes: the content that is not readings.
+    """
     found = list(survey)
-    spans = spans_of(found, reader, now=now)
-    before = spans.time_of(share)
     total_bytes = sum(one.size_bytes for one in found)
-    droppable_bytes = round(spans.droppable_part() * total_bytes)
-    waiting_bytes = total_bytes - droppable_bytes
+    wanted_bytes = share * (total_bytes + other_bytes)
+    with reader:
+        if wanted_bytes >= total_bytes:
+            return Oldest(0, [])
+        before = _time_of(min(wanted_bytes, ROUND_BYTES_MAX), found, reader, now=now)
     if before is None:
-        return Oldest(0, [], 0, droppable_bytes, waiting_bytes)
+        return Oldest(0, [], any(one.droppable_before <= one.last_time for one in found))
     drops = [
         Drop(one.sensor, one.metric, before, one.is_text)
         for one in found
         if one.first_time < min(before, one.droppable_before)
     ]
-    size_bytes = sum(one.size_bytes for one in found if one.last_time < min(before, one.droppable_before))
-    return Oldest(before, drops, size_bytes, droppable_bytes, waiting_bytes)
+    return Oldest(before, drops)
 
 
-def spans_of(series: list[SeriesBytes], reader: StoreReader, *, now: int) -> Spans:
-    """Return the distribution of bytes over time. Closes reader.
-
-    Readings later than `now` count as of now. Otherwise one wrong clock would make all other readings old.
-    """
+def _time_of(wanted_bytes: float, series: list[SeriesBytes], reader: StoreReader, *, now: int) -> int | None:
+    """Return the time before which so many droppable bytes lie, or None if there are fewer."""
     spans = Spans()
     for one in series:
         if not one.has_blocks:
             spans.add(one.first_time, one.last_time, one, now=now, size=one.size_bytes)
-    with_blocks = {one.series_ref: one for one in series if one.has_blocks}
-    with reader:
-        keys, stride = _sample(reader, with_blocks)
-        for ref, first, last, size in _read(reader, keys):
-            one = with_blocks[ref]
-            if one.is_text:
-                # A record of texts may have an open end, and keeps its first time when readings are dropped.
-                first, last = np.clip((first, last), one.first_time, one.last_time).tolist()
-            spans.add(first, last, one, now=now, size=stride * size)
-    return spans
+    streams = (
+        _records(reader, table, one)
+        for one in series
+        if one.has_blocks
+        for table in ("blocks", "late", "texts")
+    )
+    for count, (first_time, one, pieces) in enumerate(heapq.merge(*streams), 1):
+        # No later record begins before this one. The sum is costly, so it is taken whenever the count has doubled.
+        if count.bit_count() == 1 and spans.bytes_before(first_time) >= wanted_bytes:
+            break
+        for piece in pieces:
+            # A record still has the readings that were dropped since the checkpoint. One of texts may have an open end.
+            if piece.last_time >= one.first_time:
+                first, last = max(piece.first_time, one.first_time), min(piece.last_time, one.last_time)
+                spans.add(first, last, one, now=now, size=piece.size_bytes)
+    return spans.time_of(wanted_bytes)
 
 
-def _sample(reader: StoreReader, series: dict[int, SeriesBytes]) -> tuple[list[tuple[str, bytes]], int]:
-    """Return the keys of a sample of blocks and texts, and how many records each key stands for."""
-    found: list[tuple[str, bytes]] = []
-    stride = 1
-    passed = 0
-    for table in ("blocks", "late", "texts"):
-        for key in reader.keys(table):
-            if decode_id(table, key[:_ID_BYTES]) not in series:
-                continue
-            passed += 1
-            if passed % stride == 0:
-                found.append((table, key))
-            if len(found) >= 2 * SAMPLES_MAX:
-                del found[::2]
-                stride *= 2
-    return found, stride
+def _records(
+    reader: StoreReader, table: str, one: SeriesBytes
+) -> Iterator[tuple[int, SeriesBytes, list[_Piece]]]:
+    """Yield the droppable records of a series with their first times, the oldest first.
 
-
-def _read(reader: StoreReader, keys: list[tuple[str, bytes]]) -> Iterator[tuple[int, int, int, int]]:
-    """Yield series ref, first time, last time and size of the chunks and the texts in some records.
-
-    It skips corrupt ones, which the scrub finds and reports.
+    It keeps no cursor and no record between two steps, because one such iterator is open for each series.
     """
-    for table, key in keys:
-        try:
-            record = reader.get(table, key)
-            if record is not None and table == "texts":
-                yield *decode_texts(key, record)[:3], len(record)
-            elif record is not None:
-                block = decode_block(key, record)
-                for chunk in block.chunks:
-                    yield (
-                        block.series_ref,
-                        chunk.min_time,
-                        chunk.max_time,
-                        len(chunk.times) + len(chunk.values),
-                    )
-        except CorruptData:
-            continue
+    key = encode_id(one.series_ref)
+    while found := _read_next(reader, table, key, encode_id(one.series_ref + 1)):
+        key, pieces = found
+        if pieces[0].first_time >= one.droppable_before:
+            return
+        yield pieces[0].first_time, one, pieces
+
+
+def _read_next(
+    reader: StoreReader, table: str, after: bytes, stop: bytes
+) -> tuple[bytes, list[_Piece]] | None:
+    """Return the key and the pieces of the next record. A corrupt one ends the series; the scrub reports it."""
+    with suppress(CorruptData):
+        for key, record in reader.scan(table, after + b"\0", stop):
+            if table == "texts":
+                return key, [_Piece(*decode_texts(key, record)[1:3], len(record))]
+            chunks = decode_block(key, record).chunks
+            return key, [
+                _Piece(one.min_time, one.max_time, len(one.times) + len(one.values)) for one in chunks
+            ]
+    return None
 
 
 @dataclass(slots=True)
@@ -222,33 +220,27 @@ class Spans:
     sizes: array[float] = field(default_factory=lambda: array("d"))
 
     def add(self, start: int, end: int, one: SeriesBytes, *, now: int, size: int) -> None:
+        # Readings later than `now` count as of now. Otherwise one wrong clock would make all other readings old.
         self.starts.append(start)
         self.ends.append(min(end, now) if start < now else end)
         self.limits.append(one.droppable_before)
         self.sizes.append(size)
 
-    def time_of(self, share: float) -> int | None:
-        """Return the time before which about `share` of the deletable bytes lie, or None if nothing can be deleted."""
-        if not self.starts:
-            return None
-        low = min(self.starts)
-        high = max(map(min, self.ends, self.limits))
-        wanted = share * self._freed_before(high)
-        if not wanted:
+    def time_of(self, wanted: float) -> int | None:
+        """Return the time before which `wanted` droppable bytes lie, or None if there are fewer."""
+        low = min(self.starts, default=0.0)
+        high = max(map(min, self.ends, self.limits), default=0.0)
+        if self.bytes_before(high) < wanted:
             return None
         for _ in range(60):
             middle = (low + high) / 2
-            if self._freed_before(middle) < wanted:
+            if self.bytes_before(middle) < wanted:
                 low = middle
             else:
                 high = middle
         return int(high)
 
-    def droppable_part(self) -> float:
-        """Return the share of the bytes that can be dropped."""
-        return self._freed_before(math.inf) / sum(self.sizes) if self.sizes else 1.0
-
-    def _freed_before(self, time: float) -> float:
+    def bytes_before(self, time: float) -> float:
         start, end, limit, size = map(np.asarray, (self.starts, self.ends, self.limits, self.sizes))
         part = np.clip((np.minimum(time, limit) - start) / np.maximum(end - start, 1), 0, 1)
         return float((part * size).sum())

@@ -95,10 +95,7 @@ class Placed(NamedTuple):
 
 
 class TailWriter:
-    """Collects changes of the store in puts and deletes.
-
-    purged_bytes: bytes of blocks that were removed because their readings were dropped.
-    """
+    """Collects changes of the store in puts and deletes."""
 
     def __init__(self, reader: StoreReader, *, page_bytes: int) -> None:
         self._reader = reader
@@ -106,7 +103,6 @@ class TailWriter:
         self._target = block_target(page_bytes)
         self.puts: list[Record] = []
         self.deletes: list[tuple[str, bytes]] = []
-        self.purged_bytes = 0
 
     def add(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
         """Add readings to a series. fresh: readings written later than those in the store, in the order of writing."""
@@ -145,7 +141,6 @@ class TailWriter:
             purged = Purged()
             if stats.next_sequence:
                 purged = purge(self._reader, series.ref, dropped, span_max=stats.span_max)
-            self.purged_bytes += purged.removed_bytes
             self.puts.extend(purged.puts)
             self.deletes.extend(purged.deletes)
             stats = stats._replace(size_bytes=max(stats.size_bytes - purged.removed_bytes, 0))

@@ -49,11 +49,10 @@ _READINGS_AT_ONCE: Final = 32_000
 
 @dataclass(slots=True)
 class TextChanges:
-    """Changes of the store. purged_bytes: by how much the records shrink because readings were dropped."""
+    """Changes of the store."""
 
     puts: list[Record] = field(default_factory=list)
     deletes: list[tuple[str, bytes]] = field(default_factory=list)
-    purged_bytes: int = 0
 
 
 class TextWriter:
@@ -206,8 +205,6 @@ class TextWriter:
         old_bytes = len(self._reader.get("texts", old.key) or b"") if old.texts else 0
         added_bytes = sum(len(value) for _, _, value in puts) - old_bytes
         self._stats.size_bytes[series.row] = max(series.size_bytes + added_bytes, 0)
-        if series.dropped:
-            self._changes.purged_bytes += max(-added_bytes, 0)
 
 
 def _last_reading(series: Series) -> Columns:

@@ -32,7 +32,6 @@ from appliance.state.operations import (
 from appliance.state.retention.emptied_windows import Windows
 from appliance.state.retention.policies import Policy, Retention, RollUp, delete_policy, set_policy
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.tsdb.compaction import oldest_readings
 from appliance.tsdb.format.texts import decode_texts
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.limit import SeriesLimit
@@ -428,7 +427,8 @@ def put_keys(made: Cluster, leader: Machine, size: int) -> None:
         submit(made, leader, put_key(f"k{number}", bytes(size)))
 
 
-def test_a_store_full_of_keys_does_not_say_that_readings_wait() -> None:
+def test_a_store_full_of_keys_does_not_say_that_readings_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
     with cluster(size=1, options=QUOTA) as made:
         leader = made.elect()
         with pytest.raises(Overloaded):
@@ -443,7 +443,8 @@ def test_a_store_full_of_keys_does_not_say_that_readings_wait() -> None:
 
 
 @pytest.mark.slow
-def test_readings_stay_if_keys_alone_would_fill_the_store() -> None:
+def test_readings_stay_if_keys_alone_would_fill_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
     with cluster(size=1, options=QUOTA, consensus=RARE_HEARTBEATS) as made:
         leader = made.elect(60_000)
         fill(made, leader, 10)
@@ -479,23 +480,6 @@ def test_deletes_make_room_in_a_full_store_that_refuses_writes() -> None:
         assert leader.core.housekeeping.space.refusal() == ""
         submit(made, leader, put_key("k0", bytes(20_000)))
         assert leader.core.state.key_count == held - 9
-
-
-@pytest.mark.slow
-def test_rounds_that_free_nothing_come_ever_more_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
-    with cluster(size=1, options=QUOTA) as made:
-        leader = made.elect()
-        fill(made, leader, 100)
-        monkeypatch.setattr(oldest_readings.Spans, "time_of", lambda spans, _: int(min(spans.starts)) + 1)
-        smaller = replace(QUOTA, store_bytes_max=MIB * 85 // 100)
-        monkeypatch.setattr(leader.core.housekeeping.space, "_options", lambda: smaller)
-        kinds = []
-        for _ in range(2):
-            count = leader.core.events.count
-            made.run_for(60_000)
-            kinds.append([event.kind for event in leader.core.events.since(count)].count("dropped_oldest"))
-        assert kinds == [6, 1]
 
 
 LOG_HEAVY = replace(QUOTA, watch_keep_bytes=MIB, journal_bytes_max=4 * MIB, checkpoint_bytes_min=MIB // 2)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,7 +11,7 @@ from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
 from appliance.tsdb.compaction import oldest_readings
-from appliance.tsdb.compaction.oldest_readings import Drop, Oldest, SeriesBytes, choose_oldest, spans_of
+from appliance.tsdb.compaction.oldest_readings import Drop, Oldest, SeriesBytes, choose_oldest
 from tests.state.fakes import Cluster, write
 from tests.state.test_texts import cluster, write_texts
 
@@ -43,19 +44,18 @@ def survey(node: Cluster) -> list[SeriesBytes]:
     return list(capture.results())
 
 
-def time_to_free(node: Cluster, share: float = 0.05) -> int | None:
-    return spans_of(survey(node), node.store.reader(), now=NOW).time_of(share)
+def choose(node: Cluster, share: float = 0.05, *, other_bytes: int = 0, now: int = NOW) -> Oldest:
+    return choose_oldest(survey(node), node.store.reader(), share=share, other_bytes=other_bytes, now=now)
 
 
-def choose(node: Cluster) -> Oldest:
-    return choose_oldest(survey(node), node.store.reader(), share=0.05, now=NOW)
+def time_to_free(node: Cluster, share: float = 0.05) -> int:
+    return choose(node, share).before
 
 
 @pytest.mark.parametrize("outlier", [None, 5, NOW + YEAR, -YEAR], ids=["none", "1970", "ahead", "1969"])
 @pytest.mark.slow
 def test_one_reading_of_a_wrong_clock_does_not_move_the_time(outlier: int | None) -> None:
     before = time_to_free(filled(outlier=outlier))
-    assert before is not None
     assert NOW - 3_950 * SECOND < before < NOW - 3_600 * SECOND, "5% of 4,000 seconds, to about a block"
 
 
@@ -70,7 +70,6 @@ def test_rewritten_readings_count_at_their_own_times() -> None:
     for _ in range(3):
         size_bytes = sum(one.size_bytes for one in survey(node))
         before = time_to_free(node, 0.1)
-        assert before is not None
         node.apply(drop_readings([(one.sensor, one.metric, before) for one in survey(node)]))
         node.checkpoint()
         freed = 1 - sum(one.size_bytes for one in survey(node)) / size_bytes
@@ -82,43 +81,56 @@ def test_series_without_a_block_are_measured_by_their_tails(outlier: int | None)
     node = filled(outlier=outlier, readings=100, sensors=20)
     assert node.store.count("blocks") == 0 or outlier is None
     before = time_to_free(node)
-    assert before is not None
     assert NOW - 100 * SECOND < before < NOW - 80 * SECOND
 
 
 def test_readings_that_wait_for_a_roll_up_are_neither_counted_nor_dropped() -> None:
     node = filled()
-    assert choose(node).waiting_bytes == 0
-    total_bytes = sum(one.size_bytes for one in survey(node))
     node.apply(set_policy(Policy("s0", "*", 0, (RollUp(HOUR, 0),))))
     assert [drop.sensor for drop in choose(node).drops] == ["s1", "s2"]
-    assert choose(node).waiting_bytes == pytest.approx(total_bytes / 3, rel=0.05)
+    assert choose(node, 0.7) == Oldest(0, [], waits_for_roll_up=True)
     node.apply(set_policy(Policy("*", "*", 0, (RollUp(HOUR, 0),))))
-    assert choose(node) == Oldest(0, [], 0, 0, total_bytes)
+    assert choose(node) == Oldest(0, [], waits_for_roll_up=True)
+
+
+def test_nothing_is_chosen_if_all_readings_would_not_be_enough() -> None:
+    assert choose(filled(readings=100), 0.5, other_bytes=10**6) == Oldest(0, [], waits_for_roll_up=False)
 
 
 def test_readings_that_are_all_ahead_of_the_clock_can_go() -> None:
-    node = filled()
-    found = spans_of(survey(node), node.store.reader(), now=5).time_of(0.05)
-    assert found is not None
-    assert found < NOW - 3_600 * SECOND
+    assert NOW - 4_000 * SECOND < choose(filled(), now=5).before < NOW - 3_600 * SECOND
 
 
-def test_a_large_store_is_looked_at_in_samples(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_small_amount_is_met_closely_and_from_few_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = filled(readings=20_000)
+    decode = Mock(wraps=oldest_readings.decode_block)
+    monkeypatch.setattr(oldest_readings, "decode_block", decode)
+    assert (time_to_free(node, 0.001) - NOW) / SECOND + 20_000 == pytest.approx(20, abs=4)
+    assert decode.call_count < 12 < node.store.count("blocks") / 4
+
+
+def test_readings_that_were_dropped_since_the_checkpoint_do_not_count_again() -> None:
     node = filled()
-    whole = time_to_free(node, 0.5)
-    monkeypatch.setattr(oldest_readings, "SAMPLES_MAX", 20)
-    sampled = time_to_free(node, 0.5)
-    assert whole is not None
-    assert sampled is not None
-    assert abs(whole - sampled) < 400 * SECOND
+    node.apply(drop_readings(choose(node, 0.25).drops))
+    assert (time_to_free(node, 0.25) - NOW) / SECOND == pytest.approx(-2_000, abs=200)
+
+
+@pytest.mark.parametrize(("limit_share", "dropped_share"), [(0.4, 0.4), (0.5, 0.5), (0.6, 0.5)])
+def test_one_round_has_a_limit(
+    limit_share: float, dropped_share: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = filled()
+    total_bytes = sum(one.size_bytes for one in survey(node))
+    expected = time_to_free(node, dropped_share)
+    monkeypatch.setattr(oldest_readings, "ROUND_BYTES_MAX", limit_share * total_bytes)
+    assert time_to_free(node, 0.5) == expected
 
 
 def test_a_deleted_series_does_not_count_and_the_reader_is_closed() -> None:
     node = filled()
     node.apply(delete_series("*", "*"))
     reader = node.store.reader()
-    assert choose_oldest(survey(node), reader, share=0.05, now=NOW) == Oldest(0, [], 0, 0, 0)
+    assert choose_oldest(survey(node), reader, share=0.05, other_bytes=0, now=NOW) == Oldest(0, [])
     assert reader.is_closed
 
 
@@ -130,10 +142,8 @@ def test_only_series_with_older_droppable_readings_are_chosen() -> None:
     found = survey(node)
     index = next(index for index, one in enumerate(found) if one.sensor == "kept")
     found[index] = found[index]._replace(droppable_before=NOW - YEAR)
-    chosen = choose_oldest(iter(found), node.store.reader(), share=0.05, now=NOW)
+    chosen = choose_oldest(iter(found), node.store.reader(), share=0.05, other_bytes=0, now=NOW)
     assert chosen.drops == [Drop(sensor, "m", chosen.before) for sensor in ("s0", "s1", "old")]
-    whole = sum(one.size_bytes for one in found if one.sensor == "old")
-    assert chosen.size_bytes == whole > 0
 
 
 @pytest.mark.parametrize("count", [600, 2_400], ids=["in a segment", "in blocks"])
@@ -145,13 +155,9 @@ def test_texts_count_and_are_freed_like_readings(count: int) -> None:
     node.checkpoint()
     size_bytes = survey(node)[1].size_bytes
     assert 400 * count < size_bytes < 500 * count
-    chosen = choose_oldest(survey(node), node.store.reader(), share=0.3, now=NOW)
+    chosen = choose(node, 0.3)
     assert [drop.is_text for drop in chosen.drops] == [False, True]
     node.apply(drop_readings(chosen.drops))
-    work = node.state.capture_checkpoint()
-    for batch in work.batches(node.store.reader):
-        node.store.commit(batch)
-    node.state.checkpoint_done(work)
-    assert 0.28 < work.purged_bytes / size_bytes < 0.32
+    node.checkpoint()
     (info,) = node.state.series("", "", include_text=True)
     assert 0.68 < info.size_bytes / size_bytes < 0.72

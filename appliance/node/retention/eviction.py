@@ -1,0 +1,90 @@
+"""The leader's part of `drop_oldest`: it chooses the oldest readings for the bytes that a full store has to give up.
+
+Invariant: a round drops what was asked for and no more. It asks for no checkpoint: under steady writes, each one would
+bring new readings and so the next round. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from appliance.node.parts import NodeParts
+from appliance.node.space import Space
+from appliance.times.retry_delay import RetryDelay
+from appliance.times.text import format_time
+from appliance.tsdb.compaction.oldest_readings import Drop, Oldest, Survey, choose_oldest
+
+log = logging.getLogger(__name__)
+
+PAUSE_NS_MIN: Final = 1_000_000_000
+PAUSE_NS_MAX: Final = 600_000_000_000
+"""Longest pause after a round that could drop nothing. Each pause is twice as long as the one before."""
+
+
+class Eviction:
+    def __init__(self, node: NodeParts, space: Space, on_chosen: Callable[[list[Drop]], None]) -> None:
+        """Wait for a need. on_chosen: called with the drops to propose."""
+        self._node = node
+        self._space = space
+        self._on_chosen = on_chosen
+        self._retry_delay_ns = RetryDelay(PAUSE_NS_MIN, PAUSE_NS_MAX)
+        self.paused_until_ns = 0
+        self._survey: Survey | None = None
+        """The survey of the running round."""
+
+        self._is_choosing = False
+
+    def cancel(self) -> None:
+        """Abandon the running round."""
+        self._survey = None
+        self._is_choosing = False
+
+    def is_due(self) -> bool:
+        """Return whether a round runs or should begin."""
+        is_paused = self._node.clock.monotonic_ns() < self.paused_until_ns
+        return self._survey is not None or (self._space.bytes_to_drop > 0 and not is_paused)
+
+    def step(self) -> None:
+        """Survey some more series, and then let the pool choose."""
+        node = self._node
+        if self._is_choosing:
+            return
+        survey = self._survey = self._survey or node.state.begin_survey()
+        if not survey.capture_some():
+            node.request_wake()
+            return
+        self._is_choosing = True
+        reader, key_bytes, now = node.store.snapshot(), node.state.key_bytes, node.cluster_clock.wall_ns()
+        asked_bytes = self._space.bytes_to_drop
+        # Pages and indexes are freed in proportion to their content.
+        share = asked_bytes / max(self._space.store_bytes, 1)
+        node.workers.read(
+            lambda: choose_oldest(survey.results(), reader, share=share, other_bytes=key_bytes, now=now),
+            lambda oldest: self._chosen(survey, asked_bytes, oldest),
+        )
+
+    def _chosen(self, survey: Survey, asked_bytes: int, oldest: Oldest) -> None:
+        node = self._node
+        if survey is not self._survey:
+            return
+        self.cancel()
+        node.request_wake()
+        if not 0 < asked_bytes <= self._space.bytes_to_drop:
+            return  # space has returned meanwhile
+        if not oldest.drops:
+            self._space.obstacle = (
+                "no reading may be dropped before it is rolled up"
+                if oldest.waits_for_roll_up
+                else f"dropping readings cannot make room enough, keys have {node.state.key_bytes} bytes: delete some"
+            )
+            self.paused_until_ns = node.clock.monotonic_ns() + self._retry_delay_ns.take()
+            return
+        self._space.obstacle = ""
+        self._retry_delay_ns.reset()
+        node.events.record(
+            "dropped_oldest", node.engine.term, node.log.last_index, before_unix_nano=oldest.before
+        )
+        log.warning("dropping the oldest readings to free space: before=%s", format_time(oldest.before))
+        self._on_chosen(oldest.drops)
