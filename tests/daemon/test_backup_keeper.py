@@ -17,6 +17,7 @@ from appliance.config.sections import BackupOptions
 from appliance.daemon import backup_folder, backup_keeper
 from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.errors import ConditionFailed
+from appliance.node.alarms.told_problems import END_AFTER_NS, TOLD
 from appliance.node.recovery.last_backup import AHEAD_NS_MAX, REMIND_AFTER_NS, is_overdue, record_backup
 from appliance.rpc.methods import (
     BACKUP,
@@ -26,6 +27,8 @@ from appliance.rpc.methods import (
     START_BACKUPS,
     STOP_BACKUPS,
 )
+from appliance.state.alarms.operations import set_alarm_target
+from appliance.state.alarms.rules import Target
 from appliance.state.settings import operations
 from appliance.state.settings.backups import BackupSchedule, LastBackup
 from raftberry.v1 import reading_pb2
@@ -187,6 +190,22 @@ async def test_the_record_gets_the_cluster_id_when_all_nodes_keep_it(level: int,
     async with memory_node(level=level) as node:
         await record_backup(node, NOW_NS)
         assert node.state.settings.last_backup == LastBackup(NOW_NS, "", cluster_id)
+
+
+async def test_every_target_is_told_of_a_lasting_lack_of_backups_and_of_its_end(tmp_path: Path) -> None:
+    async with memory_node() as node, keeping(node, tmp_path) as api:
+        await node.commit(
+            set_alarm_target(Target("phone", "ntfy", "https://ntfy.example/a", wants_node_problems=False))
+        )
+        await node.commit(operations.set_backup_schedule(BackupSchedule("gone", "/media/usb", DAY_NS, 1)))
+        await node.wait(60 * 10**9)
+        assert node.outbox.messages == []
+        await node.wait(TOLD["backup"].after_ns)
+        await api.call(STOP_BACKUPS)
+        await node.wait(END_AFTER_NS)
+        told, ended = (message.note for message in node.outbox.messages)
+        assert told.startswith("Node node-1: no fresh backup: ")
+        assert ended == "Node node-1: its backups are in order again."
 
 
 def test_a_cluster_with_an_earlier_node_refuses_the_settings() -> None:

@@ -37,8 +37,13 @@ class Telling:
     by_leader: bool = False
     """True for a problem of the whole cluster, which several nodes may show. Only the leader tells it."""
 
+    to_all: bool = False
+    """True if it also goes to the targets that have --no-node-problems."""
+
 
 TOLD: Final[Mapping[str, Telling]] = {
+    # A disk may be missing for a moment. The backup is tried again after ten minutes.
+    "backup": Telling("its backups are in order again", after_ns=660 * SECOND_NS, to_all=True),
     "address_conflict": Telling("no other machine answers for the shared address any more"),
     "retention_held": Telling("retention is no longer held", by_leader=True),
     "disk_low": Telling("its disk is no longer low on space"),
@@ -108,7 +113,9 @@ class ToldProblems:
         if now_ns - occurrence.first_seen_ns >= TOLD[code].after_ns:
             targets = dict(self._node.state.alarms.targets)
             informed = [name for name, target in occurrence.told.items() if targets.get(name) == target]
-            occurrence.notes.tell(self._message(text), is_problem=True, except_for=informed)
+            occurrence.notes.tell(
+                self._message(text), is_problem=True, except_for=informed, to_all=TOLD[code].to_all
+            )
             occurrence.told = targets
 
     def _end(self, code: str, now_ns: int) -> None:
