@@ -158,7 +158,7 @@ class NodeCore:
         self.hello = exchange.hello
         self.check_hello = exchange.check_hello
         self.on_refused = exchange.on_refused
-        self.housekeeping = Housekeeping(self, journal, plan.checkpoint, recovered.size_bytes)
+        self.housekeeping: Housekeeping = Housekeeping(self, journal, plan.checkpoint, recovered.size_bytes)
         self.sharing = CommitSharing(
             clock, lambda: self.options.shares_commits, self.housekeeping.budget.pace_ns
         )

@@ -8,7 +8,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
                'features'                     >H feature level; no record: 1
                'deletes'                      32 >Q counters of deleted spans; no record: all 0
                'times'                        >qq time of the newest entry, highest time; no record: both 0
-               'retention'                    >q?qq time, is in use, lag on probation, its running time
+               'retention'                    >qBqq time, is in use, lag on probation, its running time
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address
     producers  producer id                    >QQHB highest, used, details, has results; 129 bytes of bits;
                                               details indexes >Q, then fingerprints >I, then results >Q
@@ -58,7 +58,7 @@ _PRODUCER_WITH_SUBJECTS: Final = 2
 _LEVEL: Final = struct.Struct(">H")
 _DELETE_COUNT: Final = struct.Struct(">Q")
 _TIMES: Final = struct.Struct(">qq")
-_RETENTION: Final = struct.Struct(">q?qq")
+_RETENTION: Final = struct.Struct(">qBqq")
 _ORDINAL: Final = struct.Struct(">I")
 
 _BITS_BYTES: Final = limits.PRODUCER_WINDOW // 8 + 1
@@ -125,7 +125,11 @@ def encode_retention(clock: RetentionClock) -> bytes:
 
 
 def decode_retention(record: bytes) -> RetentionClock:
-    return decode("meta", RETENTION_KEY, record, lambda cursor: RetentionClock(*cursor.unpack(_RETENTION)))
+    def read(cursor: Cursor) -> RetentionClock:
+        time_ns, is_in_use, lag_ns, probation_ns = cursor.unpack(_RETENTION)
+        return RetentionClock(time_ns, bool(is_in_use), lag_ns, probation_ns)
+
+    return decode("meta", RETENTION_KEY, record, read)
 
 
 def encode_member(member: Member) -> bytes:

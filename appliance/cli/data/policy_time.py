@@ -6,7 +6,7 @@ import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.data.policy_forecast import note_forecast
-from appliance.cli.output import emit_one
+from appliance.cli.output import Row, emit_one
 from appliance.cli.questions import confirm
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.rpc.methods import CONFIRM_TIME, GET_POLICY_FORECAST
@@ -46,5 +46,5 @@ def confirm_time(yes: bool, endpoints: tuple[str, ...], timeout: Duration, outpu
             confirm("Is that time right?")
         request = policy_pb2.ConfirmTimeRequest(time_unix_nano=found.time_unix_nano)
         response = connection.call(CONFIRM_TIME, request, is_repeatable=True)
-    row = {"confirmed": Instant(found.time_unix_nano), "index": response.index, "term": response.term}
+    row: Row = {"confirmed": Instant(found.time_unix_nano), "index": response.index, "term": response.term}
     emit_one(row, output)

@@ -23,7 +23,9 @@ def retention_now_ns(node: NodeParts) -> int:
 def lag_problem(node: NodeParts) -> str:
     """Return why readings stay much longer than a policy says, and what to do. Empty if they do not."""
     policies = node.state.retention.policies.policies.values()
-    keeps_ns = [part.keep_ns for policy in policies for part in (policy, *policy.roll_ups) if part.keep_ns]
+    keeps_ns = {policy.keep_ns for policy in policies}
+    keeps_ns |= {roll_up.keep_ns for policy in policies for roll_up in policy.roll_ups}
+    keeps_ns.discard(0)
     cluster_ns = node.cluster_clock.wall_ns()
     lag_ns = cluster_ns - retention_now_ns(node)
     if not keeps_ns or lag_ns <= min(*keeps_ns, REPORTED_LAG_NS):

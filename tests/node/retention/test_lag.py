@@ -11,13 +11,16 @@ import pytest
 from appliance import features
 from appliance.model import MemberId
 from appliance.node.retention.lag import retention_now_ns
+from appliance.node.status.report import own_problems
+from appliance.state.alarms.operations import set_alarm_target
+from appliance.state.alarms.rules import Target
 from appliance.state.layouts import RETENTION_KEY
 from appliance.state.retention.clock import confirm_time
 from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
 from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from tests.node.harness import Cluster, cluster, put
-from tests.node.retention.test_keeper import HOUR_NS, alarms_of, submit, times_of, write
+from tests.node.retention.test_keeper import HOUR_NS, _Serving, alarms_of, submit, times_of, write
 
 YEAR_NS = 365 * DAY_NS
 KEEP = Policy("*", "*", 10 * DAY_NS)
@@ -226,3 +229,13 @@ def test_each_drop_by_a_policy_is_logged(caplog: pytest.LogCaptureFixture) -> No
     assert [text for text in caplog.messages if "dropping" in text] == [
         "dropping readings by policy: before=2027-01-12T16:00:00Z series=['greenhouse/t']"
     ]
+
+
+def test_the_alarm_targets_are_told_that_retention_is_held_and_what_to_type() -> None:
+    with house() as made:
+        submit(made, made.leader, set_alarm_target(Target("phone", "json", "http://phone.example/hook")))
+        set_clocks(made, YEAR_NS, is_synchronized=True)
+        made.leader.core.node_problems.told.sources.append(lambda: own_problems(made.leader.core, _Serving()))
+        run(made)
+        (message,) = [message for _, message in made.receiver.taken]
+        assert "policy confirm-time" in str(message)
