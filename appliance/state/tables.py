@@ -44,8 +44,8 @@ class Tables:
         self.gone = GoneSeries()
         self.configuration = Configuration()
         self.configuration_changed = False
-        self.retention = Retention(self.series)
-        self.alarms = AlarmTable(
+        self.retention = Retention(self.series, lambda series: self.alarms.needed_from(series))  # noqa: PLW0108
+        self.alarms: AlarmTable = AlarmTable(
             self.series,
             self.retention.policies.zones,
             self.descriptions.feeds,

@@ -70,6 +70,9 @@ class RetentionKeeper:
 
         self._eviction = Eviction(node, space, self._evict)
         self._rolling: list[Name] = []
+        self._postponed: list[Drop] = []
+        """Drops of series in `_rolling` whose windows are first computed again, because their roll-ups lack some."""
+
         self._proposed_at = 0
         self._job: RollUpJob | None = None
         self._generation = 0
@@ -119,6 +122,7 @@ class RetentionKeeper:
         self._names = None
         self._job = None
         self._rolling = []
+        self._postponed = []
         self._drops = []
         self._oldest = []
         self._eviction.cancel()
@@ -147,10 +151,10 @@ class RetentionKeeper:
             if len(self._drops) >= DROPS_PER_ENTRY or len(self._rolling) >= ROLL_UPS_AT_ONCE:
                 break
         if self._rolling and (self._names is None or len(self._rolling) >= ROLL_UPS_AT_ONCE):
-            names = self._rolling
+            job = self._job = RollUpJob(self._rolling, limit_ns, now, drops=self._postponed)
             self._rolling = []
-            self._job = RollUpJob(names, limit_ns, now)
-            self._propose([mark_roll_ups(names)])
+            self._postponed = []
+            self._propose([mark_roll_ups(job.names, [(drop.sensor, drop.metric) for drop in job.drops])])
             return
         self._node.request_wake()
 
@@ -171,13 +175,19 @@ class RetentionKeeper:
         if width is None and not series.is_text and self._can_roll_up(series, policy, limit_ns):
             self._rolling.append(name)
         keep_ns = policy.keep_ns_of(width)
-        if keep_ns:
-            step_ns = max(keep_ns // STEPS, 1)
-            before = (now - keep_ns) // step_ns * step_ns
-            if series.first_time < before and (
-                width is not None or series.first_time < state.retention.droppable_before(series)
-            ):
-                self._drops.append(Drop(*name, before, series.is_text))
+        step_ns = max(keep_ns // STEPS, 1)
+        before = (now - keep_ns) // step_ns * step_ns
+        if not keep_ns or series.first_time >= before:
+            return
+        drop = Drop(*name, min(before, state.retention.droppable_before(series)), series.is_text)
+        if series.first_time >= drop.before:
+            return
+        if state.retention.lacks_roll_ups(series, policy, drop.before, now):
+            self._postponed.append(drop)
+            if name not in self._rolling:
+                self._rolling.append(name)
+        else:
+            self._drops.append(drop)
 
     def _log_drops(self, drops: list[Drop]) -> None:
         """Log the drops of one entry. Series that share a time share a line, which spares the SD card."""
@@ -229,6 +239,7 @@ class RetentionKeeper:
         elif job.phase is RollUpPhase.WRITING:
             self._job = None
             self._eviction.paused_until_ns = 0  # readings that were rolled up may be dropped
+            self._drops += job.drops
             if job.again:
                 self._rolling += job.again
                 self._names = self._names or iter(())

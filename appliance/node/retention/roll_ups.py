@@ -6,7 +6,8 @@ pool.
 
 A late reading causes all later windows to be computed again, but only windows that changed are written. A window
 whose values were all corrected to NaN gets count 0 and NaN if it was written before
-(state/retention/emptied_windows.py).
+(state/retention/emptied_windows.py). One whose readings were dropped keeps the roll-up that it has
+(state/retention/late_windows.py).
 """
 
 from __future__ import annotations
@@ -34,11 +35,13 @@ from appliance.state import StateMachine
 from appliance.state.operations import encode_columns
 from appliance.state.retention.changed_windows import changed_windows, only_windows
 from appliance.state.retention.emptied_windows import Windows, emptied_windows, windows_before, with_emptied
+from appliance.state.retention.late_windows import LateWindows
 from appliance.state.retention.policies import RollUp
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.state.retention.time_means import earlier_time_means, time_means
 from appliance.storage.store import Store, StoreReader
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.encoding.chunks import clip
 from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
 from appliance.tsdb.query.aggregate import Aggregator
@@ -88,6 +91,8 @@ class RollUpJob:
     results: list[command_pb2.Operation] = field(default_factory=list)
     again: list[tuple[str, str]] = field(default_factory=list)
     """Series with more windows than one round computes, whose computed windows were all written."""
+    drops: list[Drop] = field(default_factory=list)
+    """Drops that wait for this round, because the roll-ups of their series began too late."""
     reader: StoreReader | None = None
     """Reader for the series views of `prepare`."""
     widths: dict[int, Width] = field(default_factory=dict)
@@ -132,6 +137,10 @@ class Prepared:
     """The series and its counts, if windows may have to be emptied. A view that is read twice sorts the readings of all
     series in memory, so these are views of their own."""
 
+    whole_from: int = TIME_MIN
+    """The first window from which no reading was dropped."""
+
+    late: LateWindows | None = None
     weighable: SeriesView | None = None
     """The series, if its roll-up may have means weighted by time."""
 
@@ -187,8 +196,9 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJo
     windows = state.retention.policies.zones.windows_of(width)
     end = windows.begin_of(job.limit_ns)
     if roll_up.keep_ns:
-        oldest = min(end, job.retention_ns) - roll_up.keep_ns
-        start = max(start, _kept_from(windows, written.get(Aggregation.COUNT), oldest, end))
+        # Earlier windows would be dropped at once. The last one is always written, for the alarms on it.
+        kept_from = first_whole(windows, min(job.limit_ns, job.retention_ns) - roll_up.keep_ns)
+        start = max(start, windows.begin_of(min(kept_from, end - 1)))
     if start >= end:
         return None
     rolled = command_pb2.RollUpReadings(
@@ -200,6 +210,8 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJo
     )
     one = Prepared(rolled, width, windows, start, end, view_series(series))
     one.written = {kind: view_series(found) for kind, found in written.items() if found.last_time >= start}
+    one.whole_from = first_whole(windows, series.dropped_before)
+    one.late = _late_windows(one, series, written)
     if series.value_type is not INTEGER_TYPE and Aggregation.COUNT in one.written:
         one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
     if series.names in state.corrections.present.by_names:
@@ -219,10 +231,20 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJo
     return one
 
 
-def _kept_from(windows: RollUpWindows, counts: Series | None, oldest: int, end: int) -> int:
-    """Return the window before which new ones would be dropped at once. It is the last window at the latest."""
-    dropped_before = counts.dropped_before if counts is not None else TIME_MIN
-    return windows.begin_of(min(max(oldest, first_whole(windows, dropped_before)), end - 1))
+def _late_windows(one: Prepared, series: Series, written: dict[Aggregation, Series]) -> LateWindows | None:
+    """Return what protects the written windows whose readings are gone, or None if the round meets no such window."""
+    if Aggregation.COUNT not in one.written:
+        return None
+    first_window = one.windows.begin_of(series.first_time)
+    is_cut = (
+        series.dropped_before < series.first_time
+        and written[Aggregation.COUNT].first_time < first_window
+        and one.start <= first_window
+    )
+    if one.start >= one.whole_from and not is_cut:
+        return None
+    views = {kind: view_series(found) for kind, found in written.items()}
+    return LateWindows(view_series(series), views, one.whole_from, first_window if is_cut else None)
 
 
 def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operation]:
@@ -235,6 +257,8 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
         written_store = StoredReadings(reader)
         for one in prepared:
             computed = _with_emptied(one, _compute_windows(one, raw_store), written_store)
+            if one.late:
+                computed = one.late.writable(computed, written_store)
             changed = _only_changed(one, computed, written_store)
             for figure, aggregation in zip(ROLL_UP_FIGURES, AGGREGATIONS, strict=True):
                 if aggregation in changed:
@@ -242,7 +266,7 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
             if steps := _time_means(one, computed, changed, raw_store):
                 one.rolled.columns.append(_encoded(one, TIME_MEAN_FIGURE, concatenate(steps)))
             if one.corrected:
-                span = range(one.start, one.rolled.rolled_to_unix_nano)
+                span = range(max(one.start, one.whole_from), one.rolled.rolled_to_unix_nano)
                 is_weighted = bool(steps) or one.weighted_from is not None
                 one.rolled.corrected.extend(
                     newest_windows(
@@ -262,14 +286,16 @@ def _time_means(one: Prepared, computed: Windows, changed: Windows, store: Store
     """Return the time means of the changed windows, after those of up to WINDOWS_MAX older ones that have none."""
     if not one.weighable or not changed:
         return []
+    # Each value holds until the next, so one in late history would cover windows whose readings are gone.
+    first = max(min(columns.times.item(0) for columns in changed.values()), one.whole_from)
     # A changed window also changes the value that holds in the next one.
-    first = min(columns.times.item(0) for columns in changed.values())
     last = one.windows.end_of(max(columns.times.item(-1) for columns in changed.values()))
     last = min(last, one.rolled.rolled_to_unix_nano - 1)
     since = {kind: clip(columns, first, last) for kind, columns in computed.items()}
     steps = time_means(one.weighable, store, one.windows, since, is_begun=one.weighted_from is not None)
     if steps is None or not len(steps.times):
         return []
+    steps = clip(steps, one.whole_from, TIME_MAX)
     end = min(steps.times.item(0), TIME_MAX if one.weighted_from is None else one.weighted_from)
     if one.weighable_from >= end:
         return [steps]

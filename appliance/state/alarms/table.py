@@ -149,6 +149,26 @@ class AlarmTable:
         """Return the series of numbers that `named_by` of an instance means, if it is known."""
         return self._series.find(instance.key[1], instance.named_by) if instance.named_by else None
 
+    def needed_from(self, series: Series) -> int:
+        """Return the time from which alarms need the readings of a series, or TIME_MAX if they need none.
+
+        An alarm ends with its series. So the last reading of a sensor that is bad, or may be silent, has to stay.
+        """
+        sensor, metric = series.names
+        for name, state in self.rules.items():
+            rule = state.rule
+            instance = self.instances.get((name, sensor, "" if rule.is_silence else metric))
+            if instance is None:
+                continue
+            if rule.is_silence:
+                is_needed = not series.is_text and matcher(rule.metric)(metric) and rule.means_metric(metric)
+            else:
+                is_needed = instance.is_bad or instance.is_ringing
+            if is_needed:
+                present = self._present.of(series)
+                return series.last_time if present is None else present.time
+        return TIME_MAX
+
     def present_of(self, series: Series | None) -> Reading | None:
         """Return the reading that alarms judge: the newest one outside the future."""
         return None if series is None else self._present.of(series)

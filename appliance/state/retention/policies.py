@@ -1,7 +1,8 @@
 """Replicated retention policies: how long readings are kept, and to which windows they are rolled up.
 
 Invariant: commands name the readings to drop, so every node drops the same ones, and no clock is read here. If a
-policy rolls up a series, a reading is never dropped before its window is rolled up.
+policy rolls up a series, a reading is never dropped before its window is rolled up. Nor is the last reading of
+a series that an alarm needs.
 
 A roll-up of `kitchen/temperature` to minutes creates four series: `kitchen/temperature@1m.mean`, `.min`, `.max`,
 `.count`. They are read like any other series. Policies match them by the name of the original series, and keep them
@@ -15,7 +16,7 @@ between mark and result count as new, so late readings cause their windows to be
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import starmap
 from typing import Final, NamedTuple
@@ -248,7 +249,9 @@ class PolicyTable:
 class Retention:
     """Applies the operations of retention to the series."""
 
-    def __init__(self, series: SeriesTable) -> None:
+    def __init__(self, series: SeriesTable, needed_from: Callable[[Series], int]) -> None:
+        """Begin without policies. needed_from: returns the time from which alarms need the readings of a series."""
+        self._needed_from = needed_from
         self.policies = PolicyTable()
         self.clock = RetentionClock()
         self._series = series
@@ -282,7 +285,7 @@ class Retention:
                     self._drop(drop, index if feature_level >= features.ROLL_UPS_OUTLIVE else 0)
             case "mark_roll_ups":
                 for name in operation.mark_roll_ups.series:
-                    self._mark(name, index)
+                    self._mark(name, index, is_rewound=name in operation.mark_roll_ups.rewound)
             case _:
                 self._roll_up(operation.roll_up)
 
@@ -328,12 +331,33 @@ class Retention:
         return not series.is_text and self.policies.rolled_from(series.metric)[1] is None
 
     def droppable_before(self, series: Series) -> int:
-        """Return the time from which on readings wait to be rolled up, or NOTHING_WRITTEN if none do."""
-        sensor, metric = series.names
-        policy = self.policies.find(sensor, metric)
+        """Return the time from which on readings must stay for a roll-up or an alarm, or NOTHING_WRITTEN."""
+        needed_from = self._needed_from(series) if self._guards_drops else NOTHING_WRITTEN
+        policy = self.policies.find(*series.names)
         if policy is None or not policy.roll_ups or not self.is_source(series):
-            return NOTHING_WRITTEN
-        return min(time for _, time in self.unrolled(series, policy))
+            return needed_from
+        return min(needed_from, *(time for _, time in self.unrolled(series, policy)))
+
+    @property
+    def _guards_drops(self) -> bool:
+        return self.policies.feature_level >= features.GUARDED_DROPS
+
+    def lacks_roll_ups(self, series: Series, policy: Policy, before: int, now: int) -> bool:
+        """Return whether a roll-up begins after readings that are about to be dropped, though it would keep them.
+
+        It was then kept for a shorter time when they were rolled up, or it was deleted since.
+        """
+        if not self._guards_drops or not self.is_source(series):
+            return False
+        counts = dict(self._counts_of(series))
+        for one in policy.roll_ups:
+            windows = self.policies.zones.windows_of(one.width)
+            wanted = windows.begin_of(series.first_time)
+            if one.keep_ns:
+                wanted = max(wanted, first_whole(windows, now - one.keep_ns))
+            if wanted < before and (one.width not in counts or wanted < counts[one.width].first_time):
+                return True
+        return False
 
     def unrolled(self, series: Series, policy: Policy) -> Iterator[tuple[Width, int]]:
         """Yield for each width the beginning of the first window to compute, or NOTHING_WRITTEN if there is none."""
@@ -344,9 +368,11 @@ class Retention:
                 yield one.width, NOTHING_WRITTEN
                 continue
             windows = self.policies.zones.windows_of(one.width)
-            # A window whose readings were dropped in part must not be computed from what came late.
-            complete = max(windows.begin_of(earliest), first_whole(windows, series.dropped_before))
-            yield one.width, max(complete, TIME_MIN)
+            start = windows.begin_of(earliest)
+            if not self._guards_drops:
+                # A leader of an earlier version would replace a roll-up by that of the readings that came late.
+                start = max(start, first_whole(windows, series.dropped_before))
+            yield one.width, max(start, TIME_MIN)
 
     def each_series(self) -> Iterator[Series | None]:
         """Return the series that exist now. Each is looked up when it is taken, and is None if it was deleted."""
@@ -398,7 +424,7 @@ class Retention:
                 )
         return missing, ""
 
-    def _mark(self, name: command_pb2.SeriesName, index: int) -> None:
+    def _mark(self, name: command_pb2.SeriesName, index: int, *, is_rewound: bool) -> None:
         series = self._series.find(name.sensor, name.metric)
         policy = self.policies.find(name.sensor, name.metric)
         if series is None or series.value_type is None or policy is None:
@@ -406,6 +432,8 @@ class Retention:
         self._series.begin_change(series)
         if series.roll_up is None:
             series.dropped_before = max(series.dropped_before, self._dropped_with_an_earlier(series))
+        if is_rewound:
+            series.written_from = series.first_time
         waiting = tuple((width_key(width), time) for width, time in self.unrolled(series, policy))
         series.roll_up = RollUpProgress(index, waiting)
         series.written_from = NOTHING_WRITTEN
@@ -447,9 +475,13 @@ def drop_readings(drops: Iterable[Drop | tuple[str, str, int]]) -> command_pb2.O
     return command_pb2.Operation(drop_readings=command_pb2.DropReadings(series=series))
 
 
-def mark_roll_ups(names: Iterable[tuple[str, str]]) -> command_pb2.Operation:
+def mark_roll_ups(
+    names: Iterable[tuple[str, str]], rewound: Container[tuple[str, str]] = ()
+) -> command_pb2.Operation:
+    """Return an operation that marks series. rewound: those whose windows are all computed again."""
     series = [command_pb2.SeriesName(sensor=sensor, metric=metric) for sensor, metric in names]
-    return command_pb2.Operation(mark_roll_ups=command_pb2.MarkRollUps(series=series))
+    from_first = [name for name in series if (name.sensor, name.metric) in rewound]
+    return command_pb2.Operation(mark_roll_ups=command_pb2.MarkRollUps(series=series, rewound=from_first))
 
 
 def policy_of(message: command_pb2.Policy) -> Policy:
