@@ -107,8 +107,14 @@ class BackupFolder:
         """List the folder. Only the header of a new or changed file is read."""
         if trouble := await self._in_thread(partial(folder_trouble, self._folder, self._data)):
             raise OSError(trouble)
+        known = {one.cluster_id for one in self.others()}
         self._files = await self._in_thread(self._list)
         self._cluster_id = cluster_id
+        for one in self.others():
+            if one.cluster_id not in known:
+                log.info(
+                    "backups of another cluster id are kept count=%d newest=%s", one.count, one.newest_file
+                )
 
     async def newest_ns(self, now_unix_nano: int) -> int:
         """Return the time of the newest complete backup that is not of the future, or 0."""

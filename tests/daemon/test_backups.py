@@ -136,7 +136,10 @@ async def test_the_backups_of_released_versions_count_and_are_rotated(home: Home
     assert home.days == [0, 1]
 
 
-async def test_the_files_of_other_cluster_ids_do_not_count_are_kept_and_are_named(home: Home) -> None:
+async def test_the_files_of_other_cluster_ids_do_not_count_are_kept_and_are_named(
+    home: Home, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO")
     others = [home.put(day, OTHER_ID) for day in (-2, -1, 0)]
     assert await home.later() == ""
     assert len(home.files) == 4
@@ -146,6 +149,7 @@ async def test_the_files_of_other_cluster_ids_do_not_count_are_kept_and_are_name
     (named,) = home.backups.folder.others()
     assert (named.cluster_id, named.count, named.newest_file) == ("0000000000000abc", 3, str(others[-1]))
     assert named.size_bytes == sum(file.stat().st_size for file in others)
+    assert caplog.text.count(str(others[-1])) == 1
 
 
 async def test_manual_backups_and_those_of_another_node_are_not_deleted(home: Home) -> None:
