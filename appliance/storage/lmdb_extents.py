@@ -14,15 +14,16 @@ from typing import BinaryIO, Final
 
 NO_PAGE: Final = (1 << 64) - 1
 
-_BRANCH: Final = 0x01
-_BIG_DATA: Final = 0x01
-_PAGE_HEADER: Final = struct.Struct("<QHHHH")
+BRANCH: Final = 0x01
+LEAF: Final = 0x02
+BIG_DATA: Final = 0x01
+PAGE_HEADER: Final = struct.Struct("<QHHHH")
 """pgno, pad, flags, lower (end of the node pointers), upper."""
 
-_NODE: Final = struct.Struct("<HHHH")
+NODE: Final = struct.Struct("<HHHH")
 """lo, hi, flags, key size; a leaf's lo and hi are the value's size, a branch's with flags its child."""
 
-_PAGE_NUMBER: Final = struct.Struct("<Q")
+PAGE_NUMBER: Final = struct.Struct("<Q")
 
 
 def reach_bytes(file: BinaryIO, *, roots: Sequence[int], page_bytes: int) -> int:
@@ -45,14 +46,14 @@ def reach_bytes(file: BinaryIO, *, roots: Sequence[int], page_bytes: int) -> int
 
 def _references(page: bytes, page_bytes: int) -> Iterator[tuple[int, int, bool]]:
     """Yield (page number, page count, whether it is a page of the tree) for everything that page points to."""
-    _, _, flags, lower, _ = _PAGE_HEADER.unpack_from(page)
-    is_branch = bool(flags & _BRANCH)
-    for pointer in range(_PAGE_HEADER.size, lower, 2):
+    _, _, flags, lower, _ = PAGE_HEADER.unpack_from(page)
+    is_branch = bool(flags & BRANCH)
+    for pointer in range(PAGE_HEADER.size, lower, 2):
         place = int.from_bytes(page[pointer : pointer + 2], "little")
-        low, high, node_flags, key_bytes = _NODE.unpack_from(page, place)
+        low, high, node_flags, key_bytes = NODE.unpack_from(page, place)
         if is_branch:
             yield low | high << 16 | node_flags << 32, 1, True
-        elif node_flags & _BIG_DATA:
-            number = _PAGE_NUMBER.unpack_from(page, place + _NODE.size + key_bytes)[0]
+        elif node_flags & BIG_DATA:
+            number = PAGE_NUMBER.unpack_from(page, place + NODE.size + key_bytes)[0]
             value_bytes = low | high << 16
-            yield number, -(-(_PAGE_HEADER.size + value_bytes) // page_bytes), False
+            yield number, -(-(PAGE_HEADER.size + value_bytes) // page_bytes), False

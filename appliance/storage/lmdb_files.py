@@ -67,6 +67,7 @@ class MetaPage:
     last_page: int
     transaction: int
     roots: tuple[int, int]
+    record_count: int
 
 
 def empty_data_file(*, page_bytes: int, map_bytes: int) -> bytes:
@@ -82,7 +83,7 @@ def empty_data_file(*, page_bytes: int, map_bytes: int) -> bytes:
 def page_bytes_of_file(path: Path) -> int:
     """Return the page size of a data.mdb that may be in use. Raises OSError, or CorruptData where it is none."""
     with open(path, "rb") as file:
-        return _parse_meta(file, 0, where=str(path), file_bytes=path.stat().st_size).page_bytes
+        return parse_meta(file, 0, where=str(path), file_bytes=path.stat().st_size).page_bytes
 
 
 def check_data_file(directory: Path) -> None:
@@ -105,8 +106,8 @@ def check_data_file(directory: Path) -> None:
 
 
 def _read_metas(file: BinaryIO, *, where: str, file_bytes: int) -> MetaPage:
-    first = _parse_meta(file, 0, where=where, file_bytes=file_bytes)
-    second = _parse_meta(file, first.page_bytes, where=where, file_bytes=file_bytes)
+    first = parse_meta(file, 0, where=where, file_bytes=file_bytes)
+    second = parse_meta(file, first.page_bytes, where=where, file_bytes=file_bytes)
     if first.page_bytes != second.page_bytes:
         raise CorruptData(
             where, f"page size is {first.page_bytes} in one meta page, {second.page_bytes} in the other"
@@ -123,7 +124,8 @@ def _read_metas(file: BinaryIO, *, where: str, file_bytes: int) -> MetaPage:
     return max(first, second, key=lambda meta: meta.transaction)
 
 
-def _parse_meta(file: BinaryIO, offset: int, *, where: str, file_bytes: int) -> MetaPage:
+def parse_meta(file: BinaryIO, offset: int, *, where: str, file_bytes: int) -> MetaPage:
+    """Return the meta page at an offset. Raises CorruptData, and DataDirectoryRefused for a newer LMDB's."""
     file.seek(offset)
     content = file.read(_PAGE_HEADER.size + _META.size)
     if len(content) < _PAGE_HEADER.size + _META.size:
@@ -147,7 +149,8 @@ def _parse_meta(file: BinaryIO, offset: int, *, where: str, file_bytes: int) -> 
     if magic != _MAGIC or not flags & _META_FLAG or page_bytes not in _PAGE_BYTES_ALLOWED:
         raise CorruptData(where, f"no LMDB meta page at byte {offset}; {REBUILD_HINT}")
     roots = (_root(free_database), _root(main_database))
-    return MetaPage(page_bytes=page_bytes, last_page=last_page, transaction=transaction, roots=roots)
+    record_count = _DATABASE.unpack(main_database)[-2]
+    return MetaPage(page_bytes, last_page, transaction, roots, record_count)
 
 
 def _root(database: bytes) -> int:

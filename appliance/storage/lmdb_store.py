@@ -329,8 +329,10 @@ def _encode_position(position: Position) -> bytes:
 
 def _position(transaction: _Transaction) -> Position:
     record = transaction.get(POSITION_KEY)
-    if record is None:
-        return LOG_START
+    return LOG_START if record is None else decode_position(record)
+
+
+def decode_position(record: bytes | memoryview) -> Position:
     payload = decode_record(POSITION_KEY, record, where="store position")
     if len(payload) != _POSITION.size:
         raise CorruptData("store position", f"{len(payload)} bytes; {REBUILD_HINT}")
@@ -354,7 +356,7 @@ def _read_current(parent: Path) -> int:
     match = _STORE_NAME.fullmatch(content.decode("ascii", "replace").removesuffix("\n"))
     if match is None:
         raise CorruptData(CURRENT_FILE, f"holds {content[:40]!r}, names no store; {REBUILD_HINT}")
-    present = [path.name for path in _stores(parent)]
+    present = [path.name for path in stores_in(parent)]
     if present and match[0] not in present:
         raise CorruptData(
             CURRENT_FILE, f"names {match[0]}, but there is only {', '.join(present)}; {REBUILD_HINT}"
@@ -364,10 +366,10 @@ def _read_current(parent: Path) -> int:
 
 def _remove_others(parent: Path, number: int) -> None:
     """Remove what is left of an unfinished install, or of the store that an install replaced."""
-    for path in _stores(parent):
+    for path in stores_in(parent):
         if path != _directory(parent, number):
             remove(path)
 
 
-def _stores(parent: Path) -> list[Path]:
+def stores_in(parent: Path) -> list[Path]:
     return sorted(path for path in parent.iterdir() if _STORE_NAME.fullmatch(path.name))

@@ -122,6 +122,17 @@ def is_ring_sound(contents: Sequence[bytes], closed_lap: int) -> bool:
     return is_sound
 
 
+def decode_any_page(number: int, content: bytes) -> RingPage | None:
+    """Return the commit in a page, whatever its lap, or None if that is not whole."""
+    sectors = _decode_sectors(number, content)
+    return None if sectors[0] is None else _decode_page(number, sectors, sectors[0].lap)
+
+
+def has_earlier_sector(number: int, content: bytes, lap: int) -> bool:
+    """Return whether the page proves that no write of it was acknowledged in this lap."""
+    return any(sector is not None and sector.lap < lap for sector in _decode_sectors(number, content))
+
+
 def _lost_commits(number: int, found_lap: int, lap: int) -> CorruptData:
     return damaged_page(number, f"is of lap {found_lap}, but data.mdb ends in lap {lap} and has lost commits")
 

@@ -16,6 +16,7 @@ import click
 
 from appliance.cli.cluster.login import other_cluster, print_link
 from appliance.cli.cluster.own_service import OwnService
+from appliance.cli.cluster.salvage import salvaged
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import emit_one
 from appliance.cli.questions import confirm, is_at_terminal
@@ -75,6 +76,11 @@ class _Received:
     type=click.Path(path_type=Path),
     help="Ask no node, and read this data directory: that of a stopped node, or of another machine's card.",
 )
+@click.option(
+    "--salvage",
+    is_flag=True,
+    help="With --data: save all that can be read in a damaged directory, and say what may be missing.",
+)
 # The script of a container's host writes FILE itself. It has the bytes sent, and then gives them back for the check.
 @click.option("--for-host", type=click.Choice(["send", "check"]), hidden=True)
 @connection_options
@@ -83,6 +89,7 @@ def backup_command(
     file: Path,
     local: bool,
     data: Path | None,
+    salvage: bool,
     for_host: str | None,
     endpoints: tuple[str, ...],
     timeout: Duration,
@@ -99,9 +106,12 @@ def backup_command(
     """
     consistency = reading_pb2.CONSISTENCY_LOCAL if local else reading_pb2.CONSISTENCY_LINEARIZABLE
     request = maintenance_pb2.BackupRequest(consistency=consistency)
-    source = _of_directory(data) if data else _of_node(endpoints, timeout, request)
     if for_host == "check":
         source = _of_standard_input()
+    elif salvage:
+        source = salvaged(data, None if for_host else file)
+    else:
+        source = _of_directory(data) if data else _of_node(endpoints, timeout, request)
     with closing(source), _destination(file, for_host) as kept:
         received = _Received(source, kept)
         reader = BackupReader(received)

@@ -76,7 +76,13 @@ def backup_with_log(
     header: backup_pb2.BackupHeader, checkpoint: StoreReader, journal: Journal, page_bytes: int | None
 ) -> Generator[bytes, None, None]:
     """Yield the bytes of a backup of the checkpoint and all entries after it. Sets the header's position."""
-    state = state_with_log(checkpoint, journal, page_bytes)
+    yield from backup_of_state(header, checkpoint, state_with_log(checkpoint, journal, page_bytes))
+
+
+def backup_of_state(
+    header: backup_pb2.BackupHeader, checkpoint: StoreReader, state: StateMachine
+) -> Generator[bytes, None, None]:
+    """Yield the bytes of a backup of a state that was restored from the checkpoint. Sets the header's position."""
     overlay = Overlay.over(checkpoint)
 
     def latest() -> Overlay:

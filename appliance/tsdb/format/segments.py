@@ -76,6 +76,11 @@ def decode_segment(key: bytes, record: bytes) -> Segment:
     return decode("segments", key, record, read)
 
 
+def segment_of(row_group_key: bytes) -> Segment:
+    """Return the segment that a row group belongs to, without its figures."""
+    return Segment(*_KEY.unpack_from(row_group_key))
+
+
 def read_segments(reader: StoreReader) -> list[Segment]:
     """Return all segments, oldest first. The output of a running compaction comes after its inputs."""
     found = [decode_segment(key, record) for key, record in reader.scan("segments")]

@@ -56,6 +56,11 @@ _NEW_ROW: Final = np.array(
 ).T
 
 
+def new_row(ref: int, kind: int) -> list[int]:
+    """Return the stats of a series without readings."""
+    return [ref, kind, *_NEW_ROW[READING_COUNT:, 0].tolist()]
+
+
 def span_bits(span: int) -> int:
     """Return a distance of two times, up to 2^64 - 1, as the column `span_max` stores it."""
     return span if span < 1 << 63 else span - (1 << 64)

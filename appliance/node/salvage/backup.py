@@ -1,0 +1,126 @@
+"""Makes a backup of all that can be read in a damaged data directory, and finds what may be missing.
+
+Invariant: nothing in the directory changes. The result is only a backup: a restore gives it a new cluster, so it never
+votes in the old one.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
+from itertools import chain
+from pathlib import Path
+
+from appliance import __version__
+from appliance.errors import CorruptData, DataDirectoryRefused
+from appliance.node.recovery.stored_backup import backup_of_state
+from appliance.node.salvage.logged import logged_batches
+from appliance.node.salvage.replay import Gap, Replay
+from appliance.node.salvage.tables import SETTINGS, other_records
+from appliance.state import StateMachine
+from appliance.storage.batch import LOG_START
+from appliance.storage.directory import IDENTITY_FILE, JOURNAL_DIRECTORY
+from appliance.storage.files import file_errors
+from appliance.storage.identity import decode_identity
+from appliance.storage.lmdb_store import LmdbStore
+from appliance.storage.memory import MemoryDisk, MemoryStore
+from appliance.storage.remains.journal import JournalRemains
+from appliance.storage.remains.lmdb_pages import UnreliableFile
+from appliance.storage.remains.lock import held_for_reading
+from appliance.storage.remains.store import StoreRemains
+from appliance.storage.store import StoreReader
+from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR, SeriesLoss, SeriesRewrite
+from raftberry.internal.v1 import backup_pb2
+
+
+@dataclass(slots=True)
+class Losses:
+    """What a salvaged backup may lack."""
+
+    gaps: list[Gap] = field(default_factory=list)
+    series: list[SeriesLoss] = field(default_factory=list)
+    settings: list[str] = field(default_factory=list)
+    has_lost_series: bool = False
+    """Whether series may be missing of which nothing is left, not even a name."""
+
+    has_stale_readings: bool = False
+    """Whether readings that were deleted may be back."""
+
+    has_placeholders: bool = False
+
+
+def salvage_directory(
+    data: Path, losses: Losses, *, scratch: Path | None, wall_ns: int
+) -> Generator[bytes, None, None]:
+    """Yield the bytes of the backup, and fill `losses` in before the first.
+
+    scratch: a folder for a temporary store, or None for the system's. Raises DataDirectoryRefused, StorageFailed.
+    """
+    with ExitStack() as stack:
+        stack.enter_context(held_for_reading(data))
+        header = _header(data, wall_ns)
+        journal = stack.enter_context(closing(JournalRemains(data / JOURNAL_DIRECTORY)))
+        store = stack.enter_context(StoreRemains.of_data_directory(data))
+        if not journal.has_all_after(store.position.index):
+            store.assume_later_commit()
+        # A log that has every entry since the cluster began needs no store.
+        is_log_whole = journal.has_all_after(LOG_START.index) and journal.last_index >= store.position.index
+        if store.lost and not (is_log_whole and journal.last_index > LOG_START.index):
+            checkpoint, state = stack.enter_context(_rewritten(store, journal, losses, scratch))
+        else:
+            checkpoint = MemoryStore(MemoryDisk()).snapshot() if store.lost else store
+            state = StateMachine.restore(checkpoint)
+            replay = Replay(state, checkpoint, None)
+            replay.run(journal)
+            losses.gaps = replay.gaps
+        if state.position == LOG_START:
+            raise DataDirectoryRefused(f"nothing in {data} can be read: no backup was written")
+        losses.has_placeholders = any(
+            sensor == PLACEHOLDER_SENSOR for sensor, _ in state.series_names(include_text=True)
+        )
+        yield from backup_of_state(header, checkpoint, state)
+
+
+def _header(data: Path, wall_ns: int) -> backup_pb2.BackupHeader:
+    header = backup_pb2.BackupHeader(time_unix_nano=wall_ns, version=__version__)
+    with closing(UnreliableFile(data / IDENTITY_FILE)) as file:
+        try:
+            identity = decode_identity(file.read(0, file.size_bytes))
+        except CorruptData:
+            header.node = "an unknown node"
+        else:
+            header.node = identity.name
+            header.cluster_id = identity.cluster_id
+    return header
+
+
+@contextmanager
+def _rewritten(
+    store: StoreRemains, journal: JournalRemains, losses: Losses, scratch: Path | None
+) -> Iterator[tuple[StoreReader, StateMachine]]:
+    """Yield a sound store of what is left of a damaged one, and its state with the log applied."""
+    series = SeriesRewrite(store, logged_batches(journal, store))
+    others, incomplete = other_records(store, series.next_ref)
+    with ExitStack() as stack:
+        with file_errors("making a temporary folder"):
+            folder = stack.enter_context(tempfile.TemporaryDirectory(prefix=".salvage-", dir=scratch))
+        installer = stack.enter_context(closing(LmdbStore.create(Path(folder)))).begin_install(store.position)
+        installer.add(chain(others, series.records()))
+        checkpoint = stack.enter_context(stack.enter_context(closing(installer.finish())).snapshot())
+        state = StateMachine.restore(checkpoint)
+        replay = Replay(state, checkpoint, series.emptied)
+        losses.has_lost_series = bool(store.lost_in("series") and store.lost_in("facts"))
+        # The log is applied as it is only where each of its writes has the effect that it had in the cluster.
+        is_each_series_kept = series.has_all_names and not (series.emptied or losses.has_lost_series)
+        if not is_each_series_kept or store.lost_in("meta") or store.lost_in("broker"):
+            replay.doubt_refs()
+        replay.run(journal)
+        # The records may be of a later checkpoint than the position, if that is lost. Indexes must not repeat.
+        replay.skip_to(series.highest_index)
+        losses.gaps = replay.gaps
+        losses.series = series.losses
+        losses.settings = [SETTINGS[table] for table in incomplete]
+        losses.has_stale_readings = store.has_stale or series.has_logged or bool(store.lost_in("facts"))
+        yield checkpoint, state

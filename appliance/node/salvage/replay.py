@@ -1,0 +1,132 @@
+"""Applies the entries that are left of a log, also those behind a gap.
+
+A write names a series by its ref, and refs are given in the order in which series are created. A lost entry may have
+created some. From there on, the state would give other refs than the cluster did, and file readings under wrong names.
+
+Invariant: a ref is believed only if the state had given it before the first doubt. Later ones get placeholders.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from appliance import features
+from appliance.errors import NotApplied
+from appliance.model import CONFIGURATION
+from appliance.state import StateMachine
+from appliance.state.entry import command_of
+from appliance.state.operations import decode_command, encode_command, raise_feature_level
+from appliance.state.write_operations import with_names
+from appliance.storage.remains.journal import JournalRemains
+from appliance.storage.store import StoreReader
+from appliance.tsdb.compaction.series_rewrite import placeholder
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
+from raftberry.internal.v1 import command_pb2
+
+
+class Gap(NamedTuple):
+    """Lost entries, by the cluster's time of the entries around them. 0: there is none."""
+
+    after_ns: int
+    before_ns: int
+
+
+class Replay:
+    def __init__(
+        self, state: StateMachine, checkpoint: StoreReader, emptied: Mapping[int, SeriesKey] | None
+    ) -> None:
+        """Take the state of a checkpoint. emptied: the series that its rewrite has left out; None without a rewrite."""
+        self._state = state
+        self._checkpoint = checkpoint
+        self._is_rewritten = emptied is not None
+        self._emptied = emptied or {}
+        self._believed_below: int | None = None
+        """The first ref that is in doubt. None while the state goes the cluster's way."""
+
+        self.gaps: list[Gap] = []
+
+    def doubt_refs(self) -> None:
+        """Believe no ref that the state gives from now on."""
+        if self._believed_below is None:
+            _, self._believed_below = self._state.series_version
+
+    def run(self, journal: JournalRemains) -> None:
+        state = self._state
+        for index in journal.indexes():
+            if index <= state.position.index:
+                continue
+            if index > state.position.index + 1:
+                self._begin_gap()
+                self.skip_to(index - 1)
+            if index in journal.unproven:
+                self.doubt_refs()
+            self._apply(*journal.entry(index))
+        if not journal.is_end_known or journal.last_index > state.position.index:
+            self._begin_gap()
+
+    def skip_to(self, last_index: int) -> None:
+        """Fill the log with entries that only raise the feature level, as a lost one may have done."""
+        state = self._state
+        raising = encode_command(
+            [raise_feature_level(features.LEVEL)], time_unix_nano=state.times.last_ns, elapsed_nano=0
+        )
+        for index in range(state.position.index + 1, last_index + 1):
+            state.apply(index, state.position.term, raising if state.feature_level < features.LEVEL else b"")
+
+    def _begin_gap(self) -> None:
+        self.doubt_refs()
+        if not self.gaps or self.gaps[-1].before_ns:
+            self.gaps.append(Gap(self._state.times.last_ns, 0))
+
+    def _apply(self, entry: bytes, index: int, term: int) -> None:
+        state = self._state
+        term = max(term, state.position.term)
+        encoded = b"" if entry.startswith(CONFIGURATION) else command_of(index, entry)
+        if not encoded:
+            state.apply_entry(index, term, entry)
+            return
+        command = decode_command(index, encoded)
+        if self.gaps and not self.gaps[-1].before_ns:
+            self.gaps[-1] = self.gaps[-1]._replace(before_ns=command.time_unix_nano)
+        kinds = {operation.WhichOneof("kind") for operation in command.operations}
+        if self._is_rewritten and kinds & {"delete_readings", "drop_readings"}:
+            # With fewer readings, such an operation may end another series than it did in the cluster.
+            self.doubt_refs()
+        if self._believed_below is not None:
+            operations = [one for operation in command.operations for one in self._without_refs(operation)]
+            del command.operations[:]
+            command.operations.extend(operations)
+            encoded = command.SerializeToString()
+        state.apply(index, term, encoded)
+
+    def _without_refs(self, operation: command_pb2.Operation) -> Iterator[command_pb2.Operation]:
+        """Yield what of an operation is safe in a state that has left the cluster's way."""
+        match operation.WhichOneof("kind"):
+            case "drop_readings":
+                # Their roll-ups may be lost. The new cluster's retention decides again.
+                return
+            case "change_broker":
+                # The broker's sequence has a gap, and the readings must not be refused with the rest.
+                if not operation.change_broker.HasField("readings"):
+                    return
+                operation = command_pb2.Operation(write_batch=operation.change_broker.readings)
+            case "write_batch" | "write_one" | "write_listed":
+                pass
+            case _:
+                yield operation
+                return
+        try:
+            named = with_names(operation, self._find_keys)
+        except NotApplied:
+            # The cluster has refused it too.
+            return
+        assert named is not None, "every ref has a name"
+        yield named
+
+    def _find_keys(self, refs: Sequence[int]) -> list[SeriesKey | None]:
+        assert self._believed_below is not None
+        return [
+            (ref < self._believed_below and (key or self._emptied.get(ref))) or key_of(*placeholder(ref))
+            for ref, key in zip(refs, self._state.find_keys(refs, self._checkpoint), strict=True)
+        ]

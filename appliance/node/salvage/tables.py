@@ -1,0 +1,96 @@
+"""The tables of a damaged store that hold no readings: what of them a new cluster can take over.
+
+Invariant: no stale record is used here. It could be a revoked token, or a policy that was lengthened since.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from appliance import features
+from appliance.errors import CorruptData
+from appliance.state import StateMachine
+from appliance.state.alarms.records import present_key, rule_key, target_key
+from appliance.state.layouts import (
+    FEATURES_KEY,
+    STATE_KEY,
+    Meta,
+    decode_features,
+    decode_meta,
+    encode_features,
+    encode_meta,
+)
+from appliance.storage.memory import MemoryDisk, MemoryStore
+from appliance.storage.remains.store import StoreRemains
+from appliance.storage.store import Record, StoreBatch
+
+SETTINGS: Final = {
+    "keys": "keys",
+    "access": "tokens",
+    "policies": "retention policies",
+    "alarms": "alarms and their targets",
+    "settings": "MQTT users and other settings",
+    "broker": "retained messages and MQTT sessions",
+    "descriptions": "names, rooms, units and views",
+    "corrections": "corrections",
+}
+"""The tables that the owner would miss, and their content in the owner's words."""
+
+_INTERNAL: Final = ("meta", "members", "producers", "gone")
+
+
+def other_records(store: StoreRemains, next_ref: int) -> tuple[list[Record], list[str]]:
+    """Return records that a state machine loads, and the tables of SETTINGS that may lack some.
+
+    next_ref: a ref above those of all series that are left.
+    """
+    records = [
+        *((table, *pair) for table in _INTERNAL for pair in store.scan(table)),
+        *_counters(store, next_ref),
+    ]
+    incomplete: list[str] = []
+    for table in SETTINGS:
+        left = [(table, key, value) for key, value in store.scan(table) if _is_kept(store, table, key)]
+        is_loadable = _is_loadable([*records, *left])
+        if is_loadable:
+            records += left
+        if store.lost_in(table) or not is_loadable:
+            incomplete.append(table)
+    return records, incomplete
+
+
+def _counters(store: StoreRemains, next_ref: int) -> Iterator[Record]:
+    record = store.get("meta", STATE_KEY)
+    meta = Meta(0, 0, next_ref, 0) if record is None else decode_meta(record)
+    meta = replace(meta, next_series_ref=max(meta.next_series_ref, next_ref), has_stats=True)
+    yield "meta", STATE_KEY, encode_meta(meta)
+    record = store.get("meta", FEATURES_KEY)
+    # The series were written anew, in the formats of features.SEGMENTS.
+    if record is None or decode_features(record) < features.SEGMENTS:
+        yield "meta", FEATURES_KEY, encode_features(features.LEVEL)
+
+
+def _is_kept(store: StoreRemains, table: str, key: bytes) -> bool:
+    if table == "alarms":
+        if store.lost_in(table):
+            # Events and instances count on each other.
+            return key[:1] in (rule_key("")[:1], target_key("")[:1])
+        # These name readings, which may be gone.
+        return key[:1] != present_key(0)[:1]
+    if table == "policies":
+        # Without its own policy, a series would fall under a wider one, which may be shorter. Time zones stay.
+        return not store.lost_in(table) or key.startswith(b"\0")
+    # The broker's records share one counter.
+    return table != "broker" or not store.lost_in(table)
+
+
+def _is_loadable(records: list[Record]) -> bool:
+    store = MemoryStore(MemoryDisk())
+    store.commit(StoreBatch(store.checkpoint(), puts=records))
+    try:
+        StateMachine.restore(store.snapshot())
+    except CorruptData:
+        return False
+    return True

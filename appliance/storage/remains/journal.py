@@ -1,0 +1,107 @@
+"""The entries that can still be read in a damaged journal: in LMDB's tree, in the ring, and in stale pages of both.
+
+Invariant: an entry from a stale page never takes the place of one that the journal itself still names.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from appliance.model import Entry, Position
+from appliance.storage import layout
+from appliance.storage.batch import LOG_START
+from appliance.storage.lmdb_files import DATA_FILE
+from appliance.storage.remains.lmdb_pages import LmdbPages, Location, UnreliableFile
+from appliance.storage.ring_file import FILE_BYTES, RING_FILE, STRIDE_BYTES
+from appliance.storage.ring_pages import RING_PAGE_BYTES, RingPage, decode_any_page, has_earlier_sector
+
+
+class JournalRemains:
+    def __init__(self, directory: Path) -> None:
+        """Read the journal in this directory. Raises DataDirectoryRefused."""
+        self._pages = LmdbPages(directory / DATA_FILE)
+        self._entries: dict[int, Location | Entry] = {
+            layout.entry_index(key): location
+            for key, location in self._pages.records.items()
+            if key.startswith(layout.ENTRIES_START)
+        }
+        self.unproven: set[int] = set()
+        """The indexes of stale entries that a later leader may have replaced with others."""
+
+        state = layout.decode_state(self._record(layout.STATE_KEY))
+        self._anchor = state.anchor
+        self._commit_index = state.hard_state.commit_index
+        self.last_index = state.last.index
+        self.is_end_known = self._pages.is_newest and not any(
+            keys.stop > layout.ENTRIES_STOP for keys in self._pages.lost
+        )
+        """False if entries after `last_index` may have been lost."""
+
+        stale = self._read_ring(directory / RING_FILE)
+        self._add_stale(stale, state.hard_state.term)
+
+    def indexes(self) -> list[int]:
+        return sorted(self._entries)
+
+    def has_all_after(self, index: int) -> bool:
+        """Return whether every entry that followed this index is certainly there."""
+        wanted = range(index + 1, self.last_index + 1)
+        return self.is_end_known and all(one in self._entries and one not in self.unproven for one in wanted)
+
+    def entry(self, index: int) -> Entry:
+        """Return an entry of `indexes`. Raises CorruptData if the disk no longer gives what it gave."""
+        found = self._entries[index]
+        return layout.decode_entry(index, self._pages.record(found)) if isinstance(found, Location) else found
+
+    def committed(self) -> Position:
+        """Return the last entry that is readable and known to be committed."""
+        known = (one for one in self._entries if one <= self._commit_index and one not in self.unproven)
+        index = max(known, default=LOG_START.index)
+        return Position(*self.entry(index)[1:]) if index > self._anchor.index else self._anchor
+
+    def close(self) -> None:
+        self._pages.close()
+
+    def _record(self, key: bytes) -> bytes | None:
+        location = self._pages.records.get(key)
+        return None if location is None else self._pages.record(location)
+
+    def _read_ring(self, path: Path) -> list[Entry]:
+        """Add the entries of the ring's present lap, also those behind a bad page. Return those of earlier laps."""
+        with closing(UnreliableFile(path)) as file:
+            contents = [file.read(start, RING_PAGE_BYTES) for start in range(0, FILE_BYTES, STRIDE_BYTES)]
+        pages = [decode_any_page(number, content) or RingPage() for number, content in enumerate(contents)]
+        lap = max(layout.decode_lap(self._record(layout.LAP_KEY)), *(page.lap for page in pages))
+        page_count = 0
+        for number, page in enumerate(pages):
+            if lap and page.lap == lap:
+                page_count = number + 1
+                self._commit_index = max(self._commit_index, page.commit_index)
+                self._entries.update((entry[1], entry) for entry in page.entries)
+        self.last_index = max([self.last_index, *self._entries])
+        is_open = lap != layout.decode_closed_lap(self._record(layout.CLOSED_KEY))
+        if is_open and page_count < len(contents):
+            self.is_end_known &= has_earlier_sector(page_count, contents[page_count], lap)
+        return [entry for page in pages if page.lap < lap for entry in page.entries]
+
+    def _add_stale(self, of_ring: list[Entry], term: int) -> None:
+        """Add the stale entries whose indexes are missing. Of several with one index, the latest term counts."""
+        candidates: list[tuple[int, int, Location | Entry]] = [(one[1], one[2], one) for one in of_ring]
+        if self._pages.lost or not self._pages.is_newest:
+            for key, locations in self._pages.stale.items():
+                if key.startswith(layout.ENTRIES_START) and key not in self._pages.records:
+                    index = layout.entry_index(key)
+                    candidates += [
+                        (index, layout.peek_term(self._pages.record(one)), one) for one in locations
+                    ]
+        newest_term = max([term, *(candidate[1] for candidate in candidates)])
+        for index, own_term, found in sorted(candidates, key=lambda one: one[:2], reverse=True):
+            if index in self._entries or (self.is_end_known and index > self.last_index):
+                continue
+            self._entries[index] = found
+            self.last_index = max(self.last_index, index)
+            # Raft's log matching: an entry of the same term after it proves it. No leader has replaced the newest term.
+            is_followed = index + 1 in self._entries and index + 1 not in self.unproven
+            if own_term != newest_term and not (is_followed and self.entry(index + 1)[2] == own_term):
+                self.unproven.add(index)

@@ -1,0 +1,252 @@
+"""Reads the records of a damaged data.mdb page by page.
+
+LMDB trusts its pages: a bad one ends a scan, or the process. This reader skips it, and notes the keys that it may have
+held. LMDB copies a page to change it, so a free page often has an earlier version of a lost one.
+
+Invariant: a record is given out only with a right checksum, which covers its key. The file is opened read-only.
+Layout: LMDB 0.9, mdb.c (MDB_page, MDB_node), 64-bit, little-endian.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from io import BytesIO
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from appliance.errors import CorruptData, DataDirectoryRefused
+from appliance.limits import KIB, PAGE_BYTES
+from appliance.storage.lmdb_extents import BIG_DATA, BRANCH, LEAF, NO_PAGE, NODE, PAGE_HEADER, PAGE_NUMBER
+from appliance.storage.lmdb_files import MetaPage, parse_meta
+from appliance.storage.records import decode_record
+
+KEYS_STOP: Final = b"\xff"
+"""A key after all keys of journal and store."""
+
+_PAGE_SIZES: Final = (PAGE_BYTES, 16 * KIB, 64 * KIB)
+"""The usual size, and those of the kernels whose size early releases took."""
+
+_META_COUNT: Final = 2
+
+
+class Location(NamedTuple):
+    """The bytes of a record in the file."""
+
+    offset: int
+    size_bytes: int
+
+
+class KeyRange(NamedTuple):
+    """The keys from `start` to before `stop`."""
+
+    start: bytes
+    stop: bytes
+
+    def meets(self, other: KeyRange) -> bool:
+        return self.start < other.stop and other.start < self.stop
+
+
+ALL_KEYS: Final = KeyRange(b"", KEYS_STOP)
+
+
+class _Node(NamedTuple):
+    key: bytes
+    value: Location
+    child: int
+    is_big: bool
+    """Whether the value has pages of its own."""
+
+
+class UnreliableFile:
+    """A file in which a part that cannot be read is just missing. A file that does not exist is empty."""
+
+    def __init__(self, path: Path) -> None:
+        """Open the file. Raises DataDirectoryRefused if this user may not read it."""
+        self._descriptor = -1
+        self.size_bytes = 0
+        try:
+            self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            self.size_bytes = os.fstat(self._descriptor).st_size
+        except PermissionError as error:
+            raise DataDirectoryRefused(f"{path} cannot be read: {error.strerror}; use sudo") from error
+        except OSError:
+            pass
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        """Return these bytes, or none unless all can be read."""
+        if offset + size_bytes <= self.size_bytes:
+            with suppress(OSError):
+                return os.pread(self._descriptor, size_bytes, offset)
+        return b""
+
+    def close(self) -> None:
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._descriptor = -1
+
+
+class LmdbPages:
+    """The sound records of a data.mdb, as of the newest commit whose meta page is left."""
+
+    def __init__(self, path: Path) -> None:
+        """Read and verify the whole tree. Raises DataDirectoryRefused, also for a later version's data."""
+        self._file = UnreliableFile(path)
+        self.records: dict[bytes, Location] = {}
+        self.lost: list[KeyRange] = []
+        """The keys of which records may be missing."""
+
+        self._tree: set[int] = set()
+        self.page_bytes = self._find_page_bytes()
+        metas = [meta for number in range(_META_COUNT) if (meta := self._meta(number * self.page_bytes))]
+        self.is_newest = len(metas) == _META_COUNT and abs(metas[0].transaction - metas[1].transaction) <= 1
+        """False if a later commit may have been lost with its meta page."""
+
+        try:
+            if metas:
+                self._read_tree(max(metas, key=lambda meta: meta.transaction))
+            else:
+                self.lost.append(ALL_KEYS)
+        except BaseException:
+            self.close()
+            raise
+
+    def record(self, location: Location) -> bytes:
+        """Return a record with its envelope."""
+        return self._file.read(*location)
+
+    @cached_property
+    def stale(self) -> dict[bytes, list[Location]]:
+        """The sound records in pages outside the tree: earlier versions, deleted ones, and those of a lost commit."""
+        found: dict[bytes, list[Location]] = {}
+        for number in range(_META_COUNT, self._file.size_bytes // self.page_bytes):
+            if number not in self._tree:
+                for node in self._sound_nodes(number):
+                    found.setdefault(node.key, []).append(node.value)
+        return found
+
+    def close(self) -> None:
+        self._file.close()
+
+    def _find_page_bytes(self) -> int:
+        if meta := self._meta(0):
+            return meta.page_bytes
+        # Each page begins with its number.
+        for size in _PAGE_SIZES:
+            if any(self._file.read(n * size, PAGE_NUMBER.size) == PAGE_NUMBER.pack(n) for n in range(1, 16)):
+                return size
+        return PAGE_BYTES
+
+    def _meta(self, offset: int) -> MetaPage | None:
+        try:
+            return parse_meta(BytesIO(self._file.read(offset, PAGE_BYTES)), 0, where="", file_bytes=0)
+        except (CorruptData, DataDirectoryRefused):
+            return None
+
+    def _read_tree(self, meta: MetaPage) -> None:
+        free_root, root = meta.roots
+        for number, keys in self._leaves(root, self.lost):
+            self._read_leaf(number, keys)
+        if len(self.records) < meta.record_count and (free := self._free_pages(free_root)) is not None:
+            # The leaves below a bad branch are still there. They are the pages that are neither reached nor free.
+            for number in range(
+                _META_COUNT, min(meta.last_page + 1, self._file.size_bytes // self.page_bytes)
+            ):
+                if number not in self._tree and number not in free:
+                    self._tree.add(number)
+                    for node in self._sound_nodes(number):
+                        self.records.setdefault(node.key, node.value)
+        if len(self.records) == meta.record_count:
+            self.lost.clear()
+        elif not self.lost:
+            self.lost.append(ALL_KEYS)
+
+    def _leaves(self, root: int, lost: list[KeyRange]) -> Iterator[tuple[int, KeyRange]]:
+        """Yield each leaf of a tree with the keys that belong there. Add those of unreadable pages to `lost`."""
+        pending = [] if root == NO_PAGE else [(root, ALL_KEYS)]
+        while pending:
+            number, keys = pending.pop()
+            flags, nodes = (0, []) if number in self._tree else self._page(number)
+            if not nodes:
+                lost.append(keys)
+                continue
+            self._tree.add(number)
+            if flags == LEAF:
+                yield number, keys
+                continue
+            edges = [keys.start, *(node.key for node in nodes[1:]), keys.stop]
+            for place, node in enumerate(nodes):
+                start, stop = edges[place : place + 2]
+                # The keys of a branch have no checksum.
+                is_ordered = keys.start <= start < stop <= keys.stop
+                pending.append((node.child, KeyRange(start, stop) if is_ordered else keys))
+
+    def _read_leaf(self, number: int, keys: KeyRange) -> None:
+        start = keys.start
+        is_missing_some = False
+        for node in self._page(number)[1]:
+            if self._is_sound(node):
+                if is_missing_some:
+                    self.lost.append(KeyRange(start, node.key))
+                self.records[node.key] = node.value
+                start = node.key + b"\0"
+                is_missing_some = False
+            elif node.is_big and start <= node.key < keys.stop:
+                self.lost.append(KeyRange(node.key, node.key + b"\0"))
+            else:
+                is_missing_some = True
+        if is_missing_some:
+            self.lost.append(KeyRange(start, keys.stop))
+
+    def _free_pages(self, root: int) -> set[int] | None:
+        """Return the numbers in LMDB's tree of free pages, or None if that is damaged too."""
+        free: set[int] = set()
+        lost: list[KeyRange] = []
+        for number, _ in self._leaves(root, lost):
+            for node in self._page(number)[1]:
+                value = self.record(node.value)
+                if not value or len(value) % PAGE_NUMBER.size:
+                    return None
+                count, *numbers = (one for (one,) in PAGE_NUMBER.iter_unpack(value))
+                free.update(numbers[:count])
+        return None if lost else free
+
+    def _sound_nodes(self, number: int) -> list[_Node]:
+        flags, nodes = self._page(number)
+        return [node for node in nodes if self._is_sound(node)] if flags == LEAF else []
+
+    def _is_sound(self, node: _Node) -> bool:
+        """Return whether the record has a right checksum. Raises WrittenByNewer."""
+        try:
+            decode_record(node.key, self.record(node.value), where=f"record {node.key.hex()}")
+        except CorruptData:
+            return False
+        return True
+
+    def _page(self, number: int) -> tuple[int, list[_Node]]:
+        """Return the flags and the nodes of a branch or a leaf. Any other page has no nodes."""
+        offset = number * self.page_bytes
+        page = self._file.read(offset, self.page_bytes)
+        if not page:
+            return 0, []
+        own_number, _, flags, lower, _ = PAGE_HEADER.unpack_from(page)
+        if own_number != number or flags not in (BRANCH, LEAF) or not PAGE_HEADER.size <= lower <= len(page):
+            return 0, []
+        places = struct.unpack_from(f"<{(lower - PAGE_HEADER.size) // 2}H", page, PAGE_HEADER.size)
+        return flags, [self._node(page, offset, min(place, len(page) - NODE.size)) for place in places]
+
+    def _node(self, page: bytes, page_offset: int, place: int) -> _Node:
+        """Return the node at a place in its page. In a damaged page it is nonsense, which its checksum shows."""
+        low, high, flags, key_bytes = NODE.unpack_from(page, place)
+        value_place = place + NODE.size + key_bytes
+        size_bytes = low | high << 16
+        is_big = flags == BIG_DATA
+        if is_big:
+            first_page = int.from_bytes(page[value_place : value_place + PAGE_NUMBER.size], "little")
+            value = Location(first_page * self.page_bytes + PAGE_HEADER.size, size_bytes)
+        else:
+            value = Location(page_offset + value_place, size_bytes if size_bytes < len(page) else 0)
+        return _Node(page[place + NODE.size : value_place], value, size_bytes | flags << 32, is_big)

@@ -1,0 +1,206 @@
+"""A salvage gives out all that can be read, under the right names, and says what may be missing."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from appliance.errors import DataDirectoryRefused
+from appliance.limits import PAGE_BYTES
+from appliance.node.salvage.backup import Losses
+from appliance.state.operations import encode_command
+from appliance.storage.directory import DataDirectory
+from appliance.storage.lmdb_files import parse_meta
+from appliance.storage.remains.lmdb_pages import LmdbPages
+from appliance.storage.ring_file import STRIDE_BYTES
+from appliance.storage.store import TABLE_BYTES
+from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
+from tests.node.salvage.house import House, Readings, salvage, store_state, unexplained
+
+STORE = "store.1/data.mdb"
+JOURNAL = "journal/data.mdb"
+RING = "journal/ring"
+ROUND_READINGS = 2_240
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> House:
+    """Return a house whose log has lost the first three of its four rounds."""
+    house = House(tmp_path_factory.mktemp("house") / "data")
+    house.live(rounds=4, trimmed_rounds=3)
+    return house
+
+
+@pytest.fixture
+def data(original: House, tmp_path: Path) -> Path:
+    return Path(shutil.copytree(original.path, tmp_path / "data"))
+
+
+def zero(file: Path, offset: int) -> None:
+    with file.open("r+b") as opened:
+        opened.seek(offset)
+        opened.write(bytes(min(PAGE_BYTES, file.stat().st_size - offset)))
+
+
+def pages_of(data: Path, table: str) -> list[int]:
+    """Return the offset of the page in which each record of a table begins."""
+    pages = LmdbPages(data / STORE)
+    pages.close()
+    found = sorted(pair for pair in pages.records.items() if pair[0].startswith(TABLE_BYTES[table]))
+    return [location.offset // PAGE_BYTES * PAGE_BYTES for _, location in found]
+
+
+def check(house: House, data: Path) -> tuple[Readings, Losses]:
+    """Salvage, and check that no reading is wrong, that each missing one is announced, and that a node can go on."""
+    salvaged = salvage(data)
+    found = salvaged.readings()
+    for time, (sensor, value) in found.items():
+        written_sensor, written_value = house.readings[time]
+        assert sensor in (written_sensor, PLACEHOLDER_SENSOR)
+        assert value == written_value or (sensor, written_sensor) == (PLACEHOLDER_SENSOR, "door")
+    assert salvaged.losses.has_placeholders == any(one[0] == PLACEHOLDER_SENSOR for one in found.values())
+    assert not unexplained(house, found, salvaged.losses)
+    state = salvaged.state
+    state.apply(state.position.index + 1, 9, encode_command([], time_unix_nano=1, elapsed_nano=0))
+    store_state(state, salvaged.store)
+    state.hash(salvaged.store.snapshot())
+    return found, salvaged.losses
+
+
+def test_a_sound_directory_comes_out_whole(original: House, data: Path) -> None:
+    assert check(original, data) == (original.readings, Losses())
+
+
+def offsets_in(file: Path) -> Iterator[int]:
+    if file.name == "ring":
+        return iter(range(0, 7 * STRIDE_BYTES, STRIDE_BYTES))
+    return iter(range(0, file.stat().st_size, PAGE_BYTES))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [STORE, JOURNAL, RING, "identity", "CURRENT", "LOCK"])
+def test_any_zeroed_page_costs_at_most_its_own_records(original: House, data: Path, name: str) -> None:
+    content = (data / name).read_bytes()
+    for offset in offsets_in(data / name):
+        zero(data / name, offset)
+        found, _ = check(original, data)
+        # The largest record holds one round's readings.
+        assert len(original.readings) - len(found) <= ROUND_READINGS, offset
+        (data / name).write_bytes(content)
+
+
+@pytest.mark.parametrize("name", [STORE, JOURNAL, RING, "identity", "CURRENT", "LOCK"])
+def test_the_other_files_come_out_if_one_is_gone(original: House, data: Path, name: str) -> None:
+    (data / name).unlink()
+    assert len(check(original, data)[0]) >= (ROUND_READINGS if name == STORE else 4 * ROUND_READINGS)
+
+
+def test_a_bad_page_of_the_ring_costs_only_its_entry(original: House, data: Path) -> None:
+    zero(data / RING, STRIDE_BYTES)
+    found, losses = check(original, data)
+    assert len(original.readings) - len(found) == 2
+    ((after_ns, before_ns),) = losses.gaps
+    assert before_ns - after_ns == 2_000_000_000
+
+
+def test_a_bad_page_after_the_last_one_may_have_held_a_write(original: House, data: Path) -> None:
+    zero(data / RING, 5 * STRIDE_BYTES)
+    assert check(original, data) == (original.readings, Losses(gaps=[(max(original.arrived_ns.values()), 0)]))
+
+
+def test_no_reading_gets_the_name_of_a_series_that_was_created_after_a_lost_one(tmp_path: Path) -> None:
+    house = House(tmp_path / "data")
+    for sensor in ("hall", "boiler", "freezer", "boiler", "hall"):
+        house.write({sensor: 1})
+    house.directory.close()
+    zero(house.path / RING, STRIDE_BYTES)
+    found, _ = check(house, house.path)
+    assert [found[time][0] for time in sorted(found)] == ["hall", "freezer", PLACEHOLDER_SENSOR, "hall"]
+
+
+def test_the_leaves_below_a_bad_root_come_out(original: House, data: Path) -> None:
+    with (data / STORE).open("rb") as file:
+        metas = [parse_meta(file, offset, where="", file_bytes=0) for offset in (0, PAGE_BYTES)]
+    zero(data / STORE, max(metas, key=lambda meta: meta.transaction).roots[1] * PAGE_BYTES)
+    assert check(original, data) == (original.readings, Losses())
+
+
+def test_a_lost_block_is_named_by_its_series_and_span(original: House, data: Path) -> None:
+    zero(data / STORE, pages_of(data, "blocks")[1])
+    found, losses = check(original, data)
+    missing = sorted(original.readings.keys() - found.keys())
+    assert losses.series == [(("cellar", "m"), missing[0], missing[-1])]
+    assert not losses.settings
+    assert salvage(data).state.alarms.rules.keys() == {"warm"}
+
+
+def test_the_log_brings_back_the_readings_of_a_lost_block(original: House, data: Path) -> None:
+    zero(data / STORE, pages_of(data, "blocks")[-1])
+    assert check(original, data) == (original.readings, Losses(has_stale_readings=True))
+
+
+def test_a_log_from_the_beginning_needs_no_store(tmp_path: Path) -> None:
+    house = House(tmp_path / "data")
+    house.live(rounds=1, trimmed_rounds=0)
+    shutil.rmtree(house.path / "store.1")
+    assert check(house, house.path) == (house.readings, Losses())
+
+
+def test_no_policy_is_kept_if_one_may_be_lost(original: House, data: Path) -> None:
+    assert salvage(data).state.retention.policies.policies
+    content = (data / STORE).read_bytes()
+    # Without its policy, the cellar would fall under the shorter one for all series.
+    (data / STORE).write_bytes(content.replace(b"cellar\0*", b"cellas\0*"))
+    salvaged = salvage(data)
+    assert "retention policies" in salvaged.losses.settings
+    assert not salvaged.state.retention.policies.policies
+
+
+def test_a_sector_that_the_disk_cannot_read_is_skipped(
+    original: House, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bad = pages_of(data, "blocks")[1]
+    pread = os.pread
+
+    def failing(descriptor: int, size_bytes: int, offset: int) -> bytes:
+        if (
+            offset < bad + PAGE_BYTES
+            and bad < offset + size_bytes
+            and "store" in os.readlink(f"/dev/fd/{descriptor}")
+        ):
+            raise OSError(errno.EIO, "Input/output error")
+        return pread(descriptor, size_bytes, offset)
+
+    monkeypatch.setattr(os, "pread", failing)
+    assert [loss.names for loss in check(original, data)[1].series] == [("cellar", "m")]
+
+
+def test_a_salvage_changes_nothing(data: Path) -> None:
+    def listing() -> dict[Path, tuple[int, bytes]]:
+        return {
+            path: (path.stat().st_ctime_ns, path.read_bytes() if path.is_file() else b"")
+            for path in (data, *data.rglob("*"))
+        }
+
+    zero(data / STORE, pages_of(data, "blocks")[1])
+    (data / "store.2").mkdir()
+    before = listing()
+    salvage(data)
+    assert listing() == before
+    assert list(data.parent.iterdir()) == [data]
+
+
+def test_a_directory_in_use_or_without_data_is_refused(data: Path, tmp_path: Path) -> None:
+    with DataDirectory.open_as_found(data), pytest.raises(DataDirectoryRefused, match="stop its node first"):
+        salvage(data)
+    with pytest.raises(DataDirectoryRefused, match="holds no node"):
+        salvage(tmp_path)
+    for name in (STORE, JOURNAL, RING):
+        (data / name).write_bytes(bytes(4 * PAGE_BYTES))
+    with pytest.raises(DataDirectoryRefused, match="can be read: no backup was written"):
+        salvage(data)
