@@ -90,6 +90,9 @@ class KeepingWorld(World):
         kinds = ["new", *(kind for kind in list(WEIGHTS)[1:] if rng.random() < 0.8)]
         self.owner = self.new_owner(1, self.machines, rng.choice((300, 1_000)) * MILLISECOND_NS, kinds)
         self.clients = [self.owner]
+        self._left_behind: Machine | None = None
+        """The replica, once the ledger follows another history than it has."""
+
         self.faults = self._new_faults(has_meters=has_broker)
 
     def new_owner(
@@ -207,12 +210,16 @@ class KeepingWorld(World):
             OldImage(self, self._rng("old image")).run()
 
     def go_back_to(self, ledger: Ledger) -> None:
-        """Go on from an earlier ledger. Raft's checkers end, because the log's indexes are used a second time."""
+        """Let the voter go on from an earlier ledger. Raft's checkers end, because the log's indexes are used a second time."""
         order = Order()
         order.index = ledger.index
         self.history = History(order, counts=self.history.counts)
         self.ledger = ledger
         self.checkers = (order, ledger)
+        self._left_behind = self.machines[1]
+
+    def _checkers_of(self, process: Process) -> Sequence[Checker]:
+        return () if process.machine is self._left_behind else self.checkers
 
     def _compare(self, process: Process) -> None:
         self.state.compare_hash(process)
