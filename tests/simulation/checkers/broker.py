@@ -53,8 +53,8 @@ class BrokerChecker(Checker):
         self.own_times_ns: dict[int, int] = {}
         """The times that devices have put into their messages."""
 
-        self.dated_on_arrival: set[int] = set()
-        """The messages that a broker has given their time of arrival, because their own time looked wrong."""
+        self.given_times_ns: dict[int, list[int]] = {}
+        """The time that each broker which took a message gave its reading."""
 
         self.counts: Counter[str] = Counter()
         self.order = DeviceOrder(self._sent, self._retained_at, self.counts)
@@ -121,14 +121,23 @@ class BrokerChecker(Checker):
     ) -> None:
         """Note that a broker has made a reading of a message. has_waived: whether it has acknowledged alone."""
         self._takers.setdefault(number, []).append((process.machine, has_waived))
-        if time_ns != self.own_times_ns.get(number, time_ns):
-            self.dated_on_arrival.add(number)
+        self.given_times_ns.setdefault(number, []).append(time_ns)
         if is_stand_in:
             self._taken_by_stand_in.add(number)
         self.order.note_taken(self._sent[number], process, time_ns)
 
     def topic_of(self, number: int) -> str:
         return self._sent[number].topic
+
+    def has_successor(self, number: int) -> bool:
+        """Return whether a later message of the same topic was taken by another node than this one."""
+        machines = {machine for machine, _ in self._takers[number]}
+        return any(
+            len({*machines, machine}) > 1
+            for later in self._sent[number + 1 :]
+            if later.topic == self._sent[number].topic
+            for machine, _ in self._takers.get(later.number, ())
+        )
 
     def retained(self, number: int, process: Process) -> None:
         self.order.note_retained(self._sent[number], process.machine)

@@ -155,15 +155,8 @@ class Ledger(Checker):
         assert self._meters is not None
         batch = decode_batch(operation.change_broker.readings).batch
         for time_ns, value in zip(batch.times.tolist(), batch.bits.view(np.float64).tolist(), strict=True):
-            key, own_ns = self._meters.reading_of(int(value))
-            if own_ns is not None:
-                self._counts["own_times_merged"] += operation.change_broker.HasField("spool")
-                require(
-                    time_ns == own_ns,
-                    "time_changed",
-                    f"{key!r}: the device dated message {value:.0f} {own_ns}, and it is stored at {time_ns}",
-                )
-            self._store(key, time_ns, value)
+            self._meters.check_time(int(value), time_ns, is_merged=operation.change_broker.HasField("spool"))
+            self._store(self._meters.key_of(int(value)), time_ns, value)
 
     def _store(self, key: SeriesKey, time_ns: int, value: Value) -> None:
         self.allow(Reason.SAME_TIME, self.owed[key].get(time_ns, value) != value)

@@ -1,4 +1,4 @@
-"""A home whose MQTT devices date their own readings, and reach nodes with and without a majority."""
+"""A home whose MQTT devices mostly date their own readings, and reach nodes with and without a majority."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
 from tests.simulation.checkers.broker import BrokerChecker
 from tests.simulation.checkers.device_order import Sent, series_of
+from tests.simulation.failure import require
 from tests.simulation.mqtt.clients import Publisher, Surroundings
 from tests.simulation.mqtt.home import Home
-from tests.simulation.node import Machine
+from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import SECOND_NS, Schedule
 
 CLOCK_ERRORS_NS = tuple(seconds * SECOND_NS for seconds in (0, 0, 0, -3, 20, -200))
@@ -38,13 +39,40 @@ class Meters(Home):
     ) -> None:
         super().__init__(machines, checker, schedule, rng)
         around = Surroundings(schedule, checker, self.periods)
-        self._quick._pause_ns_max = 4 * SECOND_NS
-        self._publishers = [self._quick, *(Meter(f"meter{qos}", around, rng, qos=qos) for qos in (0, 1, 2))]
+        plug = Publisher("plug", around, rng, qos=1, is_retained=False)
+        self._quick._pause_ns_max = plug._pause_ns_max = 4 * SECOND_NS
+        self._publishers = [
+            self._quick,
+            plug,
+            *(Meter(f"meter{qos}", around, rng, qos=qos) for qos in (0, 1, 2)),
+        ]
+        self._was_clock_wrong = False
         self._devices = []
         self._subscribers = []
 
-    def reading_of(self, number: int) -> tuple[SeriesKey, int | None]:
-        """Return the series of a message, and the time that it must have. None if a broker dated it on arrival."""
+    def stepped(self, process: Process) -> None:
+        self._was_clock_wrong |= abs(process.machine.clock.wall_offset_ns) > SECOND_NS
+
+    def key_of(self, number: int) -> SeriesKey:
+        return key_of(*series_of(self._checker.topic_of(number)))
+
+    def check_time(self, number: int, time_ns: int, *, is_merged: bool) -> None:
+        """Check the time at which a message is stored. It is the one that the message got from its broker.
+
+        Promises, "The times of readings that waited in a spool", allows two changes, and only of a time of arrival:
+        the correction of a wrong clock, and a move to before the message that a successor has taken.
+        """
         checker = self._checker
-        own_ns = None if number in checker.dated_on_arrival else checker.own_times_ns.get(number)
-        return key_of(*series_of(checker.topic_of(number))), own_ns
+        given_ns = checker.given_times_ns[number]
+        has_own_time = set(given_ns) == {checker.own_times_ns.get(number)}
+        checker.counts["own_times_merged"] += has_own_time and is_merged
+        if time_ns in given_ns:
+            return
+        is_late = is_merged and time_ns < max(given_ns) and checker.has_successor(number)
+        require(
+            not has_own_time and (self._was_clock_wrong or is_late),
+            "time_changed",
+            f"message {number} to {checker.topic_of(number)} was dated {given_ns} "
+            f"{'by its device' if has_own_time else 'on arrival'}, and is stored at {time_ns}",
+        )
+        checker.counts["arrivals_moved"] += 1

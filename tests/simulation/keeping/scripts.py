@@ -73,7 +73,7 @@ def a_node_that_missed_readings_is_first_up(seed: int) -> None:
         world.restart(first)
         world.run_for(12 * SECOND_NS)
         finish(world)
-        assert world.counts["own_times_merged"], "no reading with its own time was spooled"
+        assert world.broker.counts["own_times_merged"], "no reading with its own time was spooled"
 
 
 def the_only_voter_starts_from_an_old_image(seed: int) -> None:

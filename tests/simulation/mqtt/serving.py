@@ -165,7 +165,6 @@ class Period:
         arrival_ns = self._arrival_times.time_of(message, self.process.core.cluster_clock.wall_ns())
         own_ns = self._checker.own_times_ns.get(int(number))
         if own_ns is not None and not is_plausible(own_ns, arrival_ns):
-            self._checker.dated_on_arrival.add(int(number))
             own_ns = None
         time_ns = yield from self._own_times.time_of(
             key_of(*series),
