@@ -21,6 +21,7 @@ from appliance.tsdb.compaction.flush import SeriesCapture
 from appliance.tsdb.series.origins import OriginTable
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.mutation import Patch, mutate
+from tests.simulation.planted_keeping import KEEPING_BUGS
 from tests.simulation.swarm import run_seed
 from tests.simulation.world import Plan
 
@@ -163,6 +164,7 @@ BUGS = {
         segment_record_first,
         synchronized_clock_outvoted,
         stamps_by_the_old_clock,
+        *KEEPING_BUGS,
     )
 }
 
@@ -195,10 +197,11 @@ def main() -> int:
     parser.add_argument("--seeds", default="0..200", metavar="A..B", help="half-open")
     parser.add_argument("--size", type=int, help="nodes; drawn from the seed otherwise")
     arguments = parser.parse_args()
-    BUGS[arguments.name](_ForGood())
+    plant = BUGS[arguments.name]
+    plant(_ForGood())
     first, _, end = arguments.seeds.partition("..")
     for count, seed in enumerate(range(int(first), int(end)), start=1):
-        report = run_seed(Plan(seed, arguments.size))
+        report = run_seed(Plan(seed, arguments.size, is_keeping=plant in KEEPING_BUGS))
         if report.failure:
             sys.stdout.write(
                 f"{arguments.name}: caught by seed {seed}, {count} seeds run, {report.size} nodes: {report.failure}\n"

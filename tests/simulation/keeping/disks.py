@@ -36,9 +36,16 @@ ROUNDING_BYTES: Final = 2 * KIB
 
 class Disks:
     def __init__(
-        self, machines: Sequence[Machine], schedule: Schedule, rng: random.Random, counts: Counter[str]
+        self,
+        machines: Sequence[Machine],
+        voters: Sequence[Machine],
+        schedule: Schedule,
+        rng: random.Random,
+        counts: Counter[str],
     ) -> None:
+        """Begin with large disks. Only those of the voters may cost readings."""
         self._machines = machines
+        self._voters = voters
         self._schedule = schedule
         self._rng = rng
         self._counts = counts
@@ -116,7 +123,7 @@ class Disks:
         self._arrivals.append((index, size_bytes))
 
     def may_drop(self) -> bool:
-        """Return whether a store with `drop_oldest` is full, or was a moment ago."""
+        """Return whether a voter's store with `drop_oldest` is full, or was a moment ago."""
         self._credit()
         return self._schedule.now_ns < self._full_until_ns
 
@@ -136,7 +143,7 @@ class Disks:
     def _credit(self) -> None:
         """Count the arrivals that have reached a full store, or will."""
         now_ns = self._schedule.now_ns
-        full = list(filter(self._is_full, self._machines))
+        full = list(filter(self._is_full, self._voters))
         if full:
             if now_ns >= self._full_until_ns:
                 self._counts["full_stores"] += 1

@@ -59,9 +59,9 @@ _QUIET_KINDS: Final = frozenset(
 class Reason(Enum):
     """Why an acknowledged reading may be absent. Each value is the passage of docs/promises.md that allows it."""
 
-    DELETE = "a delete"
-    POLICY = "a policy"
-    DROP_OLDEST = "`drop_oldest`"
+    DELETE = "by a delete"
+    POLICY = "by a policy once it is really that old"
+    DROP_OLDEST = "by `drop_oldest` on a full store"
     SAME_TIME = "**Keeping two readings of one series with the same time.**"
     OLD_IMAGE = "**Noticing an old disk image without a witness.**"
     NOT_ON_REPLICA = "**A second disk, if one machine votes and the other is"

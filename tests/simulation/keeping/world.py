@@ -78,7 +78,9 @@ class KeepingWorld(World):
         )
         super().__init__(fixed, trace, reference=Order())
         self.set_options(when_full=rng.choice((DROP_OLDEST, DROP_OLDEST, REFUSE)))
-        self.disks = Disks(self.machines, self.schedule, self._rng("disks"), self.counts)
+        self.replica = self.machines[1] if size == 2 else None
+        voters = [machine for machine in self.machines if machine is not self.replica]
+        self.disks = Disks(self.machines, voters, self.schedule, self._rng("disks"), self.counts)
         meters = Meters(self.machines, self.broker, self.schedule, self._rng("home")) if has_broker else None
         self.home = meters
         self._requests: dict[tuple[str, int], Request] = {}
@@ -172,8 +174,8 @@ class KeepingWorld(World):
             self.restart(machine)
         self.disks.start()
         self.run_until(lambda: self._is_at_rest() and min(map(_level_of, self.machines)) == features.LEVEL)
-        if len(self.machines) == 2:
-            self.members._pursue(DemoteMember(self.machines[1].member_id), lambda _: None)
+        if self.replica is not None:
+            self.members._pursue(DemoteMember(self.replica.member_id), lambda _: None)
             self.run_until(lambda: self._is_at_rest() and bool(self._membership().copies))
         for series in SERIES:
             self.owner.import_history(series, per_day=4 if series is DIARY else 1)
@@ -206,17 +208,17 @@ class KeepingWorld(World):
 
     def check_end(self) -> None:
         super().check_end()
-        if len(self.machines) == 2:
+        if self.replica is not None:
             OldImage(self, self._rng("old image")).run()
 
     def go_back_to(self, ledger: Ledger) -> None:
-        """Let the voter go on from an earlier ledger. Raft's checkers end, because the log's indexes are used a second time."""
+        """Let the voter go on from an earlier ledger. Raft's checkers end, because indexes are used again."""
         order = Order()
         order.index = ledger.index
         self.history = History(order, counts=self.history.counts)
         self.ledger = ledger
         self.checkers = (order, ledger)
-        self._left_behind = self.machines[1]
+        self._left_behind = self.replica
 
     def _checkers_of(self, process: Process) -> Sequence[Checker]:
         return () if process.machine is self._left_behind else self.checkers

@@ -1,0 +1,53 @@
+"""Planted bugs that lose or re-time acknowledged readings, each with its script and its check. See planted.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from appliance.ingest.spool.placement import LateReadings
+from appliance.node.membership import divergence
+from appliance.node.retention.eviction import Eviction
+from appliance.node.retention.keeper import RetentionKeeper
+from tests.simulation.keeping import scripts
+from tests.simulation.mutation import Patch, mutate
+
+
+def age_by_any_clock(patch: Patch) -> None:
+    """Judge the age of readings by the cluster's time, which one wrong clock can set."""
+    mutate(
+        patch,
+        RetentionKeeper,
+        "_look_on",
+        "retention_now_ns(self._node)",
+        "self._node.cluster_clock.wall_ns()",
+    )
+
+
+def drop_in_large_steps(patch: Patch) -> None:
+    """Drop a twentieth of a full store, however little has arrived."""
+    mutate(patch, Eviction, "step", "share=share", "share=max(share, 0.05)")
+
+
+def merge_moves_own_times(patch: Patch) -> None:
+    """Put every spooled reading before one that its node did not know, also if the device has dated it."""
+    mutate(patch, LateReadings, "begin", _WHICH_MOVE, "for reading in record.readings\n        if")
+
+
+_WHICH_MOVE: Final = """\
+if is_replaced and record.time_unix_nano >= broker_end_ns - LAST_MOMENTS_NS
+        for reading in record.readings
+        if reading.is_arrival and"""
+
+
+def old_image_is_trusted(patch: Patch) -> None:
+    """Let a replica follow a voter that has caught up with it in boots and indexes."""
+    patch.setattr(divergence, "has_forgotten", lambda *_: False)
+
+
+KEEPING_BUGS: Final[dict[Callable[[Patch], None], tuple[Callable[[int], None], str]]] = {
+    age_by_any_clock: (scripts.a_single_node_starts_years_ahead, "reading_lost"),
+    drop_in_large_steps: (scripts.a_foreign_file_fills_a_follower, "dropped_too_much"),
+    merge_moves_own_times: (scripts.a_node_that_missed_readings_is_first_up, "time_changed"),
+    old_image_is_trusted: (scripts.the_only_voter_starts_from_an_old_image, "diverged"),
+}
