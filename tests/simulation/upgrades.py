@@ -20,6 +20,7 @@ from appliance import features
 from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.log_times import LogTimes
+from appliance.state.retention.clock import RetentionClock
 from appliance.state.settings.table import SettingsTable
 from appliance.storage.store import StoreReader
 from raftberry.internal.v1 import command_pb2
@@ -51,6 +52,13 @@ class EarlierStateMachine(ObjectMachine):
     @cached_property
     def times(self) -> LogTimes:
         return LogTimes()
+
+    @cached_property
+    def retention(self) -> Any:
+        """Its own policies, which go by the cluster's time."""
+        retention: Any = super().retention
+        retention.clock_after = lambda cluster_ns, _running: RetentionClock(cluster_ns)
+        return retention
 
     def begin_checkpoint(self) -> Any:
         work: Any = super().begin_checkpoint()
