@@ -187,6 +187,9 @@ LINK_RECORDS: Final = 14
 BACKUP_CLUSTER_IDS: Final = 14
 """The record of the last backup has its cluster's id: see node/recovery/last_backup.py."""
 
+TERM_ENDS: Final = 14
+"""The state keeps the last entry of each past term: see state/term_ends.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

@@ -339,6 +339,15 @@ class Engine:
                 },
             )
 
+    def check_snapshot(self, member: MemberId, frame: peer_pb2.Frame) -> None:
+        """Raise Diverged if the snapshot of this chunk lacks an entry that is committed here."""
+        chunk = frame.snapshot_chunk
+        if not chunk.offset:
+            ends = [Position(end.index, end.term) for end in chunk.term_ends]
+            self._guard.check_history(
+                member, frame.term, Position(chunk.snapshot_index, chunk.snapshot_term), ends
+            )
+
     def install(self, position: Position, configuration: Configuration) -> None:
         """Continue from the snapshot at position, which the store now holds, with this configuration.
 

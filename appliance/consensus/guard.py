@@ -6,7 +6,7 @@ names its hazard. Sans-IO, loop thread only; driven by `Engine`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from appliance.consensus.commit_announcements import News
@@ -15,10 +15,11 @@ from appliance.consensus.election import Election
 from appliance.consensus.flow import Flow
 from appliance.consensus.promises import Promises
 from appliance.consensus.reads import Reads
-from appliance.consensus.reconcile import Accepted, Rejected, reconcile
+from appliance.consensus.reconcile import Accepted, Rejected, contradicts, reconcile
 from appliance.consensus.replica import Replica
 from appliance.errors import Diverged
 from appliance.model import MemberId, Position, hex_id
+from appliance.state.term_ends import lacks
 from raftberry.internal.v1 import peer_pb2
 
 _ANSWERS = frozenset({"append_entries_reply", "heartbeat_reply"})
@@ -247,6 +248,11 @@ class Guard:
         ]
         previous = Position(body.prev_log_index, body.prev_log_term)
         verdict = reconcile(log, previous, entries, self.core.raftCommitIndex)
+        if isinstance(verdict, Rejected) or previous.index < log.anchor.index:
+            # No entry is compared in these cases, and the leader may go on to a snapshot.
+            self.check_history(member, frame.term, previous)
+            if entries:
+                self.check_history(member, frame.term, Position(*entries[-1][1:]))
         message: Message = {"type": "append_entries", "term": frame.term, "entries": []}
         if isinstance(verdict, Rejected):
             message.update(prevLogIdx=previous.index, prevLogTerm=previous.term, commit_index=0)
@@ -275,6 +281,17 @@ class Guard:
         self._verdict = None
         self._answer_at_once(member, body.round)
 
+    def check_history(
+        self, leader: MemberId, term: int, held: Position, term_ends: Sequence[Position] = ()
+    ) -> None:
+        """Raise Diverged if a leader that holds this entry, and these ends of terms, lacks one committed here (H49)."""
+        log = self._replica.log
+        index = self.core.raftCommitIndex
+        committed = Position(index, log.term_at(index) or 0)
+        # A snapshot does not raise this node's term, so a deposed leader may still get here.
+        if term >= committed.term and (contradicts(log, committed, held) or lacks(term_ends, committed)):
+            raise _diverged(leader, index)
+
     def _is_second_leader(self, member: MemberId) -> bool:
         """Return whether the sender claims a term in which this node leads or follows another node.
 
@@ -291,7 +308,7 @@ class Guard:
         if conflict is None:
             return
         if conflict <= max(self.core.raftCommitIndex, self.core.raftLastApplied):
-            raise Diverged(f"leader {hex_id(member)} lacks entry {conflict}, which is committed here")
+            raise _diverged(member, self.core.raftCommitIndex)
         self._replica.record("truncated", conflict, member, last_index=self._replica.log.last_index)
         self._replica.log.truncate_from(conflict)
 
@@ -458,3 +475,9 @@ class Guard:
         self._acked = (0, 0)
         self.news.forget(member)
         self.flow.forget(member, is_connected=False)
+
+
+def _diverged(leader: MemberId, index: int) -> Diverged:
+    return Diverged(
+        f"the leader ({hex_id(leader)}) lacks entries up to index {index} that were committed here"
+    )

@@ -62,6 +62,14 @@ def reconcile(
     return Accepted(log.last, [], matched.index, None)
 
 
+def contradicts(log: ReadableLog, committed: Position, other: Position) -> bool:
+    """Return whether no log can hold both the entry `other` and this log's entries up to `committed`."""
+    if other.index > committed.index:
+        return other.term < committed.term
+    term = log.term_at(other.index)
+    return other.term > log.anchor.term if term is None else other.term != term
+
+
 def _reconcile_below_anchor(log: ReadableLog, entries: list[Entry]) -> Accepted | Rejected:
     """Skip the entries up to the anchor, which match because they are committed and applied here."""
     behind = [entry for entry in entries if entry[1] > log.anchor.index]

@@ -10,12 +10,13 @@ from __future__ import annotations
 import logging
 import secrets
 from typing import Final
+from zlib import crc32
 
 from appliance.api.services.join import Applicant, Welcome, welcome_message
 from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.port_security import Trust
 from appliance.errors import ConditionFailed, InvalidArgument, NotFound, RaftberryError
-from appliance.model import MemberId, hex_id
+from appliance.model import MemberId, Position, hex_id
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_invite
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
@@ -30,6 +31,7 @@ from appliance.state.membership import (
     find_member,
     next_configuration,
 )
+from appliance.state.term_ends import lacks
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.addresses import join_address, read_address, split_address
@@ -152,6 +154,10 @@ class MemberAdmission:
                 raise ConditionFailed("it is of another cluster")
             host = _host_of(request.peer_address)
             deadline_ns = system_clock.monotonic_ns() + REPLACE_TIMEOUT_NS
+            await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns)
+            if self._lacks_committed(request):
+                refusal = f"the cluster lacks entries up to index {request.committed.index} that were committed here"
+                return peer_pb2.ReplaceResponse(refusal=refusal, final=True, diverged=True)
             configuration = await self._node.change_members(change, deadline_ns=deadline_ns)
             certificate = b""
             if self._trust.is_secured:
@@ -165,6 +171,16 @@ class MemberAdmission:
         log.warning("took a member back that gave its data up: old=%s new=%s", hex_id(old), hex_id(successor))
         welcome = Welcome(certificate, self._core.me.cluster_id, configuration)
         return peer_pb2.ReplaceResponse(welcome=welcome_message(welcome).SerializeToString())
+
+    def _lacks_committed(self, request: peer_pb2.ReplaceRequest) -> bool:
+        """Return whether the asking node has committed an entry that this node, after a read barrier, lacks (H49)."""
+        committed = Position(request.committed.index, request.committed.term)
+        state = self._core.state
+        if committed.term > state.position.term or lacks((*state.term_ends, state.position), committed):
+            return True
+        # A disk that went back may have used the same term and index again.
+        held = self._core.log.read(committed.index, 1) if request.HasField("committed_checksum") else []
+        return any(crc32(command) != request.committed_checksum for command, _, _ in held)
 
     def _certificate(self, request_der: bytes, member_id: MemberId, name: str, host: str) -> bytes:
         return self._trust.keyring.sign_request(

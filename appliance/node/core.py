@@ -398,6 +398,7 @@ class NodeCore:
                 self.verification.on_hash(member, frame.state_hash)
             case "snapshot_chunk":
                 if frame.term >= self.log.term:
+                    self.engine.check_snapshot(member, frame)
                     self.receiver.on_chunk(member, frame.snapshot_chunk)
             case "snapshot_reply":
                 self.sender.on_reply(member, frame.snapshot_reply)
@@ -564,7 +565,7 @@ class NodeCore:
 
     def _on_snapshot_needed(self, member: MemberId) -> None:
         if self.engine.is_connected(member):
-            self.sender.begin(member, self.store.snapshot())
+            self.sender.begin(member, self.store.snapshot(), self.state.term_ends)
 
     def _is_snapshot_needed(self, position: Position) -> bool:
         return position.index > self.engine.applied_index and not self.log.holds(position)

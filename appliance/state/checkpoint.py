@@ -24,6 +24,7 @@ from appliance.state.layouts import (
     FEATURES_KEY,
     RETENTION_KEY,
     STATE_KEY,
+    TERMS_KEY,
     TIMES_KEY,
     Meta,
     decode_deletes,
@@ -34,6 +35,7 @@ from appliance.state.layouts import (
     decode_outcome,
     decode_producer,
     decode_retention,
+    decode_term_ends,
     decode_times,
     encode_deletes,
     encode_features,
@@ -43,6 +45,7 @@ from appliance.state.layouts import (
     encode_outcome,
     encode_producer,
     encode_retention,
+    encode_term_ends,
     encode_times,
 )
 from appliance.state.producers import Producer
@@ -196,6 +199,8 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     # Also below its feature level, so that no restart during an upgrade confirms a clock. Earlier versions ignore it.
     if tables.retention.clock.time_ns:
         puts.append(("meta", RETENTION_KEY, encode_retention(tables.retention.clock)))
+    if tables.term_ends_changed:
+        puts.append(("meta", TERMS_KEY, encode_term_ends(tables.term_ends)))
     if counters := series.delete_counts.stored():
         puts.append(("meta", DELETES_KEY, encode_deletes(counters)))
     policy_puts, policy_deletes = tables.retention.policies.take_changes()
@@ -227,6 +232,7 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     producers.dirty = set()
     outcomes.forgotten = []
     tables.configuration_changed = False
+    tables.term_ends_changed = False
     return work
 
 
@@ -266,6 +272,8 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
         tables.series.delete_counts.counters = decode_deletes(record)
     if (record := reader.get("meta", TIMES_KEY)) is not None:
         tables.times = decode_times(record)
+    if (record := reader.get("meta", TERMS_KEY)) is not None:
+        tables.term_ends = decode_term_ends(record)
     members = tuple(decode_member(key, value) for key, value in reader.scan("members"))
     tables.configuration = decode_record(reader.get("meta", CONFIGURATION_KEY), members)
     for key, value in reader.scan("keys"):

@@ -125,6 +125,7 @@ def begin_hash(tables: Tables, reader: StoreReader) -> PreparedHash:
             *tables.series.delete_counts.stored(),
             *(astuple(tables.times) if tables.feature_level >= features.LOG_TIMES else ()),
             *(tables.retention.clock if tables.feature_level >= features.RETENTION_CLOCK else ()),
+            *(number for end in tables.term_ends for number in (end.index, end.term)),
             len(tables.configuration.members),
             len(tables.keys.records),
             len(tables.producers.records),

@@ -9,6 +9,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
                'deletes'                      32 >Q counters of deleted spans; no record: all 0
                'times'                        >qq time of the newest entry, highest time; no record: both 0
                'retention'                    >qBqq time, is in use, lag on probation, its running time
+               'terms'                        >QQ index and term of the last entry of each past term
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address
     producers  producer id                    >QQHB highest, used, details, has results; 129 bytes of bits;
                                               details indexes >Q, then fingerprints >I, then results >Q
@@ -31,7 +32,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from appliance import limits
-from appliance.model import Member, MemberId
+from appliance.model import Member, MemberId, Position
 from appliance.state.log_times import LogTimes
 from appliance.state.producers import DETAILS_MAX, Producer
 from appliance.state.results import EntryOutcome, KeyChange, KeyRecord
@@ -44,6 +45,7 @@ STATE_KEY: Final = b"state"
 FEATURES_KEY: Final = b"features"
 DELETES_KEY: Final = b"deletes"
 TIMES_KEY: Final = b"times"
+TERMS_KEY: Final = b"terms"
 RETENTION_KEY: Final = b"retention"
 
 _FORMAT: Final = bytes([FORMAT])
@@ -58,6 +60,7 @@ _PRODUCER_WITH_SUBJECTS: Final = 2
 _LEVEL: Final = struct.Struct(">H")
 _DELETE_COUNT: Final = struct.Struct(">Q")
 _TIMES: Final = struct.Struct(">qq")
+_TERM_END: Final = struct.Struct(">QQ")
 _RETENTION: Final = struct.Struct(">qBqq")
 _ORDINAL: Final = struct.Struct(">I")
 
@@ -130,6 +133,17 @@ def decode_retention(record: bytes) -> RetentionClock:
         return RetentionClock(time_ns, bool(is_in_use), lag_ns, probation_ns)
 
     return decode("meta", RETENTION_KEY, record, read)
+
+
+def encode_term_ends(ends: tuple[Position, ...]) -> bytes:
+    return _FORMAT + b"".join(_TERM_END.pack(end.index, end.term) for end in ends)
+
+
+def decode_term_ends(record: bytes) -> tuple[Position, ...]:
+    def read(cursor: Cursor) -> tuple[Position, ...]:
+        return tuple(Position(*end) for end in _TERM_END.iter_unpack(cursor.rest()))
+
+    return decode("meta", TERMS_KEY, record, read)
 
 
 def encode_member(member: Member) -> bytes:

@@ -46,6 +46,7 @@ from appliance.state.results import Applied, EntryOutcome, KeyChange, OperationR
 from appliance.state.retention.clock import RetentionClock, RunningTime
 from appliance.state.retention.policies import RETENTION_KINDS
 from appliance.state.tables import Tables
+from appliance.state.term_ends import with_end
 from appliance.storage.store import StoreReader
 from appliance.tsdb.compaction.compact import CompactionBatch, compact_some
 from appliance.tsdb.corrections import Corrections
@@ -140,7 +141,7 @@ class StateMachine(StateReads):
         tables = self._tables
         if index <= tables.position.index:
             return Applied(index, term)
-        self._check_next(index, term)
+        self._begin_entry(index, term)
         if not command:
             tables.position = Position(index, term)
             return Applied(index, term, outcome=EntryOutcome(index))
@@ -187,16 +188,20 @@ class StateMachine(StateReads):
         """Apply an entry that is a configuration. From here on, it is the state's configuration."""
         tables = self._tables
         if index > tables.position.index:
-            self._check_next(index, term)
+            self._begin_entry(index, term)
             tables.position = Position(index, term)
             tables.configuration = configuration
             tables.configuration_changed = True
         return Applied(index, term, outcome=EntryOutcome(index))
 
-    def _check_next(self, index: int, term: int) -> None:
-        position = self._tables.position
+    def _begin_entry(self, index: int, term: int) -> None:
+        tables = self._tables
+        position = tables.position
         assert index == position.index + 1, f"entry {index} after {position.index}"
         assert term >= position.term, f"term {term} after {position.term}"
+        if term > position.term and tables.feature_level >= features.TERM_ENDS:
+            tables.term_ends = with_end(tables.term_ends, position)
+            tables.term_ends_changed = True
 
     # Reads
 

@@ -67,6 +67,11 @@ class StateReads:
         return self._tables.elapsed_ns
 
     @property
+    def term_ends(self) -> tuple[Position, ...]:
+        """The last entry of each past term, the oldest first."""
+        return self._tables.term_ends
+
+    @property
     def times(self) -> LogTimes:
         """The times that the log has given; read-only."""
         return self._tables.times

@@ -30,6 +30,8 @@ class Tables:
 
     def __init__(self, options: StateOptions) -> None:
         self.position = Position(index=1, term=0)
+        self.term_ends: tuple[Position, ...] = ()
+        self.term_ends_changed = False
         self.elapsed_ns = 0
         self.times = LogTimes()
         self.series = SeriesTable(options)

@@ -4,7 +4,7 @@ Invariant: never more nodes are lost than a majority can spare. Then all acknowl
 and a node that lost data is excluded as soon as a peer that knows better has met it. Peers recognise lost data by
 what they have seen of a node. So such a card returns only while every sound peer is up, reachable and has seen more
 than the card holds, and no node crashes until it is excluded. Two of three voters that have lost data are beyond
-help.
+help. keeping/forgetful_majority.py has the card that no peer can exclude in time.
 """
 
 from __future__ import annotations

@@ -484,9 +484,10 @@ class World:
     def traced(self, machine: Machine, line: str) -> None:
         kind = line.split(" ", 1)[0]
         self.counts[f"event_{kind}"] += 1
-        if kind == "quarantined" and not self.faults.is_suspect(machine):
+        is_shut_out = kind in ("quarantined", "diverged")
+        if is_shut_out and not self.faults.is_suspect(machine):
             raise CheckFailed("amnesia", f"{machine.name} lost nothing and is shut out: {line}")
-        machine.is_shut_out |= kind == "quarantined"
+        machine.is_shut_out |= is_shut_out
         machine.is_removed |= kind == "removed"
         text = f"{self.schedule.now_ns:>14} {machine.name} {line}"
         self._digest.update(text.encode())

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
-from appliance.model import Member, MemberId, ValueType
+from appliance.model import Member, MemberId, Position, ValueType
 from appliance.state import EntryOutcome, KeyChange, KeyRecord, layouts
 from appliance.state.log_times import LogTimes
 from appliance.state.producers import Producer
@@ -161,6 +161,13 @@ def test_any_bytes_are_decoded_or_refused(table: str, noise: bytes, index: int) 
         decode(record[:index] + noise + record[index + len(noise) :])
     except RaftberryError:
         return
+
+
+def test_the_ends_of_terms_have_golden_bytes() -> None:
+    record = bytes.fromhex("01 0000000000000007 0000000000000001 0000000000000009 0000000000000003")
+    ends = (Position(7, 1), Position(9, 3))
+    assert layouts.encode_term_ends(ends) == record
+    assert layouts.decode_term_ends(record) == ends
 
 
 def test_the_times_of_the_log_have_golden_bytes() -> None:

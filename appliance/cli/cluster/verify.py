@@ -52,7 +52,7 @@ class Patience:
 def verify(wait: Duration | None, endpoints: tuple[str, ...], timeout: Duration, output: str) -> int:
     """Check that all nodes hold the same data, by comparing hashes of their state at one log index.
 
-    A node whose hash differs from the majority's goes into quarantine, where it neither votes nor serves. Exit status 1
+    A node whose hash differs from the majority's keeps its data, and neither votes nor serves any more. Exit status 1
     if a node differs or did not answer.
 
     \b

@@ -1,7 +1,7 @@
 """Check that all nodes hold the same state. Each hashes its state at the same entry and sends the others the hash.
 
-Invariant: a node enters quarantine only when a majority of the voters, not counting itself, agrees on another hash
-for an entry that it hashed too. That majority continues without it. If no majority agrees, no node enters quarantine,
+Invariant: a node steps aside only when a majority of the voters, not counting itself, agrees on another hash
+for an entry that it hashed too. That majority continues without it. If no majority agrees, no node steps aside,
 and the status reports the difference. A single voter outweighs no replica: that one keeps its data, as diverged.
 
 One hash is computed at a time. The newest entry that was requested meanwhile waits with its state captured. A start
@@ -200,14 +200,9 @@ class Verification:
         if own is None or agreed is None or own == agreed:
             return
         others = sorted(self._name(member) for member, digest in found.hashes.items() if digest == agreed)
-        found_text = f"the state of this node at index {index} differs from that of {', '.join(others)}"
-        if len(voters) == 1:
-            # One disk against another: either may be the wrong one.
-            self._node.diverge(found_text)
-            return
-        self._node.quarantine(
-            f"{found_text}, which are a majority: it does not vote or serve any more; it must be rebuilt from its "
-            "peers as a new member"
+        # No rebuild: a disk that went back may have reused a term, and then only this node has the first entries of it.
+        self._node.diverge(
+            f"the state of this node at index {index} differs from that of {', '.join(others)}"
         )
 
     def _describe(self, index: int, found: Round) -> str:

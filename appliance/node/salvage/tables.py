@@ -16,6 +16,7 @@ from appliance.state.alarms.records import present_key, rule_key, target_key
 from appliance.state.layouts import (
     FEATURES_KEY,
     STATE_KEY,
+    TERMS_KEY,
     Meta,
     decode_features,
     decode_meta,
@@ -46,8 +47,9 @@ def other_records(store: StoreRemains, next_ref: int) -> tuple[list[Record], lis
 
     next_ref: a ref above those of all series that are left.
     """
+    # The ends of terms may not fit the position, if that is an earlier one.
     records = [
-        *((table, *pair) for table in _INTERNAL for pair in store.scan(table)),
+        *((table, *pair) for table in _INTERNAL for pair in store.scan(table) if pair[0] != TERMS_KEY),
         *_counters(store, next_ref),
     ]
     incomplete: list[str] = []

@@ -9,7 +9,7 @@ are read in the pool. Loop thread only.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from appliance.consensus import Engine
@@ -35,6 +35,7 @@ class _Transfer:
     reader: StoreReader
     chunks: Iterator[bytes]
     moved_ns: int
+    term_ends: Sequence[Position]
     offset: int = 0
     unanswered: int = 0
     is_reading: bool = False
@@ -67,10 +68,13 @@ class SnapshotSender:
         self._transfers: dict[MemberId, _Transfer] = {}
         self.completed_count = 0
 
-    def begin(self, member: MemberId, reader: StoreReader) -> None:
+    def begin(self, member: MemberId, reader: StoreReader, term_ends: Sequence[Position]) -> None:
+        """Begin a transfer. With `term_ends`, the follower checks that the snapshot has what it has committed."""
         transfer_id = self._rng.getrandbits(63) + 1
         chunks = encode_records(reader.records())
-        self._transfers[member] = _Transfer(transfer_id, reader, chunks, self._clock.monotonic_ns())
+        self._transfers[member] = _Transfer(
+            transfer_id, reader, chunks, self._clock.monotonic_ns(), term_ends
+        )
         self._engine.begin_snapshot_for(member)
 
     def oldest_index(self) -> int | None:
@@ -145,6 +149,9 @@ class SnapshotSender:
         chunk.snapshot_term = transfer.reader.position.term
         chunk.checksum = checksum(data)
         chunk.last = is_last
+        if not transfer.offset:
+            for end in transfer.term_ends:
+                chunk.term_ends.add(index=end.index, term=end.term)
         return frame
 
     def _end(self, member: MemberId, installed: Position | None) -> None:

@@ -54,11 +54,14 @@ class JournalRemains:
         found = self._entries[index]
         return layout.decode_entry(index, self._pages.record(found)) if isinstance(found, Location) else found
 
-    def committed(self) -> Position:
-        """Return the last entry that is readable and known to be committed."""
+    def committed(self) -> tuple[Position, bytes | None]:
+        """Return the last entry that is known to be committed, with its bytes unless only the anchor is left."""
         known = (one for one in self._entries if one <= self._commit_index and one not in self.unproven)
         index = max(known, default=LOG_START.index)
-        return Position(*self.entry(index)[1:]) if index > self._anchor.index else self._anchor
+        if index <= self._anchor.index:
+            return self._anchor, None
+        command, _, term = self.entry(index)
+        return Position(index, term), command
 
     def close(self) -> None:
         self._pages.close()

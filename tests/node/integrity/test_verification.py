@@ -75,7 +75,7 @@ def test_a_follower_that_differs_from_a_majority_is_quarantined() -> None:
         verify(made)
         assert aside(made) == [odd.core.me.name]
         assert "differs from that of" in odd.core.quarantine_reason
-        assert "must be rebuilt from its peers" in odd.core.quarantine_reason
+        assert odd.core.events.counts["diverged"] == 1
 
 
 def test_a_leader_that_differs_is_quarantined_too_and_the_others_go_on() -> None:

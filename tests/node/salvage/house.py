@@ -104,7 +104,9 @@ class House:
             command_pb2.Operation(
                 set_policy={"policy": {"sensor": "*", "metric": "*", "keep_nano": 1 << 60}}
             ),
-            command_pb2.Operation(set_policy={"policy": {"sensor": "cellar", "metric": "*"}}),
+            command_pb2.Operation(
+                set_policy={"policy": {"sensor": "cellar", "metric": "*", "keep_nano": 1 << 61}}
+            ),
             command_pb2.Operation(set_alarm={"rule": ALARM}),
             *(put_key(f"key-{number}", bytes(100)) for number in range(40)),
         )

@@ -1,7 +1,8 @@
 """A world whose owner sets policies and deletes, on small disks and with wrong clocks. The ledger judges it.
 
 The course of a run: a calm start, in which the history is imported; the faults and the end of every world; and for one
-voter with a replica, the return of an old image (old_image.py).
+voter with a replica, the return of an old image (old_image.py). Three voters end with a disk that forgets while
+one is off (forgetful_majority.py).
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from tests.simulation.faults import Faults
 from tests.simulation.history import History
 from tests.simulation.keeping.disks import FREE_BYTES_MIN, Disks
 from tests.simulation.keeping.faults import Temptations
+from tests.simulation.keeping.forgetful_majority import ForgetfulMajority
 from tests.simulation.keeping.ledger import Ledger
 from tests.simulation.keeping.meters import Meters
 from tests.simulation.keeping.old_image import OldImage
@@ -210,6 +212,8 @@ class KeepingWorld(World):
         super().check_end()
         if self.replica is not None:
             OldImage(self, self._rng("old image")).run()
+        elif len(self.machines) == 3 and self.home is None:
+            ForgetfulMajority(self, self._rng("forgetful majority")).run()
 
     def go_back_to(self, ledger: Ledger) -> None:
         """Let the voter go on from an earlier ledger. Raft's checkers end, because indexes are used again."""

@@ -1,0 +1,29 @@
+"""The last entry of each past term, which tells whether a history includes an entry after the log has dropped it.
+
+A snapshot or a rebuild replaces a node's data. That is safe only if the cluster's history includes what the node has
+committed, which a disk that forgets can make untrue.
+
+Invariant: from features.TERM_ENDS on, the ends depend on the applied entries alone. Below it there are none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from appliance.model import Position
+
+TERMS_KEPT: Final = 1_000
+"""A node that was away for more elections is replaced unchecked. The record takes 16 bytes for each."""
+
+
+def with_end(ends: tuple[Position, ...], end: Position) -> tuple[Position, ...]:
+    return (*ends, end)[-TERMS_KEPT:]
+
+
+def lacks(ends: Sequence[Position], entry: Position) -> bool:
+    """Return whether the history with these ends certainly lacks the entry. False for a term outside their range."""
+    if not ends or not ends[0].term <= entry.term <= ends[-1].term:
+        return False
+    # A term has one leader, so a history has all entries of a term up to its end.
+    return not any(end.term == entry.term and end.index >= entry.index for end in ends)
