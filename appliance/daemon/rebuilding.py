@@ -54,6 +54,8 @@ def rebuild_intent(identity: Identity, advertised_host: str) -> Intent:
         cluster_id=identity.cluster_id,
         peers=[(one.member_id, one.name, one.peer_address) for one in _others(identity)],
         name=identity.name,
+        # A replica in doubt cannot connect, so it would not learn that its only voter runs on an old image.
+        keeps_data=sum(member.is_voter for member in identity.members) == 1,
     )
 
 

@@ -40,6 +40,13 @@ def intent() -> Intent:
     return rebuilding.rebuild_intent(Identity(ME, "pi-2", "board", CLUSTER, (), members, 2), OLD)
 
 
+@pytest.mark.parametrize("is_voter", [False, True])
+def test_only_the_replica_of_a_single_voter_sets_its_data_aside(is_voter: bool) -> None:
+    members = (Member(ME, "nas", 2, "nas:7441", is_voter), Member(OTHER, "pi-1", 1, "pi-1:7441"))
+    made = rebuilding.rebuild_intent(Identity(ME, "nas", "board", CLUSTER, (), members, 2), OLD)
+    assert made.keeps_data != is_voter
+
+
 async def test_a_member_is_also_asked_at_its_hints(
     config: Config, intent: Intent, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -65,7 +65,7 @@ export function clusterLine(live) {
     const sentences = silent.length
       ? [silenceOf(live, silent), mayStopWrites(worst) && count, areWritesStored(live) && comfort]
       : [count];
-    const link = ["shared_address", "address_conflict"].includes(worst.code) ? "#/settings" : "#/cluster";
+    const link = ["shared_address", "address_conflict"].includes(worst.code ?? "") ? "#/settings" : "#/cluster";
     return { text: sentences.filter(Boolean).join(" "), look: worst.stops_writes ? "bad" : "warn", link };
   }
   if (problems.some(({ code }) => code === "two_voters")) {
