@@ -51,6 +51,10 @@ def main() -> int:
         command.add_argument("--broker", action="store_true", help="with the MQTT broker and its clients")
         command.add_argument("--upgrading", action="store_true", help="from an earlier version, node by node")
     arguments = parser.parse_args()
+    if arguments.keeping and any(
+        (arguments.changing, arguments.years, arguments.alarms, arguments.upgrading)
+    ):
+        parser.error("--keeping goes only with --size, --seconds and --broker")
     handlers = {"run": _run, "replay": _replay, "shrink": _shrink}
     return handlers[arguments.command](arguments)
 

@@ -24,7 +24,7 @@ def house(
     seed: int, size: int, *, when_full: str = REFUSE, has_meters: bool = False
 ) -> Iterator[KeepingWorld]:
     """Yield a cluster at rest that has a history. Only the script acts in it, and the meters."""
-    world = KeepingWorld(Plan(seed, size=size, kinds=NO_KINDS, has_broker=has_meters, is_keeping=True))
+    world = KeepingWorld(Plan(seed, size=size, kinds=NO_KINDS, is_keeping=True), has_meters=has_meters)
     world.set_options(when_full=when_full)
     world.network.spike_rate = 0.0
     world.network.delay_ns_max = 2 * MILLISECOND_NS

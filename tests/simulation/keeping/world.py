@@ -70,11 +70,14 @@ class Order(Reference, Checker):
 class KeepingWorld(World):
     """Two machines are a voter and its replica."""
 
-    def __init__(self, plan: Plan, trace: Callable[[str], None] | None = None) -> None:
+    def __init__(
+        self, plan: Plan, trace: Callable[[str], None] | None = None, *, has_meters: bool | None = None
+    ) -> None:
+        """Draw the house. If has_meters is None, the seed decides whether the broker runs."""
         rng = self._keeping_rng = random.Random(f"{plan.seed}/keeping")
         size = plan.size or rng.choices((1, 2, 3, 5), (3, 3, 5, 0.5))[0]
-        is_drawn = plan.kinds != frozenset() and rng.random() < (0.6 if size > 2 else 0.15)
-        has_broker = plan.has_broker or is_drawn
+        is_drawn = rng.random() < (0.6 if size > 2 else 0.15)
+        has_broker = (plan.has_broker or is_drawn) if has_meters is None else has_meters
         fixed = dataclasses.replace(
             plan, size=size, has_broker=has_broker, has_real_limits=False, is_tiny=False
         )
