@@ -558,7 +558,7 @@ class Node:
             node=self.name,
         )
         chunks = (
-            backup_with_log(header, reader, self._core.journal, self._core.store.page_bytes())
+            backup_with_log(header, reader, self._core.journal, self._core.store.page_bytes(), spool)
             if needs_log
             else encode_backup(header, reader, spool)
         )

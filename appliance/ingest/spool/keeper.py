@@ -106,9 +106,8 @@ class SpoolKeeper:
         """Return the notice of a spool for a node that takes no part, and may not have opened it."""
         file = self._data / SPOOL_FILE
         text = (
-            f"spool: {file} has messages that are only on this disk, and in no backup. A rebuild, `join` and "
-            "`recover` keep it, and the node then stores them. Do not delete it; after `restore`, move it into the new "
-            "data directory"
+            f"spool: {file} has messages that are only on this disk. A rebuild, `join` and `recover` keep it, and the "
+            "node then stores them. Do not delete it. `raftberry backup --local FILE` saves them"
         )
         return [Problem("spool_waiting", text)] if file.exists() else []
 

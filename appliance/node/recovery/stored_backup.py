@@ -6,7 +6,7 @@ store is not written: the cluster may never commit the last entries. Any thread,
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -14,6 +14,7 @@ from appliance import __version__
 from appliance.errors import DataDirectoryRefused
 from appliance.limits import MIB
 from appliance.node.recovery.backup_file import encode_backup
+from appliance.node.recovery.spooled import spooled_records
 from appliance.state import StateMachine, StateOptions
 from appliance.storage.directory import DataDirectory
 from appliance.storage.journal import Journal
@@ -21,6 +22,7 @@ from appliance.storage.overlay import Overlay
 from appliance.storage.recovery import read_plan
 from appliance.storage.store import StoreReader
 from raftberry.internal.v1 import backup_pb2
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
 
 class NewestReading(NamedTuple):
@@ -39,8 +41,8 @@ def backup_of_directory(directory: DataDirectory, *, wall_ns: int) -> Generator[
     header = backup_pb2.BackupHeader(
         cluster_id=identity.cluster_id, time_unix_nano=wall_ns, version=__version__, node=identity.name
     )
-    with directory.store.snapshot() as checkpoint:
-        yield from backup_with_log(header, checkpoint, directory.journal, directory.store.page_bytes())
+    with directory.store.snapshot() as checkpoint, spooled_records(directory.path) as spool:
+        yield from backup_with_log(header, checkpoint, directory.journal, directory.store.page_bytes(), spool)
 
 
 def state_with_log(checkpoint: StoreReader, journal: Journal, page_bytes: int | None) -> StateMachine:
@@ -73,14 +75,21 @@ def newest_reading(state: StateMachine) -> NewestReading | None:
 
 
 def backup_with_log(
-    header: backup_pb2.BackupHeader, checkpoint: StoreReader, journal: Journal, page_bytes: int | None
+    header: backup_pb2.BackupHeader,
+    checkpoint: StoreReader,
+    journal: Journal,
+    page_bytes: int | None,
+    spool: Iterable[SpoolRecord] = (),
 ) -> Generator[bytes, None, None]:
     """Yield the bytes of a backup of the checkpoint and all entries after it. Sets the header's position."""
-    yield from backup_of_state(header, checkpoint, state_with_log(checkpoint, journal, page_bytes))
+    yield from backup_of_state(header, checkpoint, state_with_log(checkpoint, journal, page_bytes), spool)
 
 
 def backup_of_state(
-    header: backup_pb2.BackupHeader, checkpoint: StoreReader, state: StateMachine
+    header: backup_pb2.BackupHeader,
+    checkpoint: StoreReader,
+    state: StateMachine,
+    spool: Iterable[SpoolRecord] = (),
 ) -> Generator[bytes, None, None]:
     """Yield the bytes of a backup of a state that was restored from the checkpoint. Sets the header's position."""
     overlay = Overlay.over(checkpoint)
@@ -93,4 +102,4 @@ def backup_of_state(
             overlay = overlay.after(batch)
     header.index = overlay.position.index
     header.term = overlay.position.term
-    yield from encode_backup(header, overlay)
+    yield from encode_backup(header, overlay, spool)

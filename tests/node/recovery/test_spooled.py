@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from appliance.daemon.standby_backups import StandbyBackups
 from appliance.errors import CorruptData
 from appliance.limits import MIB
 from appliance.model import Position
@@ -22,6 +23,7 @@ from raftberry.v1 import reading_pb2
 from tests.ingest.spool.test_spool import file_of, record
 from tests.memory_node import NOW_NS, memory_node
 from tests.node.recovery.test_backup_file import a_header, a_node, a_state
+from tests.node.recovery.test_force_new_cluster import make_founder
 from tests.state.broker import changes as c
 from tests.state.fakes import FakeReader
 
@@ -55,7 +57,7 @@ def test_only_a_backup_with_a_spool_has_format_2() -> None:
         spooled_in([with_it[:17], b"\1", with_it[18:]])
 
 
-@pytest.mark.parametrize("is_in_quarantine", [False])
+@pytest.mark.parametrize("is_in_quarantine", [False, True])
 async def test_a_running_node_gives_the_spool_that_it_had_when_it_was_asked(
     tmp_path: Path, is_in_quarantine: bool
 ) -> None:
@@ -69,6 +71,14 @@ async def test_a_running_node_gives_the_spool_that_it_had_when_it_was_asked(
         (tmp_path / "spool").unlink()
         assert spooled_in([chunk async for chunks in stream for chunk in chunks]) == records
         await stream.aclose()
+
+
+async def test_a_node_that_stands_by_gives_its_spool(tmp_path: Path) -> None:
+    make_founder(tmp_path)
+    records = spool_into(tmp_path / "data", 3)
+    backups = StandbyBackups(tmp_path / "data", None)
+    assert spooled_in([chunk async for chunks in backups.stream() for chunk in chunks]) == records
+    await backups.aclose()
 
 
 @pytest.mark.parametrize(
