@@ -83,7 +83,7 @@ class Intent:
     """Whether the rebuild is that of a card in another board. It ends if the card may vote again before an answer."""
 
     displaced: dict[str, Any] | None = None
-    """The fields of a moved card's intent that this join has replaced. The cluster may have accepted that request."""
+    """The fields of a rebuild's intent that this join has replaced. The cluster may have accepted that request."""
 
     def __repr__(self) -> str:
         return f"Intent({self.host}:{self.port}, {hex_id(self.member_id)})"

@@ -37,7 +37,7 @@ from appliance.node.status.status import Problem
 from appliance.security.keyring import Keyring
 from appliance.security.proof import invite_public_key, make_request
 from appliance.state import StateMachine
-from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name
+from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name, salvage_advice
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -175,14 +175,18 @@ class Life:
 
     def remedy(self) -> str:
         """Return the last part of a quarantine's problem: what happens next, and whether an operator is needed."""
-        delay_ns = self.config.cluster.rebuild_after_ns
         serving = self.serving
+        salvage = salvage_advice(self.config.data)
         if serving is None or len(serving.directory.identity.members) < 2:
             return (
-                "nobody else has this data: restore a backup (`raftberry restore FILE --replace`, which keeps the "
-                "present data directory beside the new one)"
+                f"nobody else has this data: {salvage}. `sudo raftberry restore FILE --replace` then goes on with "
+                "that, and keeps the present data directory beside the new one"
             )
-        if not _has_other_voter(serving.directory.identity):
+        return f"{self._way_back(serving.directory.identity)}. If no other node is sound, {salvage}"
+
+    def _way_back(self, identity: Identity) -> str:
+        delay_ns = self.config.cluster.rebuild_after_ns
+        if not _has_other_voter(identity):
             return (
                 "no other node votes: type `sudo raftberry recover` on the copy, which lacks the readings of any time "
                 f"in which it was off; {REUSE}"
@@ -247,7 +251,8 @@ class Life:
             raise InvalidArgument("host", f"{error}: nothing was changed") from error
         self._check_reachable(advertised_host)
         present = read_intent(self.config.data)
-        if present is not None and not present.is_moved:
+        # The peers of a rebuild may never have a majority again, so the owner's join takes its place.
+        if present is not None and not (present.is_rebuild and not present.answer):
             wanted = present.corrected(host=name, port=port, invite=invite, advertised_host=advertised_host)
             self._correct_join(present, wanted)
             return ""

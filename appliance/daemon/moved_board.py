@@ -27,6 +27,7 @@ from appliance.node.status.status import CONFIRM
 from appliance.notify.sender import webhook_sender
 from appliance.peers.roll_call import call_members
 from appliance.state import StateMachine
+from appliance.storage.directory import salvage_advice
 from appliance.times.clock import Clock, system_clock
 from appliance.times.nanoseconds import SECOND_NS
 
@@ -44,7 +45,7 @@ _ADVICE: Final = {
     Step.ORIGINAL_CONNECTED: "its original is still connected to the others; if that runs, this card stays out",
     Step.DAMAGED: (
         "the card's data is in doubt, so it waits until the others have a majority and rebuild it. If no other node "
-        "is left, restore a backup (`sudo raftberry restore FILE`)"
+        "is left, {salvage}, for `sudo raftberry restore FILE`"
     ),
     Step.OUTDATED: (
         "it is an old clone: another node knows that this member has stored more. Put in the card that ran last, or "
@@ -220,7 +221,7 @@ class MovedBoard:
                 )
             case Step.REBUILD:
                 return self.advice
-        return _ADVICE[verdict.step].format(names=names)
+        return _ADVICE[verdict.step].format(names=names, salvage=salvage_advice(config.data))
 
     def _say(self, advice: str) -> None:
         if advice != self.advice:

@@ -6,7 +6,8 @@
     3. the data is deleted and the node starts again, as after a join (joining.py)
 
 Invariant: the data is deleted only after the cluster has accepted. It accepts only if the other members have a
-majority without this node. Data that only this node had was never acknowledged. Called by serve.py; loop thread.
+majority without this node. Data that only this node had was then never acknowledged, unless another disk has lost data
+too. So the cluster also checks that it has this node's last committed entry. Called by serve.py; loop thread.
 """
 
 from __future__ import annotations
@@ -15,12 +16,16 @@ import asyncio
 import base64
 import logging
 import random
+from contextlib import closing, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
+from zlib import crc32
 
 from appliance.config.load import Config
 from appliance.daemon.joining import Intent, forget_intent, write_intent
 from appliance.daemon.peer_search import searching
+from appliance.errors import Fatal
 from appliance.model import ClusterId, Member, MemberId, hex_id
 from appliance.node.membership.hints import Hints
 from appliance.node.membership.search import PeerSearch
@@ -29,7 +34,9 @@ from appliance.peers.replacing import ask_replacement, successor_of
 from appliance.peers.wire import PeerAddress
 from appliance.security.keyring import Keyring
 from appliance.security.proof import make_request
+from appliance.storage.directory import JOURNAL_DIRECTORY, mark_diverged
 from appliance.storage.identity import Identity
+from appliance.storage.remains.journal import JournalRemains
 from appliance.times.retry_delay import RetryDelay
 from raftberry.internal.v1 import peer_pb2
 
@@ -76,6 +83,7 @@ class Rebuilder:
         self._config = config
         self._intent = intent
         self._rng = rng
+        self._committed: peer_pb2.ReplaceRequest | None = None
         peers = {
             MemberId(one): Member(MemberId(one), name, 0, address) for one, name, address in intent.peers
         }
@@ -125,6 +133,9 @@ class Rebuilder:
             certificate_request=base64.b64decode(intent.request_der),
             peer_address=self._config.advertised_peer_address,
         )
+        if self._committed is None:
+            self._committed = await asyncio.to_thread(_last_committed, self._config.data)
+        request.MergeFrom(self._committed)
         refusals = []
         for member in self.hints.members().values():
             for address in dict.fromkeys((member.peer_address, *self.hints.of(member.member_id))):
@@ -132,6 +143,9 @@ class Rebuilder:
                 response = await ask_replacement(peer, self._credentials, request)
                 if response.welcome or response.final:
                     break
+            if response.diverged:
+                mark_diverged(self._config.data, response.refusal)
+                return [response]
             if response.welcome:
                 self._intent = replace(intent, answer=base64.b64encode(response.welcome).decode())
                 write_intent(self._config.data, self._intent)
@@ -139,6 +153,19 @@ class Rebuilder:
                 return []
             refusals.append(response)
         return refusals
+
+
+def _last_committed(data: Path) -> peer_pb2.ReplaceRequest:
+    """Return the fields of a request that name the last committed entry, as far as the journal can be read."""
+    request = peer_pb2.ReplaceRequest()
+    # A journal that gives no answer holds no evidence.
+    with suppress(Fatal), closing(JournalRemains(data / JOURNAL_DIRECTORY)) as journal:
+        position, entry = journal.committed()
+        request.committed.index = position.index
+        request.committed.term = position.term
+        if entry is not None:
+            request.committed_checksum = crc32(entry)
+    return request
 
 
 def _others(identity: Identity) -> list[Member]:

@@ -71,7 +71,7 @@ from appliance.peers.founding import Founder, FoundingDesk, decide_founding
 from appliance.peers.founding_exchange import found_cluster
 from appliance.peers.server import PeerServer
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import DataDirectory
+from appliance.storage.directory import DataDirectory, salvage_advice
 from appliance.times.clock import system_clock, system_random
 from appliance.web.devices_port import open_devices
 from appliance.web.process_info import ProcessInfo
@@ -138,7 +138,8 @@ async def _is_settled(life: Life) -> bool:
     if intent.is_rebuild:
         reason = (
             "quarantined: this node is in doubt about its data, and asks its peers to rebuild it until they have a "
-            "majority and do; nothing is given up before"
+            "majority and do; nothing is given up before. If no other node is sound, "
+            f"{salvage_advice(life.config.data)}"
         )
         rebuilder = life.start_rebuilder(intent)
         refusal = await stand_by_during(
@@ -278,11 +279,11 @@ async def _run(life: Life, serving: Serving, failpoints: Failpoints | None) -> N
                 remedy=life.remedy,
             )
     except (CorruptData, DataDirectoryRefused) as error:
-        log.critical("quarantined: %s", error)
         reason = f"quarantined: {error}"
         if not isinstance(error, WrittenByNewer):
             life.rebuild_later(str(error))
             reason = f"{reason}; {life.remedy()}"
+        log.critical("%s", reason)
         status = standby_status(life, Role.QUARANTINED, reason)
         await stand_by(life, serving.config, status)
         return

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from appliance.daemon.joining import read_intent
 from appliance.errors import DataDirectoryRefused, Fatal, Overloaded, Quarantined
+from appliance.node.recovery.restoring import advising_salvage
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.storage.directory import DataDirectory
 from appliance.times.clock import system_clock
@@ -54,8 +55,9 @@ class StandbyBackups:
         if intent is not None and intent.answer:
             raise DataDirectoryRefused("a cluster has taken this node in, and its data is being replaced")
         with (
+            advising_salvage(self._data),
             nullcontext(self._opened)
             if self._opened
-            else DataDirectory.open_as_found(self._data) as directory
+            else DataDirectory.open_as_found(self._data) as directory,
         ):
             yield from backup_of_directory(directory, wall_ns=system_clock.wall_ns())

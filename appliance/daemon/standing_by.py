@@ -41,6 +41,7 @@ from appliance.node.standby import StandbyNode
 from appliance.node.status.report import REJOIN
 from appliance.node.status.status import NodeStatus, Problem, with_problems
 from appliance.state import StateMachine
+from appliance.storage.directory import salvage_advice
 from appliance.times.clock import system_clock
 from appliance.web.process_info import ProcessInfo
 
@@ -139,8 +140,8 @@ async def stand_by_during(
 async def stand_by_in_doubt(life: Life, doubt: str) -> None:
     """Stand by, and ask for no rebuild: the directory may be another node's, or the rest of an only copy."""
     reason = (
-        f"quarantined: {doubt}. If no other node has its readings, keep the directory, and restore a backup "
-        f"(`sudo raftberry restore FILE`). Otherwise, {REJOIN}"
+        f"quarantined: {doubt}. If no other node has its readings, {salvage_advice(life.config.data)}, "
+        f"and `sudo raftberry restore FILE --replace` goes on with that. Otherwise, {REJOIN}"
     )
     log.critical("%s", reason)
     await stand_by(life, life.config, standby_status(life, Role.QUARANTINED, reason))

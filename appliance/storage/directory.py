@@ -23,6 +23,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -190,8 +191,7 @@ class DataDirectory:
         return self._reason_in(DIVERGED_FILE)
 
     def mark_diverged(self, reason: str) -> None:
-        """Store the reason durably: the cluster's log moves on, and may not show the contradiction again."""
-        write_file(self._path / DIVERGED_FILE, f"{reason}\n".encode())
+        mark_diverged(self._path, reason)
 
     @property
     def removed_reason(self) -> str:
@@ -341,6 +341,18 @@ def discarded_name(successor: MemberId) -> str:
 
 def discarded_folders(path: Path) -> list[Path]:
     return sorted(path.glob(f"{DISCARDED_PREFIX}*"))
+
+
+def mark_diverged(path: Path, reason: str) -> None:
+    """Store the reason durably: the cluster's log moves on, and may not show the contradiction again."""
+    write_file(path / DIVERGED_FILE, f"{reason}\n".encode())
+
+
+def salvage_advice(path: Path) -> str:
+    """Return the clause by which a message about damage names the way to the readings."""
+    return (
+        f"`sudo raftberry backup --data {shlex.quote(str(path))} --salvage FILE` saves all that can be read"
+    )
 
 
 def stored_name(path: Path) -> str:

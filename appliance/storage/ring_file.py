@@ -43,10 +43,13 @@ def open_journal(
     directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES, raise_directory_format: Callable[[], None]
 ) -> RingJournal:
     """Open a node's journal with its ring. Raises DataDirectoryRefused or CorruptData."""
-    return RingJournal(
-        LmdbJournal.open(directory, map_bytes=map_bytes),
-        RingFile(directory / RING_FILE, raise_directory_format),
-    )
+    backing = LmdbJournal.open(directory, map_bytes=map_bytes)
+    try:
+        return RingJournal(backing, RingFile(directory / RING_FILE, raise_directory_format))
+    except BaseException:
+        # The error's traceback would keep it open, and LMDB opens a file only once in a process.
+        backing.close()
+        raise
 
 
 class RingFile:

@@ -58,7 +58,7 @@ def life(tmp_path: Path, size: int, *, rebuild_after: str = "30s", refusal: str 
     ("made", "words"),
     [
         ({"size": 3}, "its peers rebuild it by themselves, from 30 s on"),
-        ({"size": 1}, "nobody else has this data: restore a backup"),
+        ({"size": 1}, "nobody else has this data: `sudo raftberry backup --data "),
         (
             {"size": 3, "rebuild_after": "0s"},
             "it waits for you (cluster.rebuild_after is 0): on another member",
@@ -121,10 +121,13 @@ def test_the_last_typed_host_counts_until_a_cluster_accepts(tmp_path: Path) -> N
     ("present", "words"),
     [
         (replace(MISTYPED, answer="yes"), "has been taken in by the cluster of pi-9.local:7440: nothing was"),
-        (replace(MISTYPED, old_member_id=5), "asks its peers to rebuild it: nothing was changed"),
+        (
+            replace(MISTYPED, old_member_id=5, answer="yes"),
+            "asks its peers to rebuild it: nothing was changed",
+        ),
     ],
 )
-def test_an_accepted_join_and_a_rebuild_are_not_replaced(tmp_path: Path, present: Intent, words: str) -> None:
+def test_an_accepted_join_or_rebuild_is_not_replaced(tmp_path: Path, present: Intent, words: str) -> None:
     made = life(tmp_path, size=1)
     write_intent(tmp_path, present)
     with pytest.raises(ConditionFailed, match=words):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from appliance.storage.directory import DIVERGED_FILE, QUARANTINE_FILE
 from raftberry.v1 import cluster_pb2, reading_pb2
 from tests.process.support.alarm_steps import set_target
 from tests.process.support.client import RotatingClient, readings_of
@@ -67,3 +68,10 @@ def test_the_only_node_with_acknowledged_readings_stays_up_and_hands_them_out(
     run_command("import", file, "-e", behind.client_address, status=0)
     assert len(readings_of(behind.channel, "meter", "m")) == 5
     assert "rebuilt from its peers" not in sound.log
+
+    # A node that is in quarantine for another reason never meets the leader's entries. Its rebuild is refused.
+    sound.kill()
+    (sound.data / DIVERGED_FILE).rename(sound.data / QUARANTINE_FILE)
+    sound.start()
+    assert wait_diverged(sound).member_id == status.member_id
+    assert "not rebuilt: the cluster lacks entries" in sound.log

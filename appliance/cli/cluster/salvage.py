@@ -22,7 +22,7 @@ SERIES_LISTED_MAX: Final = 20
 def salvaged(data: Path | None, file: Path | None) -> Generator[bytes, None, None]:
     """Return the bytes of the backup. After the last, say what it may lack. file: None if the bytes go to a pipe."""
     if data is None:
-        raise click.UsageError("--salvage reads the directory of a stopped node: name it with --data")
+        raise click.UsageError("--salvage reads a data directory: name it with --data")
     if file is not None and file.resolve().is_relative_to(data.resolve()):
         raise click.UsageError(f"--salvage writes nothing into {data}: name a FILE on another disk")
     # The file's disk must have room for the data anyway, and the damaged disk may be the system's.

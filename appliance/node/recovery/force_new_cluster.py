@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from appliance.consensus import LogImage
-from appliance.errors import DataDirectoryRefused
+from appliance.errors import DataDirectoryRefused, InDoubt
 from appliance.limits import REMOVED_MEMBERS_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId, PeerMemory, Position
 from appliance.node.identity import Self
@@ -94,7 +94,7 @@ def _member_in(holding: Holding, directory: DataDirectory) -> Member:
 
 def _open(directory: DataDirectory) -> tuple[Holding, LogImage]:
     if directory.quarantine_reason:
-        raise DataDirectoryRefused(
+        raise InDoubt(
             f"{directory.path} is in doubt about its own data ({directory.quarantine_reason}): no cluster is made of "
             "it; recover another node, or restore a backup"
         )

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
-from appliance.errors import CorruptData, DataDirectoryRefused
+from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt
 from appliance.model import ClusterId, Member, MemberId, Position
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.spooled import RestoredSpool
@@ -28,7 +28,7 @@ from appliance.state.broker.records import survives_restore
 from appliance.state.configuration import CONFIGURATION_KEY, encode_record, founding_configuration
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
-from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others
+from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others, salvage_advice
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.store import Record
 from appliance.tsdb.format.ids import encode_id
@@ -210,11 +210,21 @@ def _hashed(records: Iterable[Record], update: Callable[[bytes], None]) -> Itera
 def opened_for_its_owner(path: Path, *, name: str = "") -> Iterator[DataDirectory]:
     """Open the directory of any machine for a command. The files that root makes there go to the directory's owner."""
     owner = owner_of(path)
-    with DataDirectory.open_as_found(path, name=name) as directory:
+    with advising_salvage(path), DataDirectory.open_as_found(path, name=name) as directory:
         try:
             yield directory
         finally:
             give(path, owner)
+
+
+@contextmanager
+def advising_salvage(path: Path) -> Iterator[None]:
+    """Add to an error about damage in this directory how to get at its readings."""
+    try:
+        yield
+    except (CorruptData, InDoubt) as error:
+        error.args = (f"{error}; {salvage_advice(path)}",)
+        raise
 
 
 def owner_of(path: Path) -> tuple[int, int] | None:

@@ -26,9 +26,9 @@ from appliance.storage.files import file_errors
 from appliance.storage.identity import decode_identity
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.memory import MemoryDisk, MemoryStore
+from appliance.storage.remains.at_rest import at_rest
 from appliance.storage.remains.journal import JournalRemains
 from appliance.storage.remains.lmdb_pages import UnreliableFile
-from appliance.storage.remains.lock import held_for_reading
 from appliance.storage.remains.store import StoreRemains
 from appliance.storage.store import StoreReader
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR, SeriesLoss, SeriesRewrite
@@ -59,7 +59,7 @@ def salvage_directory(
     scratch: a folder for a temporary store, or None for the system's. Raises DataDirectoryRefused, StorageFailed.
     """
     with ExitStack() as stack:
-        stack.enter_context(held_for_reading(data))
+        stack.enter_context(at_rest(data))
         header = _header(data, wall_ns)
         journal = stack.enter_context(closing(JournalRemains(data / JOURNAL_DIRECTORY)))
         store = stack.enter_context(StoreRemains.of_data_directory(data))

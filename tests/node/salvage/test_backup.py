@@ -12,7 +12,7 @@ import pytest
 
 from appliance.errors import DataDirectoryRefused
 from appliance.limits import PAGE_BYTES
-from appliance.node.salvage.backup import Losses
+from appliance.node.salvage.backup import Losses, salvage_directory
 from appliance.state.operations import encode_command
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import parse_meta
@@ -195,9 +195,18 @@ def test_a_salvage_changes_nothing(data: Path) -> None:
     assert list(data.parent.iterdir()) == [data]
 
 
-def test_a_directory_in_use_or_without_data_is_refused(data: Path, tmp_path: Path) -> None:
-    with DataDirectory.open_as_found(data), pytest.raises(DataDirectoryRefused, match="stop its node first"):
-        salvage(data)
+def test_a_directory_may_be_in_use_unless_it_is_written(original: House, data: Path) -> None:
+    os.utime(data / JOURNAL, ns=(0, 0))
+    with DataDirectory.open_as_found(data) as directory:
+        assert salvage(data).readings() == original.readings
+        chunks = salvage_directory(data, Losses(), scratch=None, wall_ns=1)
+        next(chunks)
+        directory.journal.begin_boot()
+        with pytest.raises(DataDirectoryRefused, match="has changed while it was read"):
+            list(chunks)
+
+
+def test_a_directory_without_data_is_refused(data: Path, tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryRefused, match="holds no node"):
         salvage(tmp_path)
     for name in (STORE, JOURNAL, RING):

@@ -1,0 +1,142 @@
+"""The manual's ways from damaged nodes to a working cluster with all readable readings."""
+
+from __future__ import annotations
+
+import itertools
+import random
+import struct
+from pathlib import Path
+
+import pytest
+
+from appliance.storage.ring_file import FILE_BYTES, STRIDE_BYTES
+from appliance.storage.ring_pages import RING_PAGE_BYTES, RingPage, decode_any_page
+from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import wait_for
+from tests.process.support.secured import SecuredCluster, SecuredNode
+from tests.process.test_backup import run_command
+
+COUNT = 6
+
+
+def write_into_rings(nodes: list[SecuredNode]) -> str:
+    """Write readings one by one, so that each node has each in a page of its ring. Return their sensor."""
+    stub = reading_pb2_grpc.ReadingServiceStub(nodes[0].channel)
+    attempts = itertools.count()
+
+    def attempt() -> str:
+        sensor = f"meter-{next(attempts)}"
+        for number in range(1, COUNT + 1):
+            readings = reading_pb2.Readings(
+                sensor=sensor, metric="m", value=[value_of(sensor, number)], time_unix_nano=[number]
+            )
+            stub.Write(reading_pb2.WriteRequest(readings=[readings]), timeout=60)
+            # A node has stored what it has applied, so the next entry gets a commit of its own.
+            assert all(len(readings_of(node.channel, sensor, "m")) == number for node in nodes)
+        # The ring begins with the feature level, and an election drains it.
+        return sensor if all(page_of(node, sensor, 2) is not None for node in nodes) else ""
+
+    return wait_for("readings in the rings", attempt)
+
+
+def value_of(sensor: str, number: int) -> float:
+    return random.Random(f"{sensor} {number}").random()
+
+
+def page_of(node: SecuredNode, sensor: str, number: int) -> int | None:
+    """Return the offset of the reading's page, if that is of the ring's newest lap."""
+    file = node.data / "journal/ring"
+    ring = file.read_bytes() if file.exists() else b""
+    pages = {
+        start: decode_any_page(start // STRIDE_BYTES, ring[start : start + RING_PAGE_BYTES]) or RingPage()
+        for start in range(0, FILE_BYTES, STRIDE_BYTES)
+    }
+    lap = max(page.lap for page in pages.values())
+    mark = struct.pack("<d", value_of(sensor, number))
+    found = (at for at, page in pages.items() if page.lap == lap for one in page.entries if mark in one[0])
+    return next(found, None)
+
+
+def zero_page(node: SecuredNode, sensor: str, number: int) -> None:
+    offset = page_of(node, sensor, number)
+    assert offset is not None
+    with (node.data / "journal/ring").open("r+b") as file:
+        file.seek(offset)
+        file.write(bytes(RING_PAGE_BYTES))
+
+
+def problems_of(node: SecuredNode) -> str:
+    status = node.status(timeout_s=2)
+    return "; ".join(status.alarms) if status else ""
+
+
+def salvage(node: SecuredNode, folder: Path) -> str:
+    file = str(folder / f"{node.name}.backup")
+    done = run_command("backup", "--data", str(node.data), "--salvage", file, status=0)
+    assert "may be missing: what was written " in done.stderr
+    return file
+
+
+def restore(node: SecuredNode, file: str) -> None:
+    node.terminate()
+    run_command("restore", file, "--replace", "--name", node.name, "--data", str(node.data), status=0)
+    node.start()
+    node.wait_serving()
+
+
+def test_every_refusal_of_a_damaged_single_node_names_the_salvage(tmp_path: Path) -> None:
+    with SecuredCluster(tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        node.start()
+        node.wait_serving()
+        sensor = write_into_rings([node])
+        node.kill()
+        zero_page(node, sensor, 5)
+        advice = f"`sudo raftberry backup --data {node.data} --salvage FILE`"
+        refused = str(tmp_path / "refused.backup")
+        data = ("--data", str(node.data))
+        assert advice in run_command("backup", *data, refused, status=None).stderr
+        recover = ("recover", "--force-new-cluster", "--yes", "--name", node.name)
+        assert advice in run_command(*recover, *data, status=None).stderr
+        node.start()
+        wait_for("the quarantine", lambda: advice in problems_of(node))
+        assert advice in node.log
+        assert advice in node.command("backup", "--local", refused).stderr
+
+        restore(node, salvage(node, tmp_path))
+        assert [time for time, _ in readings_of(node.channel, sensor, "m")] == [1, 2, 3, 4, 6]
+
+
+@pytest.mark.timeout(600)
+def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(tmp_path: Path) -> None:
+    with SecuredCluster(tmp_path, size=3) as cluster:
+        cluster.form()
+        first, *others = cluster.nodes
+        sensor = write_into_rings(cluster.nodes)
+        old = first.status(timeout_s=10)
+        for node in cluster.nodes:
+            node.kill()
+        for place, node in enumerate(cluster.nodes):
+            zero_page(node, sensor, COUNT - place)
+            node.rebuild_after = "1ms"
+            node.start()
+        for node in cluster.nodes:
+            wait_for("a request for a rebuild", lambda node=node: "asks its peers" in problems_of(node))
+            assert "--salvage FILE" in problems_of(node)
+
+        files = [salvage(node, tmp_path) for node in cluster.nodes]
+        restore(first, files[0])
+        for file in files[1:]:
+            assert first.command("import", file).returncode == 0
+        invite = first.invite("--uses", "2")
+        for node in others:
+            joined = node.join(first, invite, "--discard-data")
+            assert joined.returncode == 0, joined.stderr
+        for node in cluster.nodes:
+            wait_for("three voters", lambda node=node: node.is_voter_of(3))
+            assert len(readings_of(node.channel, sensor, "m")) == COUNT
+        new = first.status(timeout_s=10)
+        assert old is not None
+        assert new is not None
+        assert new.cluster_id != old.cluster_id
