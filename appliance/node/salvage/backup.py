@@ -15,6 +15,7 @@ from pathlib import Path
 
 from appliance import __version__
 from appliance.errors import CorruptData, DataDirectoryRefused
+from appliance.node.recovery.spooled import spooled_records
 from appliance.node.recovery.stored_backup import backup_of_state
 from appliance.node.salvage.logged import logged_batches
 from appliance.node.salvage.replay import Gap, Replay
@@ -80,7 +81,7 @@ def salvage_directory(
         losses.has_placeholders = any(
             sensor == PLACEHOLDER_SENSOR for sensor, _ in state.series_names(include_text=True)
         )
-        yield from backup_of_state(header, checkpoint, state)
+        yield from backup_of_state(header, checkpoint, state, stack.enter_context(spooled_records(data)))
 
 
 def _header(data: Path, wall_ns: int) -> backup_pb2.BackupHeader:

@@ -17,6 +17,7 @@ from appliance.model import Position
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.restoring import restore
 from appliance.node.recovery.spooled import spooled_records
+from appliance.node.salvage.backup import Losses, salvage_directory
 from raftberry.internal.v1.backup_pb2 import BackupHeader
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from raftberry.v1 import reading_pb2
@@ -79,6 +80,12 @@ async def test_a_node_that_stands_by_gives_its_spool(tmp_path: Path) -> None:
     backups = StandbyBackups(tmp_path / "data", None)
     assert spooled_in([chunk async for chunks in backups.stream() for chunk in chunks]) == records
     await backups.aclose()
+
+
+def test_a_salvage_gives_the_spool(tmp_path: Path) -> None:
+    make_founder(tmp_path)
+    records = spool_into(tmp_path / "data", 3)
+    assert spooled_in(salvage_directory(tmp_path / "data", Losses(), scratch=tmp_path, wall_ns=1)) == records
 
 
 @pytest.mark.parametrize(
