@@ -153,9 +153,15 @@ class Space:
 
     @property
     def is_drop_urgent(self) -> bool:
-        """Whether the log would fill the quota before the next regular checkpoint removes the dropped readings."""
-        reserve_bytes = (WRITE_LIMIT_PERCENT - DROP_AT_PERCENT) * self.quota_bytes // 100
-        return self.own_excess_bytes + self.log_slack_bytes() >= reserve_bytes
+        """Whether quota or disk may fill before the next regular checkpoint removes the dropped readings."""
+        reserve_bytes = (
+            WRITE_LIMIT_PERCENT - DROP_AT_PERCENT
+        ) * self.quota_bytes // 100 - self.log_slack_bytes()
+        if (free_bytes := self.disk.free_bytes) is not None:
+            # That checkpoint cannot reuse the pages that it frees, so the file grows by up to twice the excess. And
+            # writes stop halfway to the floor.
+            reserve_bytes = min(reserve_bytes, (free_bytes - self.disk.floor_bytes) // (2 * 2))
+        return self.own_excess_bytes > max(reserve_bytes, 0)
 
     def quota_problem(self) -> str:
         """Return the problem of a store that `drop_oldest` holds at its quota, or an empty text."""

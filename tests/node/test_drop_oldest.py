@@ -192,6 +192,17 @@ def test_the_space_of_deleted_readings_counts_as_free(house: House) -> None:
     assert house.dropped_turns() == 10
 
 
+@alone
+def test_growth_that_the_arrivals_do_not_explain_costs_no_readings(house: House) -> None:
+    leader = house.made.leader
+    house.leave_free(leader, LOW)
+    submit(house.made, leader, put_key(b"k", b"v"))
+    leader.core.store.commit(
+        StoreBatch(leader.core.store.checkpoint(), puts=[("meta", b"page", bytes(16_384))])
+    )
+    assert house.dropped_turns() == about(0)
+
+
 # quotas --------------------------------------------------------------------------------------------------
 
 
@@ -264,16 +275,19 @@ def test_readings_fill_the_smallest_disk_and_then_replace_the_oldest(is_leader_s
 
 
 @alone
-def test_drops_cost_no_checkpoints(house: House) -> None:
+@pytest.mark.parametrize(("free_bytes", "is_urgent"), [(LOW, False), (MIB // 4 + 80_000, True)])
+def test_a_drop_costs_a_checkpoint_only_near_the_floor(
+    house: House, free_bytes: int, is_urgent: bool
+) -> None:
     leader = house.made.leader
-    house.leave_free(leader, LOW)
+    house.leave_free(leader, free_bytes)
     house.write(3)
+    index = leader.core.state.position.index
     house.checkpoint()
-    latest = leader.core.housekeeping.checkpoints.latest
-    house.write(20)
+    house.write(3)
     house.made.run_for(60_000)
     assert times_of(leader, "t")[0] > 0
-    assert leader.core.housekeeping.checkpoints.latest == latest
+    assert leader.core.housekeeping.checkpoints.latest.index == index + is_urgent
 
 
 @alone
@@ -371,7 +385,7 @@ def test_a_store_with_the_records_of_version_0_3_opens_and_keeps_its_size(house:
     leader.core.store.commit(StoreBatch(position=leader.core.store.checkpoint(), puts=records))
     house.leave_free(leader, LOW)
     house.restart(leader)
-    assert house.dropped_turns() == 0
+    assert house.dropped_turns() == about(0)
     house.write(5)
     assert house.dropped_turns() == about(5)
 

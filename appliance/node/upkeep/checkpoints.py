@@ -223,9 +223,11 @@ class Checkpoints:
         if run is self.run:
             self.latest = run.position
             # Only a checkpoint shows what entries take in the store. They share its growth by their size in the log.
+            # None is charged more than that size, so that a page which happens to split costs no readings.
             growth_bytes = run.store_bytes - self.store_bytes
-            uncharged_bytes = growth_bytes - growth_bytes * run.charged_bytes // max(run.log_bytes, 1)
-            self._space.kept.keep(min(self.store_bytes, self._space.high_watermark_bytes()) + uncharged_bytes)
+            charged_bytes = min(growth_bytes * run.charged_bytes // max(run.log_bytes, 1), run.charged_bytes)
+            kept_bytes = min(self.store_bytes, self._space.high_watermark_bytes())
+            self._space.kept.keep(kept_bytes + growth_bytes - charged_bytes)
             self.store_bytes = run.store_bytes
             self.compactions.checkpointed()
             self._node.request_wake()
