@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import fcntl
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,9 @@ from appliance.errors import StorageFailed
 from appliance.storage.wear import WRITTEN
 
 _FALLOC_FL_KEEP_SIZE: Final = 1
+_FS_IOC_GETFLAGS: Final = 0x80006601 | ctypes.sizeof(ctypes.c_long) << 16
+_FS_IOC_SETFLAGS: Final = 0x40006602 | ctypes.sizeof(ctypes.c_long) << 16
+_FS_NOCOW_FL: Final = 0x00800000
 
 
 @contextmanager
@@ -72,6 +76,22 @@ def remove(path: Path) -> None:
         else:
             return
     sync_directory(path.parent)
+
+
+def disable_copy_on_write(directory: Path) -> None:
+    """Let the files that are made in a directory be overwritten in place, as `chattr +C` does.
+
+    btrfs frees an extent only when all of it is overwritten. A file whose pages are reused then takes ever more of
+    the disk at the same size. Other file systems refuse the attribute, and need none.
+    """
+    with suppress(OSError):
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            flags = ctypes.c_long()
+            fcntl.ioctl(descriptor, _FS_IOC_GETFLAGS, flags)
+            fcntl.ioctl(descriptor, _FS_IOC_SETFLAGS, ctypes.c_long(flags.value | _FS_NOCOW_FL))
+        finally:
+            os.close(descriptor)
 
 
 def reserve_space(path: Path, size_bytes: int) -> bool:

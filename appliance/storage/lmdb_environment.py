@@ -21,7 +21,7 @@ import lmdb
 
 from appliance.errors import CorruptData, DataDirectoryRefused, StorageFailed
 from appliance.limits import PAGE_BYTES, SCANS_MAX
-from appliance.storage.files import file_errors, sync_directory, write_file
+from appliance.storage.files import disable_copy_on_write, file_errors, sync_directory, write_file
 from appliance.storage.lmdb_files import DATA_FILE, check_data_file, empty_data_file
 from appliance.storage.records import REBUILD_HINT
 from appliance.storage.wear import WRITTEN, ThreadWrites
@@ -56,6 +56,7 @@ def create_environment(directory: Path, *, map_bytes: int, page_bytes: int = PAG
     """
     with file_errors(f"creating {directory}"):
         directory.mkdir(mode=0o700)
+    disable_copy_on_write(directory)
     # LMDB writes the first meta pages without fsync; a power cut before the first commit would leave an empty
     # file (tests/system/power found it).
     write_file(directory / DATA_FILE, empty_data_file(page_bytes=page_bytes, map_bytes=map_bytes))
