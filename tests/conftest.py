@@ -3,11 +3,20 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
+import tempfile
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from appliance.host.filesystem import memory_below
+
+# Debian 13 keeps /tmp in memory. Every node of the tests would report that, also to its alarm targets.
+if memory_below(Path(tempfile.gettempdir())):
+    tempfile.tempdir = os.environ["TMPDIR"] = "/var/tmp"
 
 settings.register_profile(
     "checks", derandomize=True, deadline=None, database=None, suppress_health_check=[HealthCheck.too_slow]

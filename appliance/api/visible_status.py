@@ -24,6 +24,7 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "clock_off",
         "copy_behind",
         "copy_off",
+        "data_in_memory",
         "devices_port_closed",
         "disk_low",
         "diverged",

@@ -14,6 +14,7 @@ from functools import partial
 from appliance import __version__
 from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
+from appliance.daemon.disk_watch import memory_problems
 from appliance.daemon.name_clash import NameClash
 from appliance.daemon.port_security import Trust, host_names
 from appliance.daemon.shared_address import UnitSetter, follow_address
@@ -228,6 +229,7 @@ def assemble(
     upcalls.on_broker_call = broker_calls.on_frame
     name_clash = NameClash(config.node.shared_name, hex_id(identity.cluster_id), time.monotonic)
     node.other_problems.append(name_clash.problems)
+    node.other_problems.append(memory_problems(config.data).copy)
     parts = Parts(core, node, links, upcalls, ingest, broker, reader, broker_calls, name_clash)
     core.events.listeners.append(_event_logger(core))
     settle()

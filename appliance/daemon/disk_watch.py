@@ -6,21 +6,38 @@ Reads small files of /proc and /sys in a thread, because statvfs(2) may wait for
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from appliance.errors import Fatal
+from appliance.host.filesystem import memory_below
 from appliance.host.kernel import counts_memory_of_services, memory_total_bytes
 from appliance.host.memory import give_back
 from appliance.host.memory_bound import MAX_PERCENT, MemoryBound
 from appliance.host.resources import card_life_used_percent, read_resources
 from appliance.limits import MIB
 from appliance.node.core import NodeCore
+from appliance.node.status.status import Problem
 from appliance.storage.wear import CHANGE_TIME_INTERVAL_S, WRITTEN
 
+log = logging.getLogger(__name__)
+
 EVERY_S: Final = CHANGE_TIME_INTERVAL_S
+
+
+def memory_problems(data: Path) -> list[Problem]:
+    """Return and log the problem of a data directory in memory. It is found once: an open directory does not move."""
+    if not (memory := memory_below(data)):
+        return []
+    text = (
+        f"the data directory is in memory ({memory}): this node loses all new readings when its machine restarts; "
+        "put the directory on a disk, or switch off the overlay file system"
+    )
+    log.warning("%s", text)
+    return [Problem("data_in_memory", text)]
 
 
 @contextmanager

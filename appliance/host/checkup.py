@@ -22,6 +22,7 @@ import psutil
 
 from appliance.errors import CorruptData
 from appliance.host.disk import sync_latencies_s
+from appliance.host.filesystem import memory_below, mount_of
 from appliance.host.kernel import (
     ROOT,
     counts_memory_of_services,
@@ -45,7 +46,6 @@ CERTIFICATE_DAYS_LEAST: Final = 30
 """The fewest days that a certificate should have left. Only one that an earlier version issued can end."""
 
 
-VOLATILE: Final = frozenset({"tmpfs", "ramfs"})
 WEAK: Final = frozenset({"vfat", "exfat", "ntfs", "ntfs3", "fuseblk", "nfs", "nfs4", "cifs", "9p", "overlay"})
 
 
@@ -72,7 +72,7 @@ class Finding:
 def check_machine(data: Path, *, root: Path = ROOT) -> Iterator[Finding]:
     """Run every check that needs no running node. `data` is the data directory, which need not exist yet."""
     index = next(path for path in (data, *data.parents) if path.exists())
-    yield check_filesystem(index, (root / "proc/mounts").read_text(errors="replace"))
+    yield check_filesystem(index, root)
     yield check_sync(index)
     yield check_space(index)
     yield check_owner(data)
@@ -85,27 +85,17 @@ def check_machine(data: Path, *, root: Path = ROOT) -> Iterator[Finding]:
     yield check_open_files()
 
 
-def check_filesystem(index: Path, mounts: str) -> Finding:
-    """Check the filesystem below `index`. `mounts` is the text of /proc/mounts."""
-    where = ""
-    kind = "unknown"
-    for line in mounts.splitlines():
-        _, point, found, *_ = line.split(" ")
-        point = point.replace("\\040", " ")
-        if (index.resolve() == Path(point) or Path(point) in index.resolve().parents) and len(point) >= len(
-            where
-        ):
-            where = point
-            kind = found
-    found_text = f"{index} is on {kind}, mounted at {where or '?'}"
-    if kind in VOLATILE:
+def check_filesystem(index: Path, root: Path = ROOT) -> Finding:
+    mount = mount_of(index, root)
+    if mount is None:
         return Finding(
-            Harm.LOSES_DATA,
-            "filesystem",
-            found_text,
-            "it is memory: everything is lost at a restart; use a disk",
+            Harm.UNKNOWN, "filesystem", f"{index} is on no known mount", "check that /proc is mounted"
         )
-    if kind in WEAK:
+    found_text = f"{index} is on {mount.type}, mounted at {mount.point}"
+    if memory := memory_below(index, root):
+        advice = f"it is memory ({memory}): everything is lost at a restart; use a disk"
+        return Finding(Harm.LOSES_DATA, "filesystem", found_text, advice)
+    if mount.type in WEAK:
         return Finding(
             Harm.LOSES_DATA,
             "filesystem",

@@ -49,6 +49,7 @@ PROBLEMS = [
     ("appliance/node/status/report.py", "own_problems"),
     ("appliance/node/status/origin_problems.py", "problems"),
     ("appliance/node/serving/keeper.py", "problem"),
+    ("appliance/daemon/disk_watch.py", "memory_problems"),
     ("appliance/node/space.py", "refusal"),
     ("appliance/node/retention/eviction.py", "_chosen"),
     ("appliance/node/space.py", "quota_problem"),

@@ -16,9 +16,9 @@ from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.storage.lmdb_environment import create_environment
 
 MOUNTS = """\
-/dev/root / ext4 rw 0 0
-tmpfs /run tmpfs rw 0 0
-//nas/share /mnt/my\\040nas cifs rw 0 0
+1 0 179:2 / / rw - ext4 /dev/root rw
+2 1 0:20 / /run rw shared:5 - tmpfs tmpfs rw
+3 1 0:21 / /mnt/my\\040nas rw - cifs //nas/share rw
 """
 
 
@@ -31,8 +31,12 @@ tmpfs /run tmpfs rw 0 0
         ("/running", Harm.NONE, "is on ext4"),
     ],
 )
-def test_the_filesystem_is_that_of_the_nearest_mount(place: str, harm: Harm, words: str) -> None:
-    finding = checkup.check_filesystem(Path(place), MOUNTS)
+def test_the_filesystem_is_that_of_the_nearest_mount(
+    place: str, harm: Harm, words: str, tmp_path: Path
+) -> None:
+    (tmp_path / "proc/self").mkdir(parents=True)
+    (tmp_path / "proc/self/mountinfo").write_text(MOUNTS)
+    finding = checkup.check_filesystem(Path(place), tmp_path)
     assert finding.harm is harm
     assert words in finding.found
 

@@ -46,6 +46,7 @@ TOLD: Final[Mapping[str, Telling]] = {
     "backup": Telling("its backups are in order again", after_ns=660 * SECOND_NS, to_all=True),
     "address_conflict": Telling("no other machine answers for the shared address any more"),
     "retention_held": Telling("retention is no longer held", by_leader=True),
+    "data_in_memory": Telling("its data directory is on a disk"),
     "disk_low": Telling("its disk is no longer low on space"),
     "quota_reached": Telling("its store is no longer near its quota"),
     "spool_damaged": Telling("its spool no longer reports damage"),

@@ -1,0 +1,92 @@
+"""Real nodes on file systems that need care. Each node mounts its own, in a mount namespace that ends with it."""
+
+from __future__ import annotations
+
+import base64
+import random
+import subprocess
+from pathlib import Path
+
+import httpx
+import pytest
+
+from appliance.limits import MIB
+from appliance.node.alarms.told_problems import TOLD
+from tests.process.support.nodes import Node
+
+
+def node_on(steps: str, folder: Path) -> Node:
+    """Return a node whose data lies in `folder`/disk, after a shell has done these steps in `folder`."""
+    (folder / "disk").mkdir()
+    prefix = ("unshare", "--mount", "sh", "-ec", f'(cd "$0"; {steps}); exec "$@"', str(folder))
+    return Node("pi", folder / "disk", prefix=prefix)
+
+
+def write(node: Node, lines: str) -> int:
+    url = f"http://{node.web_address}/write?precision=s"
+    return httpx.post(url, content=lines, timeout=30, trust_env=False).status_code
+
+
+def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
+    """The overlay's upper layer is out of sight, as when the initramfs has made it."""
+    steps = """
+        mkdir card memory; mount -t tmpfs tmpfs memory; mkdir -m 700 memory/upper memory/work
+        mount -t overlay overlay -o lowerdir=card,upperdir=$0/memory/upper,workdir=$0/memory/work disk
+        umount -l memory
+    """
+    node = node_on(steps.strip(), tmp_path)
+    try:
+        node.start()
+        node.wait_serving()
+        assert write(node, "hall temperature=21.5") == 204
+        with httpx.Client(base_url=f"http://{node.web_address}", timeout=30, trust_env=False) as page:
+            assert page.get("/readyz").status_code == 200
+            problems = page.get("/api/v1/cluster").json()["status"]["problems"]
+        (problem,) = (one for one in problems if one["code"] in TOLD)
+        assert problem["text"].startswith("the data directory is in memory (an overlay")
+    finally:
+        node.kill()
+
+
+def make_btrfs(image: Path, size_bytes: int) -> None:
+    with image.open("wb") as file:
+        file.truncate(size_bytes)
+    probe = 'mkfs.btrfs -q "$0" && mount -o loop "$0" "$1"'
+    done = subprocess.run(
+        ["unshare", "--mount", "sh", "-c", probe, image, image.parent], capture_output=True, check=False
+    )
+    if done.returncode:
+        pytest.skip(f"it needs root, btrfs-progs, and a kernel with btrfs and loop devices: {done.stderr!r}")
+
+
+def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tmp_path: Path) -> None:
+    make_btrfs(tmp_path / "image", 160 * MIB)
+    node = node_on("mount -o loop image disk; chmod 700 disk", tmp_path)
+    node.settings = {
+        "RAFTBERRY_STORAGE__WHEN_FULL": "drop_oldest",
+        "RAFTBERRY_STORAGE__DISK_FREE_MIN": "96MiB",
+        "RAFTBERRY_WATCH__KEEP_BYTES": "1MiB",
+    }
+    rng = random.Random(1)
+    try:
+        node.start()
+        node.wait_serving()
+        disk = Path(f"/proc/{node.pid}/root{node.data}")
+        for turn in range(20):
+            lines = "".join(
+                f'diary{rng.randrange(3)} note="{base64.b64encode(rng.randbytes(750)).decode()}" '
+                f"{1_700_000_000 + 1_000 * turn + place}\n"
+                for place in range(1_000)
+            )
+            assert write(node, lines) == 204
+            node.checkpoint()
+        assert "dropping the oldest readings" in node.log
+        assert (disk / "store.1/data.mdb").stat().st_size < 12 * MIB, "15 MB have arrived"
+        # With copy on write, the files take ever more of the disk at the same size. It takes minutes to get stuck.
+        files = ("store.1/data.mdb", "journal/data.mdb", "journal/ring")
+        listed = subprocess.run(
+            ["lsattr", *files], cwd=disk, capture_output=True, text=True, check=True
+        ).stdout
+        assert ["C" in line.split()[0] for line in listed.splitlines()] == [True, True, True]
+    finally:
+        node.kill()
