@@ -52,7 +52,7 @@ from appliance.peers.links import PeerLinks
 from appliance.peers.server import PeerServer
 from appliance.peers.wire import PeerAddress
 from appliance.state import StateOptions
-from appliance.storage.directory import DataDirectory
+from appliance.storage.directory import DataDirectory, mark_diverged
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.store import Store
 from appliance.times.clock import system_clock
@@ -140,7 +140,7 @@ def assemble(
         on_left()
 
     def diverged(reason: str) -> None:
-        directory.mark_diverged(reason)
+        mark_diverged(directory.path, reason)
         on_left()
 
     hooks = NodeHooks(

@@ -280,7 +280,8 @@ async def _run(life: Life, serving: Serving, failpoints: Failpoints | None) -> N
             )
     except (CorruptData, DataDirectoryRefused) as error:
         reason = f"quarantined: {error}"
-        if not isinstance(error, WrittenByNewer):
+        # A directory that belongs to no cluster has nothing to rebuild or to save.
+        if serving.directory.identity.cluster_id and not isinstance(error, WrittenByNewer):
             life.rebuild_later(str(error))
             reason = f"{reason}; {life.remedy()}"
         log.critical("%s", reason)

@@ -190,9 +190,6 @@ class DataDirectory:
         """Return why this directory may hold the only copy of acknowledged readings, or "" if nothing says so."""
         return self._reason_in(DIVERGED_FILE)
 
-    def mark_diverged(self, reason: str) -> None:
-        mark_diverged(self._path, reason)
-
     @property
     def removed_reason(self) -> str:
         """Return the reason why this directory no longer takes part, or "" if it does."""

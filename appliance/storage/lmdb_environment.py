@@ -19,7 +19,7 @@ from typing import Final
 
 import lmdb
 
-from appliance.errors import CorruptData, DataDirectoryRefused, StorageFailed
+from appliance.errors import CorruptData, InDoubt, StorageFailed
 from appliance.limits import PAGE_BYTES, SCANS_MAX
 from appliance.storage.files import disable_copy_on_write, file_errors, sync_directory, write_file
 from appliance.storage.lmdb_files import DATA_FILE, check_data_file, empty_data_file
@@ -67,7 +67,7 @@ def create_environment(directory: Path, *, map_bytes: int, page_bytes: int = PAG
 def open_environment(directory: Path, *, map_bytes: int) -> lmdb.Environment:
     """Open an existing environment, which is checked before it is mapped."""
     if not (directory / DATA_FILE).is_file():
-        raise DataDirectoryRefused(
+        raise InDoubt(
             f"{directory / DATA_FILE} is missing: the data directory was partly wiped; {REBUILD_HINT}"
         )
     check_data_file(directory)

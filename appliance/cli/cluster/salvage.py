@@ -63,7 +63,7 @@ def _gap_span(gap: Gap) -> str:
         return f"between {_time(gap.after_ns)} and {_time(gap.before_ns)}"
     if gap.before_ns:
         return f"before {_time(gap.before_ns)}"
-    return f"after {_time(gap.after_ns)}" if gap.after_ns else "last"
+    return f"after {_time(gap.after_ns)}" if gap.after_ns else "at the end of the log"
 
 
 def _span(losses: list[SeriesLoss]) -> str:

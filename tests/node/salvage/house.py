@@ -105,7 +105,14 @@ class House:
                 set_policy={"policy": {"sensor": "*", "metric": "*", "keep_nano": 1 << 60}}
             ),
             command_pb2.Operation(
-                set_policy={"policy": {"sensor": "cellar", "metric": "*", "keep_nano": 1 << 61}}
+                set_policy={
+                    "policy": {
+                        "sensor": "cellar",
+                        "metric": "*",
+                        "keep_nano": 1 << 61,
+                        "roll_ups": [{"width_nano": 3_600 * SECOND_NS}],
+                    }
+                }
             ),
             command_pb2.Operation(set_alarm={"rule": ALARM}),
             *(put_key(f"key-{number}", bytes(100)) for number in range(40)),
@@ -113,6 +120,9 @@ class House:
         rooms = {f"room-{number}-{'x' * 60}": 2 for number in range(50)}
         for number in range(rounds):
             self.write({"cellar": 2_100, "meter": 20, "door": 20, **rooms})
+            self.commit(
+                command_pb2.Operation(mark_roll_ups={"series": [{"sensor": "cellar", "metric": "m"}]})
+            )
             self.checkpoint()
             if number < trimmed_rounds:
                 self.trim()

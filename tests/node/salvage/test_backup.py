@@ -136,7 +136,10 @@ def test_a_lost_block_is_named_by_its_series_and_span(original: House, data: Pat
     missing = sorted(original.readings.keys() - found.keys())
     assert losses.series == [(("cellar", "m"), missing[0], missing[-1])]
     assert not losses.settings
-    assert salvage(data).state.alarms.rules.keys() == {"warm"}
+    state = salvage(data).state
+    assert state.alarms.rules.keys() == {"warm"}
+    cellar, written = (one._tables.series.find("cellar", "m") for one in (state, original.state))
+    assert cellar.roll_up == written.roll_up is not None
 
 
 def test_the_log_brings_back_the_readings_of_a_lost_block(original: House, data: Path) -> None:
