@@ -425,3 +425,13 @@ def test_the_alarm_targets_hear_once_that_new_readings_replace_old_ones(house: H
     house.leave_free(made.leader, ROOMY)
     made.run_for(80_000)
     assert [is_problem for _, is_problem in told(made)] == [True, False]
+
+
+def test_the_quota_of_a_member_without_a_vote_drops_nothing_and_is_no_problem(house: House) -> None:
+    core = house.made.followers[0].core
+    house.made.leader.core.change_members(DemoteMember(core.me.member_id), 1 << 62, lambda _: None)
+    house.made.run_for(1_000)
+    core.options = quota_of_disk(core.store.size_bytes())
+    house.write(5)
+    assert house.dropped_turns() == 0
+    assert "quota_reached" not in {one.code for one in own_problems(core, _Serving()) if one.text}  # type: ignore[arg-type]

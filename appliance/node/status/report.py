@@ -153,7 +153,8 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     yield Problem("snapshot_failed", core.receiver.obstacle)
     yield Problem("no_space", house.space_problem(), stops_writes=True)
     yield Problem("disk_low", house.space.low_disk_problem())
-    yield Problem("quota_reached", house.space.quota_problem())
+    if core.me.member_id in core.state.configuration.voters:
+        yield Problem("quota_reached", house.space.quota_problem())
     yield Problem("over_write_budget", _over_budget(core, running))
     yield from clock_problems(
         core.cluster_clock, core.me.member_id, core.members, is_leader=core.role is Role.LEADER
