@@ -30,7 +30,13 @@ from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, ca
 from appliance.node.reads.watches import Watches
 from appliance.node.recovery.backup_file import encode_backup
 from appliance.node.recovery.spooled import spooled_records
-from appliance.node.recovery.stored_backup import NewestReading, backup_with_log, newest_reading, replay
+from appliance.node.recovery.stored_backup import (
+    NewestReading,
+    backup_of_state,
+    backup_with_log,
+    newest_reading,
+    replay,
+)
 from appliance.node.retention.lag import lag_problem
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.arrival_reports import ArrivalReports
@@ -520,7 +526,9 @@ class Node:
         self._core.checkpoint(lambda position: None if future.done() else future.set_result(position))
         return await future
 
-    async def backup(self, consistency: int, *, deadline_ns: int | None) -> RunningScan[bytes]:
+    async def backup(
+        self, consistency: int, *, deadline_ns: int | None, with_spool: bool = True
+    ) -> RunningScan[bytes]:
         """Stream a backup of everything that was applied here at the time of the call (recovery/backup_file.py).
 
         Raises Overloaded while another backup runs: each keeps a read transaction open, so its pages can't be reused.
@@ -529,25 +537,22 @@ class Node:
             raise Overloaded("this node is giving a backup already: wait for it, or ask another node")
         self._is_backup_begun = True
         try:
-            # A node in quarantine writes no checkpoint, so its own copy is the last one and the log.
-            needs_log = consistency == LOCAL and bool(self._core.quarantine_reason)
             with ExitStack() as opened:
                 spool: Iterable[SpoolRecord] = ()
-                if self._data is not None:
+                if with_spool and self._data is not None:
                     # This precedes the checkpoint, which then has what leaves the spool in between.
                     taking = partial(opened.enter_context, spooled_records(self._data))
                     spool = await self._workers.in_pool(taking)
-                if not needs_log:
+                # A node in quarantine writes no checkpoint, so its own copy is the last one and the log.
+                if consistency != LOCAL or not self._core.quarantine_reason:
                     await self.read_barrier(consistency, deadline_ns=deadline_ns)
                     await self.checkpoint()
-                self._backup = self._begin_backup(spool, opened.pop_all().close, needs_log=needs_log)
+                self._backup = self._begin_backup(spool, opened.pop_all().close)
         finally:
             self._is_backup_begun = False
         return self._backup
 
-    def _begin_backup(
-        self, spool: Iterable[SpoolRecord], on_close: Callable[[], None], *, needs_log: bool
-    ) -> RunningScan[bytes]:
+    def _begin_backup(self, spool: Iterable[SpoolRecord], on_close: Callable[[], None]) -> RunningScan[bytes]:
         reader = self._core.store.snapshot()
         header = backup_pb2.BackupHeader(
             cluster_id=self._core.me.cluster_id,
@@ -557,11 +562,20 @@ class Node:
             version=self._core.me.version,
             node=self.name,
         )
-        chunks = (
-            backup_with_log(header, reader, self._core.journal, self._core.store.page_bytes(), spool)
-            if needs_log
-            else encode_backup(header, reader, spool)
-        )
+        journal, page_bytes = self._core.journal, self._core.store.page_bytes()
+        last_index = self._core.log.durable_index
+
+        def with_unapplied() -> Iterator[bytes]:
+            state = replay(reader, journal, page_bytes, last_index=last_index)
+            yield from backup_of_state(header, reader, state, spool)
+
+        if self._core.quarantine_reason:
+            chunks: Iterator[bytes] = backup_with_log(header, reader, journal, page_bytes, spool)
+        elif not self.has_quorum() and last_index > reader.position.index:
+            # The leader may have acknowledged the end of the log before this node could learn of its commit.
+            chunks = with_unapplied()
+        else:
+            chunks = encode_backup(header, reader, spool)
         return RunningScan(
             chunks, reader, self._workers, position=reader.position, at_once=1, on_close=on_close
         )

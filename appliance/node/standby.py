@@ -138,7 +138,10 @@ class StandbyNode:
     async def checkpoint(self) -> Position:
         self.refuse()
 
-    async def backup(self, consistency: int, *, deadline_ns: int | None) -> BackupStream:
+    async def backup(
+        self, consistency: int, *, deadline_ns: int | None, with_spool: bool = True
+    ) -> BackupStream:
+        """Stream a backup with the spool. Only the local socket offers it, whose command is as new as this node."""
         if self._own_backup is None or consistency != reading_pb2.CONSISTENCY_LOCAL:
             self.refuse()
         return self._own_backup()

@@ -31,6 +31,7 @@ from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
 from appliance.times.clock import system_clock
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.v1 import reading_pb2
+from tests.memory_node import memory_cluster, until
 from tests.node.harness import MILLISECOND_NS, put
 
 ME = MemberId(1)
@@ -331,6 +332,20 @@ async def test_a_node_in_quarantine_gives_a_backup_of_its_own_copy_only(alone: A
     backup = await alone.node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
     data = b"".join([chunk async for chunks in backup for chunk in chunks])
     assert ("keys", b"kept") in [record[:2] for record in BackupReader(io.BytesIO(data)).records()]
+
+
+async def test_a_local_backup_without_a_majority_holds_the_entries_whose_commit_is_unknown():
+    async with memory_cluster(2) as (leader, follower):
+        # The follower's acknowledgement is lost, and to it that looks like a commit that it never heard of.
+        follower.links.clear()
+        index = follower.core.log.last_index
+        leader.submit(put_key("kept", b"1"), lambda _: None, deadline_ns=None)
+        await until(lambda: follower.core.log.durable_index > index)
+        with follower.without_majority():
+            backup = await follower.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+        data = b"".join([chunk async for chunks in backup for chunk in chunks])
+        assert ("keys", b"kept") in [record[:2] for record in BackupReader(io.BytesIO(data)).records()]
+        assert follower.state.key_count == 0
 
 
 async def test_a_cancelled_watch_leaves_nothing_behind(alone: Alone) -> None:

@@ -282,7 +282,9 @@ class MaintenanceService(Service):
     async def Backup(
         self, request: maintenance_pb2.BackupRequest, context: Context
     ) -> AsyncIterator[maintenance_pb2.BackupResponse]:
-        backup = await self._node.backup(request.consistency, deadline_ns=deadline_ns(context))
+        backup = await self._node.backup(
+            request.consistency, deadline_ns=deadline_ns(context), with_spool=request.with_spool
+        )
         try:
             async for pieces in backup:
                 for data in pieces:

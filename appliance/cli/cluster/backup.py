@@ -105,7 +105,7 @@ def backup_command(
     Example: raftberry backup /media/usb/raftberry-$(date +%F).backup
     """
     consistency = reading_pb2.CONSISTENCY_LOCAL if local else reading_pb2.CONSISTENCY_LINEARIZABLE
-    request = maintenance_pb2.BackupRequest(consistency=consistency)
+    request = maintenance_pb2.BackupRequest(consistency=consistency, with_spool=True)
     if for_host == "check":
         source = _of_standard_input()
     elif salvage:

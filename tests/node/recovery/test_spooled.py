@@ -18,9 +18,11 @@ from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.restoring import restore
 from appliance.node.recovery.spooled import spooled_records
 from appliance.node.salvage.backup import Losses, salvage_directory
+from appliance.rpc.methods import BACKUP
 from raftberry.internal.v1.backup_pb2 import BackupHeader
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from raftberry.v1 import reading_pb2
+from tests.api.harness import serving
 from tests.ingest.spool.test_spool import file_of, record
 from tests.memory_node import NOW_NS, memory_node
 from tests.node.recovery.test_backup_file import a_header, a_node, a_state
@@ -72,6 +74,14 @@ async def test_a_running_node_gives_the_spool_that_it_had_when_it_was_asked(
         (tmp_path / "spool").unlink()
         assert spooled_in([chunk async for chunks in stream for chunk in chunks]) == records
         await stream.aclose()
+
+
+async def test_a_client_that_does_not_ask_for_the_spool_gets_the_format_of_the_releases(tmp_path):
+    records = spool_into(tmp_path, 3)
+    async with memory_node() as node, serving(node) as api:
+        node._data = tmp_path
+        assert spooled_in(one.data for one in await api.call(BACKUP, with_spool=True)) == records
+        assert b"".join(one.data for one in await api.call(BACKUP))[16:18] == b"\0\1"
 
 
 async def test_a_node_that_stands_by_gives_its_spool(tmp_path: Path) -> None:
