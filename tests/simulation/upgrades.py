@@ -40,6 +40,7 @@ class EarlierStateMachine(ObjectMachine):
 
     is_memory_full = False
     memory_fill = 0.0
+    term_ends = ()
 
     @cached_property
     def alarms(self) -> AlarmTable:
