@@ -10,6 +10,7 @@ import asyncio
 import base64
 import logging
 import random
+import shlex
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
@@ -20,7 +21,7 @@ from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, withdraw_intent, write_intent
 from appliance.daemon.moved_board import MovedBoard
-from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent
+from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent, rebuild_keeps_data
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
 from appliance.host.machine_id import advertised_host, machine_id, present_host, primary_address
 from appliance.host.notify import Notifier
@@ -196,15 +197,30 @@ class Life:
             return f"its peers do not rebuild it ({self.rebuild_refusal}): {commands}"
         if not delay_ns:
             return f"it waits for you (cluster.rebuild_after is 0): {commands}"
+        if folders := self._blocking_folders(identity):
+            folder = shlex.quote(str(folders[0]))
+            return (
+                f"it waits for you, because a rebuild would set its data aside, and {folder} holds such data already. "
+                f"If the cluster may lack some of those readings, `sudo raftberry backup --data {folder} FILE` here "
+                f"and `sudo raftberry import FILE` on a member add them. After `sudo rm -r {folder}` it is rebuilt"
+            )
         return (
             f"its peers rebuild it by themselves, from {delay_ns / 1e9:g} s on and once they have a majority"
         )
+
+    def _blocking_folders(self, identity: Identity) -> list[Path]:
+        """Return the folders that must go before an automatic rebuild. Otherwise a flaky disk would fill itself."""
+        return discarded_folders(self.config.data) if rebuild_keeps_data(identity) else []
 
     def _begin_rebuild(self, serving: Serving) -> None:
         """Start the rebuild, if the quarantined serving phase still runs."""
         if self.serving is not serving or read_intent(self.config.data) is not None:
             return
         identity = serving.directory.identity
+        if self._blocking_folders(identity):
+            delay_s = self.config.cluster.rebuild_after_ns / SECOND_NS
+            asyncio.get_running_loop().call_later(delay_s, self._begin_rebuild, serving)
+            return
         write_intent(self.config.data, rebuild_intent(identity, serving.trust.keyring.advertised_host))
         self.restart()
 

@@ -61,9 +61,14 @@ def rebuild_intent(identity: Identity, advertised_host: str) -> Intent:
         cluster_id=identity.cluster_id,
         peers=[(one.member_id, one.name, one.peer_address) for one in _others(identity)],
         name=identity.name,
-        # A replica in doubt cannot connect, so it would not learn that its only voter runs on an old image.
-        keeps_data=sum(member.is_voter for member in identity.members) == 1,
+        keeps_data=rebuild_keeps_data(identity),
     )
+
+
+def rebuild_keeps_data(identity: Identity) -> bool:
+    """Return whether a rebuild sets this node's data aside instead of deleting it."""
+    # A replica in doubt cannot connect, so it would not learn that its only voter runs on an old image.
+    return sum(member.is_voter for member in identity.members) == 1
 
 
 def by_hand(name: str) -> str:

@@ -22,6 +22,7 @@ from appliance.host.notify import Notifier
 from appliance.model import ClusterId, Member, MemberId, Role
 from appliance.node.access.tokens import Secret, format_invite
 from appliance.security.keyring import Keyring
+from appliance.storage.directory import discarded_name
 from appliance.storage.identity import Identity
 
 
@@ -86,6 +87,29 @@ def test_the_only_voter_waits_for_no_rebuild_and_names_its_copy(tmp_path: Path) 
     made.rebuild_later("damage")
     assert "`sudo raftberry recover` on the copy" in made.remedy()
     assert "`sudo raftberry backup --local FILE`" in made.remedy()
+
+
+@pytest.mark.parametrize("is_replica", [True, False])
+async def test_no_automatic_rebuild_sets_a_second_store_aside(tmp_path: Path, is_replica: bool) -> None:
+    made = life(tmp_path, 3 - is_replica, rebuild_after="1ms")
+    served: Any = made.serving
+    served.trust = SimpleNamespace(keyring=SimpleNamespace(advertised_host="pi-1.local"))
+    first, *others = served.directory.identity.members
+    members = (replace(first, is_voter=not is_replica), *others)
+    served.directory.identity = replace(served.directory.identity, members=members)
+    folder = tmp_path / discarded_name(MemberId(1))
+    folder.mkdir()
+    made.rebuild_later("damage")
+    # Timers run in the order of their times, so the rebuild's is first.
+    await asyncio.sleep(0.01)
+    assert (read_intent(tmp_path) is None) == is_replica
+    assert (f"`sudo raftberry backup --data {folder} FILE`" in made.remedy()) == is_replica
+    assert (f"`sudo rm -r {folder}`" in made.remedy()) == is_replica
+    folder.rmdir()
+    await asyncio.wait_for(made.stopped.wait(), 60)
+    intent = read_intent(tmp_path)
+    assert intent is not None
+    assert intent.keeps_data == is_replica
 
 
 INVITE = format_invite(Secret(bytes(16), bytes(32)))
