@@ -127,11 +127,11 @@ class ServedNode:
 
 
 @contextmanager
-def served_cluster(size: int) -> Iterator[list[ServedNode]]:
-    """Run a cluster on the machine's clock, which the commands use too."""
+def served_cluster(size: int, *, now_ns: int | None = None) -> Iterator[list[ServedNode]]:
+    """Run a cluster whose wall clock stands at now_ns. Without that it has the machine's, which the commands use too."""
     with ExitStack() as stack:
         portal = stack.enter_context(start_blocking_portal())
-        nodes = stack.enter_context(portal.wrap_async_context_manager(memory_cluster(size, now_ns=None)))
+        nodes = stack.enter_context(portal.wrap_async_context_manager(memory_cluster(size, now_ns=now_ns)))
         served = [ServedNode(node, portal) for node in nodes]
         for one in served:
             stack.callback(one.stop)

@@ -14,7 +14,7 @@ import click
 
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.data.import_options import reading_options
-from appliance.cli.data.import_retention import add_zones, find_dropped
+from appliance.cli.data.import_retention import add_zones, find_dropped, zones_of
 from appliance.cli.data.import_source import ImportSource, SourceType, read_source, source_name
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType
@@ -131,14 +131,18 @@ def import_files(
             for line in warnings:
                 note(line)
             series = collected.present()
-            dropped_count = _warn_of_retention(connection, collected, add_zones(connection, collected))
-            if (
-                (len(series) > 1 or dropped_count or warnings)
-                and not yes
-                and sys.stdin
-                and sys.stdin.isatty()
-            ):
-                confirm(f"Write {collected.reading_count} readings into {len(series)} series?")
+            question = f"Write {collected.reading_count} readings into {len(series)} series?"
+            may_ask = not yes and sys.stdin is not None and sys.stdin.isatty()
+            zones = zones_of(collected)
+            dropped_count = _warn_of_retention(connection, collected, zones)
+            if may_ask and (len(series) > 1 or dropped_count or warnings):
+                confirm(question)
+            # Only now may the cluster change. If it refuses a zone, policies treat those roll-ups as readings.
+            if (known := add_zones(connection, zones)) != zones:
+                warned_count = dropped_count
+                dropped_count = _warn_of_retention(connection, collected, known)
+                if may_ask and dropped_count > warned_count:
+                    confirm(question)
             with click.progressbar(length=collected.reading_count, label=names, file=sys.stderr) as progress:
                 writer.write(progress.update)
         for line in describe_outcome(collected, writer.counts, dropped_count, keeps_stored=keeps_stored):

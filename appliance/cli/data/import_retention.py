@@ -25,7 +25,7 @@ def find_dropped(
 ) -> list[tuple[CollectedSeries, int]]:
     """Return the series with readings older than their policy allows, and how many these are.
 
-    zones: time zones that the cluster knows, besides those of its policies.
+    zones: time zones that count as known to the cluster, besides those of its policies.
     """
     policies = read_policies(connection)
     for zone in zones:
@@ -44,14 +44,19 @@ def find_dropped(
     return [(collected.series[number], int(counts[number])) for number in np.flatnonzero(counts).tolist()]
 
 
-def add_zones(connection: Connection, collected: Collected) -> list[str]:
-    """Make the time zones of the roll-ups known to the cluster, and return those that it knows now.
+def zones_of(collected: Collected) -> list[str]:
+    """Return the time zones in the names of the roll-ups."""
+    widths = (rolled_from(series.metric)[1] for series in collected.present())
+    return sorted({width.zone for width in widths if isinstance(width, CalendarWidth)})
+
+
+def add_zones(connection: Connection, zones: Iterable[str]) -> list[str]:
+    """Make time zones known to the cluster, and return those that it knows now.
 
     A series with an unknown zone in its name counts as readings: charts would miss it, and policies would drop it.
     """
-    widths = (rolled_from(series.metric)[1] for series in collected.present())
     known = []
-    for zone in sorted({width.zone for width in widths if isinstance(width, CalendarWidth)}):
+    for zone in zones:
         with suppress(NotApplied):
             connection.call(ADD_TIME_ZONE, policy_pb2.AddTimeZoneRequest(time_zone=zone))
             known.append(zone)

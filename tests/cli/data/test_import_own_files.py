@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -12,15 +12,22 @@ import pytest
 from appliance.errors import PermissionDenied
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from tests.cli.conftest import AtTerminal, Raftberry
-from tests.cli.served_node import ServedNode
-from tests.memory_node import until
+from tests.cli.served_node import ServedNode, served_cluster
+from tests.memory_node import NOW_NS, until
 
 HOUR_NS = DAY_NS // 24
 
 
 @pytest.fixture
 def today() -> int:
-    return time.time_ns() // DAY_NS * DAY_NS
+    return NOW_NS // DAY_NS * DAY_NS
+
+
+@pytest.fixture
+def node() -> Iterator[ServedNode]:
+    """Yield a node with a fixed date, since the weekday decides where a policy cuts a window of 7 days."""
+    with served_cluster(1, now_ns=NOW_NS) as (served,):
+        yield served
 
 
 def apply_policies(node: ServedNode) -> None:
@@ -164,3 +171,16 @@ def test_roll_ups_of_a_zone_that_the_cluster_never_had_are_not_dropped_as_readin
     assert "warning: 1 readings are older" in raftberry("import", str(file)).err
     apply_policies(node)
     assert list(node.series) == [("hall", metrics[0])]
+
+
+def test_a_time_zone_is_added_only_after_a_yes(
+    raftberry: Raftberry, node: ServedNode, at_terminal: AtTerminal, tmp_path: Path
+) -> None:
+    file = tmp_path / "house.csv"
+    file.write_text("time,t@1mo-Europe.Rome.max,t@1mo-Europe.Rome.min\n2019-12-31T23:00:00Z,7,5\n")
+    at_terminal("n")
+    assert "Write 2 readings into 2 series?" in raftberry("import", str(file)).err
+    assert "AddTimeZone" not in node.calls
+    at_terminal("y")
+    assert raftberry("import", str(file)).status == 0
+    assert "AddTimeZone" in node.calls
