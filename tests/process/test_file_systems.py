@@ -27,8 +27,16 @@ def write(node: Node, lines: str) -> int:
     return httpx.post(url, content=lines, timeout=30, trust_env=False).status_code
 
 
+def require_mounts(folder: Path) -> None:
+    probe = ["unshare", "--mount", "mount", "-t", "tmpfs", "tmpfs", str(folder)]
+    done = subprocess.run(probe, capture_output=True, check=False)
+    if done.returncode:
+        pytest.skip(f"it needs root, for mounts in a namespace of its own: {done.stderr!r}")
+
+
 def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
     """The overlay's upper layer is out of sight, as when the initramfs has made it."""
+    require_mounts(tmp_path)
     steps = """
         mkdir card memory; mount -t tmpfs tmpfs memory; mkdir -m 700 memory/upper memory/work
         mount -t overlay overlay -o lowerdir=card,upperdir=$0/memory/upper,workdir=$0/memory/work disk
