@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from itertools import permutations
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -15,7 +16,7 @@ from appliance.model import Role
 from appliance.mqtt.broker.commits.spooling import Majority
 from appliance.mqtt.message import Publication
 from tests.simulation import planted_broker as planted
-from tests.simulation.checkers.device_order import Sent, latest_number, retained_number
+from tests.simulation.checkers.device_order import WRONG_CLOCK_LIMIT, Sent, latest_number, retained_number
 from tests.simulation.failure import CheckFailed, require
 from tests.simulation.mqtt.clients import Device, Publisher, Surroundings
 from tests.simulation.mqtt.home import Home
@@ -190,6 +191,24 @@ def clock_of_the_cut_off_node_is_ahead() -> None:
         latest, retained = it.stored()
         require(latest == last, "broker_latest", "the clock has decided")
         assert retained == last
+
+
+def test_a_fast_clock_decides_before_the_last_moments_of_a_replaced_broker() -> None:
+    """The merge keeps such a time of arrival, so the checker must allow it, and Promises must say so."""
+    with house() as it:
+        isolate(it.world, it.first)
+        lone, successor = it.named([it.first]), it.named(it.others)
+        it.wait(2_000)
+        it.first.clock.wall_offset_ns = 400 * MILLISECOND_NS
+        older = it.send()
+        it.wait(50)
+        it.connect(successor)
+        last = it.send()
+        it.wait(4_000)
+        it.retain(lone, 0)
+        it.mend()
+        assert it.stored() == (older, last)
+    assert WRONG_CLOCK_LIMIT in (Path(__file__).parents[2] / "docs/promises.md").read_text()
 
 
 def message_arrives_when_the_cable_returns() -> None:

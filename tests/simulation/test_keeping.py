@@ -40,6 +40,6 @@ def test_a_script_passes_and_finds_its_planted_bug(
         script(0)
 
 
-@pytest.mark.parametrize("reason", [Reason.SAME_TIME, Reason.OLD_IMAGE, Reason.NOT_ON_REPLICA])
+@pytest.mark.parametrize("reason", list(Reason))
 def test_each_reason_of_the_ledger_is_in_promises(reason: Reason) -> None:
     assert reason.value in (Path(__file__).parents[2] / "docs/promises.md").read_text()

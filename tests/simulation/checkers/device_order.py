@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass
+from typing import Final
 
 from appliance import features
 from appliance.node.clocks.cluster_clock import TimeSource
@@ -17,6 +18,9 @@ from raftberry.internal.v1.broker_pb2 import MqttMessage
 from tests.simulation.failure import require
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import SECOND_NS
+
+WRONG_CLOCK_LIMIT: Final = "One that a clock dated ahead may be the latest until that time has passed"
+"""The sentence of docs/promises.md that lets an older reading be the latest without an unknown order."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +139,10 @@ class DeviceOrder:
             self._counts["checked_online"] += 1
 
     def _was_overtaken(self, last: Sent, found: Sent) -> bool:
-        """Return whether a spool's reading, which the other node did not know, is later by a faster clock."""
+        """Return whether a spool's reading, which the other node did not know, is later only by its clock's lead.
+
+        WRONG_CLOCK_LIMIT allows that, whichever of the two is stored first.
+        """
         own, other = self._fates[last.number], self._fates[found.number]
         is_unknown = own.applied_index < other.index and not other.is_committed
         lead_ns = other.machine.clock.wall_offset_ns - own.machine.clock.wall_offset_ns
