@@ -96,7 +96,6 @@ BUGS: dict[str, tuple[Callable[[Patch], None], str, str]] = {
         (ring_drain_without_peers, "restart_storm", "same_in_ring"),
         (ring_vote_in_page, "transfer", "same_in_ring"),
         (ring_trim_in_page, "restart_storm", "same_in_ring"),
-        (ring_trusts_unflushed, "restart_storm", "same_in_ring|amnesia"),
         (ring_before_level, "", "may_go_back"),
     )
 }

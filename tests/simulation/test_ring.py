@@ -19,6 +19,7 @@ from tests.simulation.planted_ring import (
     ring_gap_ends_log,
     ring_garbled_stays,
     ring_torn_is_damage,
+    ring_trusts_unflushed,
     ring_unnoticed_loss,
 )
 from tests.simulation.ring_disk import MemoryRing, RingDisk
@@ -65,6 +66,27 @@ def test_a_page_that_no_peer_would_miss_is_found(monkeypatch: pytest.MonkeyPatch
     ring_unnoticed_loss(monkeypatch)
     with pytest.raises(CheckFailed, match="loss_is_noticed"):
         append_below_the_high_index()
+
+
+def restart_with_an_entry_in_a_page() -> None:
+    """In seeds, the page that is then lost may promise nothing, so that only a later start notices the gap."""
+    disk = RingDisk()
+    journal, _ = disk.open()
+    journal.allow_ring()
+    while not disk.ring.pages:
+        journal.commit([])
+    journal.commit([Append(((b"\1", 2, 1),))])
+    assert disk.ring.overwritten
+    journal, _ = disk.open()
+    journal.recover()
+    journal.begin_boot()
+
+
+def test_a_start_that_trusts_an_unflushed_page_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    restart_with_an_entry_in_a_page()
+    ring_trusts_unflushed(monkeypatch)
+    with pytest.raises(CheckFailed, match="same_in_ring"):
+        restart_with_an_entry_in_a_page()
 
 
 def tear_the_first_page_of_many_laps() -> None:
