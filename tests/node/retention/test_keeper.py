@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -15,7 +16,7 @@ from appliance.limits import MIB
 from appliance.model import ValueType
 from appliance.names.roll_ups import figure_of
 from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
-from appliance.node.retention import keeper, roll_up_refusals, roll_ups
+from appliance.node.retention import eviction, keeper, roll_up_refusals, roll_ups
 from appliance.node.retention.keeper import ROLL_UP_DELAY_NS
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.report import own_problems
@@ -440,6 +441,23 @@ def test_a_store_full_of_keys_does_not_say_that_readings_wait(monkeypatch: pytes
         assert problem.endswith(
             f"dropping readings cannot make room enough, keys have {key_bytes} bytes: delete some"
         )
+
+
+def test_rounds_that_can_drop_nothing_come_ever_more_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
+    with (
+        cluster(size=1, options=QUOTA, consensus=RARE_HEARTBEATS) as made,
+        patch.object(eviction, "choose_oldest", wraps=eviction.choose_oldest) as choose,
+    ):
+        leader = made.elect(60_000)
+        with pytest.raises(Overloaded):
+            put_keys(made, leader, 25_000)
+        round_counts = []
+        for _ in range(2):
+            made.run_for(60_000)
+            round_counts.append(choose.call_count)
+            choose.reset_mock()
+        assert round_counts == [6, 1]
 
 
 @pytest.mark.slow
