@@ -128,7 +128,7 @@ class ServedNode:
 
 @contextmanager
 def served_cluster(size: int, *, now_ns: int | None = None) -> Iterator[list[ServedNode]]:
-    """Run a cluster whose wall clock stands at now_ns. Without that it has the machine's, which the commands use too."""
+    """Run a cluster whose wall clock stands at now_ns. None: the machine's clock, which the commands use too."""
     with ExitStack() as stack:
         portal = stack.enter_context(start_blocking_portal())
         nodes = stack.enter_context(portal.wrap_async_context_manager(memory_cluster(size, now_ns=now_ns)))
