@@ -33,7 +33,7 @@ def is_of_the_future(made_unix_nano: int, now_unix_nano: int) -> bool:
 
 
 def last_backup(node: Node) -> LastBackup:
-    """Return the recorded backup if it counts. A restore and a recovery bring the record of an earlier id along."""
+    """Return the recorded backup if it counts. A recovery brings the record of an earlier id along."""
     last = node.state.settings.last_backup
     if last.cluster_id not in (0, node.cluster_id) or is_of_the_future(
         last.time_unix_nano, node.cluster_clock.wall_ns()

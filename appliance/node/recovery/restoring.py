@@ -28,6 +28,7 @@ from appliance.state.broker.records import survives_restore
 from appliance.state.configuration import CONFIGURATION_KEY, encode_record, founding_configuration
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
+from appliance.state.settings.table import LAST_BACKUP_KEY
 from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others, salvage_advice
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.store import Record
@@ -126,7 +127,7 @@ def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
         records = _noting_members(backup.records(spool.add), old_members.append)
         digest = sha256()
         installer = directory.store.begin_install(position)
-        installer.add(_hashed(_silenced(_without_logins(_without_configuration(records))), digest.update))
+        installer.add(_hashed(_silenced(_without_outdated(_without_configuration(records))), digest.update))
         spool.flush()
         opened_address = node.open_to_network(building) if any(map(_is_reachable, old_members)) else ""
         members = (Member(member_id, node.name, 1, opened_address or node.peer_address),)
@@ -179,9 +180,15 @@ def _without_configuration(records: Iterable[Record]) -> Iterator[Record]:
     return (record for record in records if record[0] != "members" and record[:2] != _OWN_KEY)
 
 
-def _without_logins(records: Iterable[Record]) -> Iterator[Record]:
-    """Drop the logins of browsers. A backup may hold one that was ended since, as for a lost phone."""
-    return (record for record in records if record[0] != "access" or not record[1].startswith(LOGIN_KEY))
+def _without_outdated(records: Iterable[Record]) -> Iterator[Record]:
+    """Drop the record of the last backup, which is the old cluster's, and the logins of browsers.
+
+    A backup may hold a login that was ended since, as for a lost phone.
+    """
+    for table, key, value in records:
+        is_login = table == "access" and key.startswith(LOGIN_KEY)
+        if not is_login and (table, key) != ("settings", LAST_BACKUP_KEY):
+            yield table, key, value
 
 
 def _silenced(records: Iterable[Record]) -> Iterator[Record]:

@@ -49,7 +49,7 @@ _ADDRESS: Final = b"a"
 _BROKER: Final = b"b"
 _IGNORED: Final = b"i"
 _BACKUP_SCHEDULE: Final = b"k"
-_LAST_BACKUP: Final = b"l"
+LAST_BACKUP_KEY: Final = b"l"
 _NO_BACKUP_REMINDER: Final = b"m"
 _SERVING: Final = b"n"
 _DISCOVERY_PREFIX: Final = b"p"
@@ -57,7 +57,7 @@ _SOURCE: Final = b"s"
 _USER: Final = b"u"
 _KINDS: Final = (
     *(_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
-    *(_BACKUP_SCHEDULE, _LAST_BACKUP, _NO_BACKUP_REMINDER),
+    *(_BACKUP_SCHEDULE, LAST_BACKUP_KEY, _NO_BACKUP_REMINDER),
 )
 
 
@@ -118,7 +118,7 @@ class SettingsTable:
                 self._store(_BACKUP_SCHEDULE, schedule.message().SerializeToString() if schedule else b"")
             case "set_last_backup":
                 self.last_backup = LastBackup.of(change.set_last_backup)
-                self._store(_LAST_BACKUP, self.last_backup.message().SerializeToString())
+                self._store(LAST_BACKUP_KEY, self.last_backup.message().SerializeToString())
             case "set_backup_reminder":
                 self.reminds_of_backups = change.set_backup_reminder
                 self._store(_NO_BACKUP_REMINDER, b"" if self.reminds_of_backups else b"\x01")
@@ -241,7 +241,7 @@ class SettingsTable:
             self.ignore_rules[rule.filter] = rule
         elif key == _BACKUP_SCHEDULE:
             self.backup_schedule = BackupSchedule.of(settings_pb2.BackupSchedule.FromString(content))
-        elif key == _LAST_BACKUP:
+        elif key == LAST_BACKUP_KEY:
             self.last_backup = LastBackup.of(settings_pb2.LastBackup.FromString(content))
         elif key == _NO_BACKUP_REMINDER:
             self.reminds_of_backups = False

@@ -17,6 +17,8 @@ from appliance.node.recovery.restoring import NewNode, restore
 from appliance.state import StateMachine, operations
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import encode_command
+from appliance.state.settings.backups import LastBackup
+from appliance.state.settings.operations import set_last_backup
 from appliance.storage.directory import DataDirectory
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.store import Record
@@ -192,6 +194,18 @@ def test_a_restored_broker_has_its_retained_messages_and_sessions_but_no_queues_
         contents = contents_of(StateMachine.restore(reader).broker)
     kinds = [change.WhichOneof("kind") for change in contents]
     assert kinds == ["set_session", "set_session", "subscribe", "set_retained"]
+
+
+def test_a_restored_cluster_has_no_last_backup_also_if_the_record_names_no_cluster(tmp_path):
+    node = changes.serving_cluster()
+    node.apply(set_last_backup(LastBackup(1_800_000_000 * 10**9, "old")))
+    assert node.state.settings.last_backup != LastBackup()
+    store = MemoryStore(MemoryDisk())
+    for batch in node.state.capture_checkpoint().batches(store.snapshot):
+        store.commit(batch)
+    restore(BackupReader(io.BytesIO(a_backup(store))), tmp_path / "data", a_node(), set_aside=None)
+    with DataDirectory.open_as_found(tmp_path / "data") as directory, directory.store.snapshot() as reader:
+        assert StateMachine.restore(reader).settings.last_backup == LastBackup()
 
 
 def test_a_directory_in_use_is_left_alone_unless_it_may_be_set_aside(tmp_path: Path) -> None:
