@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncIterable, Callable, Generator, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -32,11 +32,14 @@ from raftberry.v1 import backups_pb2
 
 log = logging.getLogger(__name__)
 
-_NAME: Final = re.compile(r"raftberry-(?P<node>.*)-\d{8}T\d{6}Z(?:-[0-9a-f]{16})?\.backup")
+_NAME: Final = re.compile(r"raftberry-(?P<node>.*)-\d{8}T\d{6}Z(?:-[0-9a-f]{16})?(?:\.ahead)?\.backup")
 """The name of an automatic backup. Up to version 0.3 it had no cluster id.
 
 The id keeps two clusters from writing the same file, and keeps those versions from deleting it as their own.
 """
+
+_AHEAD_SUFFIX: Final = ".ahead.backup"
+"""The ending of a backup with entries that its cluster has lost. The index would not show that for long."""
 
 STALL_S_MAX: Final = 120.0
 """The longest time without progress. After it the backup ends, so that the store can free the space that it holds."""
@@ -85,6 +88,7 @@ class BackupFile:
     modified_ns: int
     cluster_id: int
     time_unix_nano: int
+    index: int
     is_complete: bool | None = None
     """None until it was read to its end. The verdict holds while size and modification time stay."""
 
@@ -126,6 +130,21 @@ class BackupFolder:
     def future(self, now_unix_nano: int) -> list[Path]:
         """Return the backups with a date of the future. Their age is unknown, so they are not counted or deleted."""
         return sorted(one.path for one in self._own() if is_of_the_future(one.time_unix_nano, now_unix_nano))
+
+    def beyond(self, index: int) -> list[Path]:
+        """Return the backups that hold a later entry of the log."""
+        return [file.path for file in self._own() if file.index > index]
+
+    async def mark_ahead(self, paths: Iterable[Path]) -> None:
+        """Take backups out of the rotation for good, by their names."""
+        for path in paths:
+            renamed = await self._in_thread(partial(path.rename, path.with_suffix(_AHEAD_SUFFIX)))
+            self._files[renamed] = replace(self._files.pop(path), path=renamed)
+            log.warning("a backup has entries that this cluster lacks, and is kept file=%s", renamed)
+
+    def ahead(self) -> list[Path]:
+        """Return the marked backups, the newest first."""
+        return [file.path for file in self._of_node() if file.path.name.endswith(_AHEAD_SUFFIX)]
 
     def others(self) -> list[backups_pb2.OtherBackups]:
         """Return the backups of other cluster ids: from before a restore or a recovery, or of another house."""
@@ -169,12 +188,13 @@ class BackupFolder:
         file.is_complete = True
         return file.time_unix_nano
 
-    async def keep(self, count: int, now_unix_nano: int, *, reads_again: bool = False) -> bool:
+    async def keep(self, count: int, now_unix_nano: int, *, index: int, reads_again: bool = False) -> bool:
         """Delete this node's backups except for the newest `count` complete ones. Return whether any was deleted.
 
+        index: the last entry that the node holds. A backup with a later one stays.
         reads_again: trust no earlier verdict, because no new backup has taken the place of what is deleted.
         """
-        past = self._past(now_unix_nano)
+        past = [file for file in self._past(now_unix_nano) if file.index <= index]
         if len(past) <= count:
             return False
         kept_count = 0
@@ -198,6 +218,9 @@ class BackupFolder:
         return sorted(self._files.values(), key=lambda file: file.time_unix_nano, reverse=True)
 
     def _own(self) -> list[BackupFile]:
+        return [file for file in self._of_node() if not file.path.name.endswith(_AHEAD_SUFFIX)]
+
+    def _of_node(self) -> list[BackupFile]:
         return [
             file
             for file in self._newest_first()
@@ -258,8 +281,10 @@ class BackupFolder:
             try:
                 header = BackupReader(source).header
             except CorruptData:
-                return BackupFile(path, status.st_size, status.st_mtime_ns, 0, 0)
-        return BackupFile(path, status.st_size, status.st_mtime_ns, header.cluster_id, header.time_unix_nano)
+                return BackupFile(path, status.st_size, status.st_mtime_ns, 0, 0, 0)
+        return BackupFile(
+            path, status.st_size, status.st_mtime_ns, header.cluster_id, header.time_unix_nano, header.index
+        )
 
     def _delete_unfinished(self) -> None:
         """Delete what a power cut or a crash left of this node's backups. Another cluster may be writing its own."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-from contextlib import aclosing
+from contextlib import aclosing, suppress
+from pathlib import Path
 from typing import Final
 
 from appliance.daemon.backup_folder import STALL_S_MAX, BackupFolder
@@ -68,10 +69,14 @@ class Backups:
         recorded_ns = last.time_unix_nano if last.written_by in ("", self._node.name) else 0
         if self._failure and not self._is_fresh(max(self._newest_ns or 0, recorded_ns)):
             return f"no fresh backup: {self._failure}"
-        if not (future := self.folder.future(self._clock.wall_ns())):
-            return ""
-        more = f" and {len(future) - 1} more" if len(future) > 1 else ""
-        return f"a backup has a date of the future: {future[0]}{more}; check the clock, or move it away"
+        if ahead := self.folder.ahead():
+            return (
+                f"a backup has writes that this cluster lacks, as after a start from an old image: {_listed(ahead)}; "
+                "`sudo raftberry import FILE` adds its readings, then delete it or move it away"
+            )
+        if future := self.folder.future(self._clock.wall_ns()):
+            return f"a backup has a date of the future: {_listed(future)}; check the clock, or move it away"
+        return ""
 
     def _is_fresh(self, made_ns: int) -> bool:
         now_ns = self._clock.wall_ns()
@@ -81,10 +86,11 @@ class Backups:
         """Return what has failed, or an empty string."""
         try:
             await self.folder.scan(self._node.cluster_id)
+            await self._mark_lost_history()
             self._newest_ns = await self.folder.newest_ns(self._clock.wall_ns())
             if not self._is_fresh(self._newest_ns):
                 await self._take_making_space()
-                await self.folder.keep(self._schedule.keep, self._clock.wall_ns())
+                await self._keep(self._schedule.keep)
         except TimeoutError:
             return f"{self._schedule.folder} does not answer for {STALL_S_MAX:g} s"
         except OSError as error:
@@ -92,6 +98,20 @@ class Backups:
         except RaftberryError as error:
             return str(error)
         return ""
+
+    async def _mark_lost_history(self) -> None:
+        """Protect the backups that are ahead of the cluster. After an old image, they may be the only copy."""
+        if self.folder.beyond(self._node.state.position.index):
+            # Only a majority can tell an old image from a node that is still catching up.
+            with suppress(NoLeader):
+                position = await self._node.read_barrier(
+                    reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None
+                )
+                await self.folder.mark_ahead(self.folder.beyond(position.index))
+
+    async def _keep(self, count: int, *, reads_again: bool = False) -> bool:
+        index = self._node.state.position.index
+        return await self.folder.keep(count, self._clock.wall_ns(), index=index, reads_again=reads_again)
 
     async def _take_making_space(self) -> None:
         """Take a backup. On a full disk, first delete the one that it would replace, unless that is the only one.
@@ -102,9 +122,7 @@ class Backups:
             await self._take()
         except OSError as error:
             count = max(self._schedule.keep - 1, 1)
-            if error.errno not in _FULL or not await self.folder.keep(
-                count, self._clock.wall_ns(), reads_again=True
-            ):
+            if error.errno not in _FULL or not await self._keep(count, reads_again=True):
                 raise
             await self._take()
 
@@ -120,8 +138,13 @@ class Backups:
         log.info("wrote a backup file=%s", path)
 
     def _describe_full(self) -> str:
-        text = f"{self._schedule.folder} is full; make space, or keep fewer backups"
+        fewer = "keep fewer backups" if self._schedule.keep > 2 else "use a disk with space for two backups"
+        text = f"{self._schedule.folder} is full; make space, or {fewer}"
         if others := self.folder.others():
             count = sum(one.count for one in others)
             text += f". It also has {count} of other cluster ids, such as {others[0].newest_file}"
         return text
+
+
+def _listed(paths: list[Path]) -> str:
+    return f"{paths[0]} and {len(paths) - 1} more" if len(paths) > 1 else str(paths[0])

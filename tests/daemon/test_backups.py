@@ -29,8 +29,10 @@ DAY_NS = 86_400 * 10**9
 OTHER_ID = 0xABC
 
 
-def backup_bytes(cluster_id: int, made_ns: int) -> bytes:
-    header = backup_pb2.BackupHeader(cluster_id=cluster_id, time_unix_nano=made_ns, node="node-1")
+def backup_bytes(cluster_id: int, made_ns: int, index: int = 0) -> bytes:
+    header = backup_pb2.BackupHeader(
+        cluster_id=cluster_id, time_unix_nano=made_ns, node="node-1", index=index
+    )
     with MemoryStore(MemoryDisk()).snapshot() as reader:
         return b"".join(encode_backup(header, reader))
 
@@ -58,13 +60,13 @@ class Home:
         await self.backups.look()
         return self.backups.problem()
 
-    def put(self, day: int, cluster_id: int = CLUSTER_ID, node: str = "node-1") -> Path:
+    def put(self, day: int, cluster_id: int = CLUSTER_ID, node: str = "node-1", index: int = 0) -> Path:
         """Write a backup of a day, counted from the start, under the name that released versions give it."""
         made_ns = NOW_NS + day * DAY_NS
         file = self.disk / time.strftime(
             f"raftberry-{node}-%Y%m%dT%H%M%SZ.backup", time.gmtime(made_ns // 10**9)
         )
-        file.write_bytes(backup_bytes(cluster_id, made_ns))
+        file.write_bytes(backup_bytes(cluster_id, made_ns, index))
         return file
 
     @property
@@ -125,6 +127,30 @@ async def test_a_backup_is_taken_when_due_and_the_oldest_is_deleted(home: Home) 
     for duration_ns in (1, DAY_NS, DAY_NS):
         await home.later(duration_ns)
     assert (home.days, home.last_ns) == ([2, 3], NOW_NS + 3 * DAY_NS)
+
+
+async def test_backups_with_writes_that_an_old_image_lacks_are_never_rotated(home):
+    index = home.node.state.position.index
+    home.put(-2, index=index)
+    later = home.put(-1, index=index + 1)
+    kept = later.with_suffix(".ahead.backup")
+    advice = f"a backup has writes that this cluster lacks, as after a start from an old image: {kept}; "
+    assert (await home.later()).startswith(advice)
+    home.restart()
+    for _ in range(3):
+        assert (await home.later(DAY_NS)).startswith(advice)
+    assert home.node.state.position.index > index + 1
+    assert home.days == [-1, 2, 3]
+    kept.unlink()
+    assert await home.later() == ""
+
+
+async def test_a_node_that_is_behind_its_backup_waits_for_a_majority_to_judge(home):
+    files = [home.put(day, index=1_000) for day in (-2, -1)]
+    with home.node.without_majority():
+        for _ in range(3):
+            assert await home.later(DAY_NS) == ""
+    assert (home.files[:2], home.days) == (files, [-2, -1, 2, 3])
 
 
 async def test_the_backups_of_released_versions_count_and_are_rotated(home: Home) -> None:
