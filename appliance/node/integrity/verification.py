@@ -2,7 +2,7 @@
 
 Invariant: a node steps aside only when a majority of the voters, not counting itself, agrees on another hash
 for an entry that it hashed too. That majority continues without it. If no majority agrees, no node steps aside,
-and the status reports the difference. A single voter outweighs no replica: that one keeps its data, as diverged.
+and the status reports the difference.
 
 One hash is computed at a time. The newest entry that was requested meanwhile waits with its state captured. A start
 does not hash an entry again that its journal knows as committed. Later replayed entries are hashed, for members that
@@ -195,8 +195,7 @@ class Verification:
         if index == max(self._rounds):
             self.problem = "" if found.is_equal else self._describe(index, found)
         own = found.hashes.get(self._self_id)
-        voters = [member.member_id for member in self._node.members.values() if member.is_voter]
-        agreed = found.agreed(voters)
+        agreed = found.agreed(self._node.log.configuration.voters)
         if own is None or agreed is None or own == agreed:
             return
         others = sorted(self._name(member) for member, digest in found.hashes.items() if digest == agreed)
