@@ -32,7 +32,6 @@ from appliance.node.recovery.backup_file import encode_backup
 from appliance.node.recovery.spooled import spooled_records
 from appliance.node.recovery.stored_backup import (
     NewestReading,
-    backup_of_state,
     backup_with_log,
     newest_reading,
     replay,
@@ -565,15 +564,11 @@ class Node:
         journal, page_bytes = self._core.journal, self._core.store.page_bytes()
         last_index = self._core.log.durable_index
 
-        def with_unapplied() -> Iterator[bytes]:
-            state = replay(reader, journal, page_bytes, last_index=last_index)
-            yield from backup_of_state(header, reader, state, spool)
-
         if self._core.quarantine_reason:
             chunks: Iterator[bytes] = backup_with_log(header, reader, journal, page_bytes, spool)
         elif not self.has_quorum() and last_index > reader.position.index:
             # The leader may have acknowledged the end of the log before this node could learn of its commit.
-            chunks = with_unapplied()
+            chunks = backup_with_log(header, reader, journal, page_bytes, spool, last_index=last_index)
         else:
             chunks = encode_backup(header, reader, spool)
         return RunningScan(

@@ -80,9 +80,18 @@ def backup_with_log(
     journal: Journal,
     page_bytes: int | None,
     spool: Iterable[SpoolRecord] = (),
+    *,
+    last_index: int | None = None,
 ) -> Generator[bytes, None, None]:
-    """Yield the bytes of a backup of the checkpoint and all entries after it. Sets the header's position."""
-    yield from backup_of_state(header, checkpoint, state_with_log(checkpoint, journal, page_bytes), spool)
+    """Yield the bytes of a backup of the checkpoint and all entries after it. Sets the header's position.
+
+    last_index: where to stop in a journal that a node still writes. The replay begins with the first chunk.
+    """
+    if last_index is None:
+        state = state_with_log(checkpoint, journal, page_bytes)
+    else:
+        state = replay(checkpoint, journal, page_bytes, last_index=last_index)
+    yield from backup_of_state(header, checkpoint, state, spool)
 
 
 def backup_of_state(
