@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance.errors import CorruptData, WrittenByNewer
-from appliance.ingest.readings import Value
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, row_of
 from appliance.model import INTEGER_TYPE, TEXT_TYPE, Position
 from appliance.node.recovery.backup_file import MAGIC, BackupReader
@@ -94,26 +94,32 @@ def _collect_spooled(records: Iterable[SpoolRecord], collected: Collected) -> in
     rows = filter(None, (row_of(reading) for record in records for reading in record.readings))
     count = 0
     while some := list(islice(rows, RECORD_READINGS_MAX)):
-        numbers = np.array(
-            [collected.number_of(*series, is_text=isinstance(value, bytes)) for series, _, value in some],
-            np.uint32,
-        )
-        times = np.array([time_ns for _, time_ns, _ in some], np.int64)
-        by_kind: dict[type, list[int]] = {}
-        for index, row in enumerate(some):
-            by_kind.setdefault(_kind_of(row[2]), []).append(index)
-        for kind, indexes in by_kind.items():
-            values: list[Any] = [some[index][2] for index in indexes]
-            if kind is bytes:
-                collected.add_texts(numbers[indexes], times[indexes], [each.decode() for each in values])
+        texts: list[tuple[int, int, str]] = []
+        integers: list[tuple[int, int, float]] = []
+        floats: list[tuple[int, int, float]] = []
+        for series, time_ns, value in some:
+            number = collected.number_of(*series, is_text=isinstance(value, bytes))
+            if isinstance(value, bytes):
+                texts.append((number, time_ns, value.decode()))
+            elif isinstance(value, int) and value <= np.iinfo(np.int64).max:
+                integers.append((number, time_ns, value))
             else:
-                collected.add_numbers(numbers[indexes], times[indexes], np.array(values, kind))
+                floats.append((number, time_ns, value))
+        if texts:
+            numbers, times, values = _columns(texts)
+            collected.add_texts(numbers, times, values)
+        if integers:
+            numbers, times, values = _columns(integers)
+            collected.add_numbers(numbers, times, np.array(values, np.int64))
+        if floats:
+            numbers, times, values = _columns(floats)
+            collected.add_numbers(numbers, times, np.array(values, np.float64))
         count += len(some)
     return count
 
 
-def _kind_of(value: Value) -> type:
-    """Return the type in which a value is imported. Whole numbers of 64 bits with a sign stay exact."""
-    if isinstance(value, bytes):
-        return bytes
-    return np.int64 if isinstance(value, int) and value <= np.iinfo(np.int64).max else np.float64
+def _columns(
+    rows: Sequence[tuple[int, int, object]],
+) -> tuple[NDArray[np.uint32], NDArray[np.int64], list[Any]]:
+    numbers, times, values = zip(*rows, strict=True)
+    return np.array(numbers, np.uint32), np.array(times, np.int64), list(values)
