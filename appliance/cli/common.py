@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Callable, Sequence
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
@@ -61,8 +61,10 @@ class DurationType(click.ParamType[Duration]):
 
     name = "DURATION"
 
-    def __init__(self, *, is_bounded: bool = True) -> None:
-        self._parse = parse_bounded_duration if is_bounded else parse_duration
+    def __init__(
+        self, parse: Callable[[object], Duration] = parse_duration, *, is_bounded: bool = True
+    ) -> None:
+        self._parse = partial(parse_bounded_duration, parse=parse) if is_bounded else parse
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Duration:
         try:

@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 import click
 
 from appliance.cli.common import (
+    DurationType,
     connect,
     connection_options,
     note,
@@ -37,18 +38,6 @@ COLUMNS: Final = ("sensor", "metric", "keep", "roll_ups")
 FOR_EVER: Final = "for ever"
 
 _yes_option: Final = click.option("--yes", is_flag=True, help="Do not ask if readings will be deleted.")
-
-
-class KeepType(click.ParamType[Duration]):
-    """A time to keep readings, such as `90d`, `6mo` or `2y`."""
-
-    name = "DURATION"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Duration:
-        try:
-            return parse_bounded_duration(value, parse_keep)
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
 
 
 class RollUpType(click.ParamType[policy_pb2.RollUp]):
@@ -91,7 +80,7 @@ policy.add_command(confirm_time)
 @click.argument("series", metavar="SENSOR/METRIC")
 @click.option(
     "--keep",
-    type=KeepType(),
+    type=DurationType(parse_keep),
     help="Readings older than this are dropped: 90d, 6mo, 2y. 6m is six minutes.  [default: never]",
 )
 @click.option(
