@@ -7,7 +7,6 @@ bring new readings and so the next round. Loop thread only.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from typing import Final
 
 from appliance.node.parts import NodeParts
@@ -24,11 +23,12 @@ PAUSE_NS_MAX: Final = 600_000_000_000
 
 
 class Eviction:
-    def __init__(self, node: NodeParts, space: Space, on_chosen: Callable[[list[Drop]], None]) -> None:
-        """Wait for a need. on_chosen: called with the drops to propose."""
+    def __init__(self, node: NodeParts, space: Space) -> None:
         self._node = node
         self._space = space
-        self._on_chosen = on_chosen
+        self.drops: list[Drop] = []
+        """The drops that were chosen, and are still to be proposed."""
+
         self._retry_delay_ns = RetryDelay(PAUSE_NS_MIN, PAUSE_NS_MAX)
         self.paused_until_ns = 0
         self._survey: Survey | None = None
@@ -37,7 +37,8 @@ class Eviction:
         self._is_choosing = False
 
     def cancel(self) -> None:
-        """Abandon the running round."""
+        """Abandon the running round, and its drops."""
+        self.drops = []
         self._survey = None
         self._is_choosing = False
 
@@ -87,4 +88,4 @@ class Eviction:
             "dropped_oldest", node.engine.term, node.log.last_index, before_unix_nano=oldest.before
         )
         log.warning("dropping the oldest readings to free space: before=%s", format_time(oldest.before))
-        self._on_chosen(oldest.drops)
+        self.drops = oldest.drops

@@ -65,10 +65,7 @@ class RetentionKeeper:
         self._drops: list[Drop] = []
         """Drops because of age."""
 
-        self._oldest: list[Drop] = []
-        """Drops because the store is full."""
-
-        self._eviction = Eviction(node, space, self._evict)
+        self._eviction = Eviction(node, space)
         self._rolling: list[Name] = []
         self._postponed: list[Drop] = []
         """Drops of series in `_rolling` whose windows are first computed again, because their roll-ups lack some."""
@@ -89,8 +86,8 @@ class RetentionKeeper:
         if len(self._drops) >= DROPS_PER_ENTRY or (self._drops and self._names is None):
             self._log_drops(self._drops[:DROPS_PER_ENTRY])
             self._drops = self._propose_drops(self._drops)
-        elif self._oldest:
-            self._oldest = self._propose_drops(self._oldest)
+        elif self._eviction.drops:
+            self._eviction.drops = self._propose_drops(self._eviction.drops)
         elif self._job is not None:
             self._go_on_rolling()
         elif self._eviction.is_due():
@@ -124,7 +121,6 @@ class RetentionKeeper:
         self._rolling = []
         self._postponed = []
         self._drops = []
-        self._oldest = []
         self._eviction.cancel()
         self._proposed_at = 0
         self._generation += 1
@@ -261,9 +257,6 @@ class RetentionKeeper:
 
     # proposals -------------------------------------------------------------------------------------------
 
-    def _evict(self, drops: list[Drop]) -> None:
-        self._oldest = drops
-
     def _propose_drops(self, drops: list[Drop]) -> list[Drop]:
         """Propose the drops of one entry, and return the others."""
         self._propose([drop_readings(drops[:DROPS_PER_ENTRY])])
@@ -272,7 +265,7 @@ class RetentionKeeper:
     @property
     def is_dropping(self) -> bool:
         """True while some drops are not proposed or not applied yet."""
-        return bool(self._drops or self._oldest) or self.is_waiting
+        return bool(self._drops or self._eviction.drops) or self.is_waiting
 
     def _propose(self, operations: list[command_pb2.Operation]) -> None:
         self._node.writes.propose_own(operations)

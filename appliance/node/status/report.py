@@ -168,10 +168,11 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     yield from security
     yield Problem("heartbeat_failed", core.heartbeats.problem())
     serving = core.serving
-    if serving.has_conflict:
-        yield Problem("address_conflict", serving.problem(), stops_writes=serving.has_no_holder())
-    else:
-        yield Problem("shared_address", serving.problem(), stops_writes=serving.has_no_holder())
+    yield Problem(
+        "address_conflict" if serving.has_conflict else "shared_address",
+        serving.problem(),
+        stops_writes=serving.has_no_holder(),
+    )
 
 
 def _over_budget(core: NodeCore, running: Running) -> str:
