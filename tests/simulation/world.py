@@ -327,6 +327,20 @@ class World:
     def run_for(self, duration_ns: int) -> None:
         self.schedule.run_until(self.schedule.now_ns + duration_ns)
 
+    def run_until(
+        self,
+        is_reached: Callable[[], bool],
+        check: str = "liveness",
+        *,
+        bound_ns: int = HEAL_NS_MAX,
+        step_ns: int = SECOND_NS // 10,
+    ) -> None:
+        """Run until the condition holds. If it does not in time, this check fails."""
+        deadline_ns = self.schedule.now_ns + bound_ns
+        while not is_reached():
+            require(self.schedule.now_ns < deadline_ns, check, self.describe())
+            self.run_for(step_ns)
+
     def heal(self) -> None:
         """Repair all faults, let the clients finish, and wait until all nodes are at the same index."""
         self.upgrades.end()

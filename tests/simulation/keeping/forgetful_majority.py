@@ -128,8 +128,4 @@ class ForgetfulMajority:
         world.counts["outvoted_diverged" if sound.is_shut_out else "outvoted_in_time"] += 1
 
     def _until(self, is_reached: Callable[[], bool], check: str) -> None:
-        world = self._world
-        deadline_ns = world.schedule.now_ns + WAIT_NS_MAX
-        while not is_reached():
-            require(world.schedule.now_ns < deadline_ns, check, world.describe())
-            world.run_for(10 * MILLISECOND_NS)
+        self._world.run_until(is_reached, check, bound_ns=WAIT_NS_MAX, step_ns=10 * MILLISECOND_NS)

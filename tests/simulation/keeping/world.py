@@ -197,12 +197,6 @@ class KeepingWorld(World):
         self.owner.ask(request)
         self._rest(HEAL_NS_MAX)
 
-    def run_until(self, is_reached: Callable[[], bool]) -> None:
-        deadline_ns = self.schedule.now_ns + HEAL_NS_MAX
-        while not is_reached():
-            require(self.schedule.now_ns < deadline_ns, "liveness", self.describe())
-            self.run_for(SECOND_NS // 10)
-
     def shortfall(self) -> str:
         acknowledged = self.history.counts["acknowledged"]
         lacking = [
