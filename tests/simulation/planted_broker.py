@@ -73,7 +73,7 @@ def returning_device_passes_for_late(patch: Patch) -> None:
 
 def stand_in_moves_its_readings(patch: Patch) -> None:
     """Move the readings of any lone node before one that it did not know, although that one is older."""
-    mutate(patch, LateReadings, "begin", "if is_replaced and", "if")
+    patch.setattr(LateReadings, "_is_replaced", lambda *_: True)
 
 
 def time_of_waking(patch: Patch) -> None:

@@ -31,11 +31,12 @@ def drop_in_large_steps(patch: Patch) -> None:
 
 def merge_moves_own_times(patch: Patch) -> None:
     """Put every spooled reading before one that its node did not know, also if the device has dated it."""
+    patch.setattr(LateReadings, "_is_replaced", lambda *_: True)
     mutate(patch, LateReadings, "begin", _WHICH_MOVE, "for reading in record.readings\n        if")
 
 
 _WHICH_MOVE: Final = """\
-if is_replaced and record.time_unix_nano >= broker_end_ns - LAST_MOMENTS_NS
+if record.time_unix_nano >= broker_end_ns - LAST_MOMENTS_NS
         for reading in record.readings
         if reading.is_arrival and"""
 

@@ -11,13 +11,16 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from appliance.errors import CorruptData, StorageFailed
 from appliance.node.core import NodeCore
+from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
+from appliance.tsdb.query.scan import Scan
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 
 log = logging.getLogger(__name__)
@@ -44,15 +47,12 @@ class LateReadings:
         None: no reading can be late. broker_end_ns: the time of the broker's last record in the spool.
         """
         core, first = self._core, span[0]
-        is_replaced = (
-            first.source == SpoolRecord.NAMED
-            and first.cluster_id == core.me.cluster_id
-            and first.stamp.epoch < core.state.settings.epoch
-        )
+        if not self._is_replaced(first):
+            return None
         suspects = [
             (key, reading)
             for record in span
-            if is_replaced and record.time_unix_nano >= broker_end_ns - LAST_MOMENTS_NS
+            if record.time_unix_nano >= broker_end_ns - LAST_MOMENTS_NS
             for reading in record.readings
             if reading.is_arrival and core.state.has_series(key := _key_of(reading))
         ]
@@ -60,39 +60,51 @@ class LateReadings:
             return None
         if first.stamp.epoch != self._epoch:
             self._epoch, self._moved_ns = first.stamp.epoch, {}
-        positions = {key: position for position, key in enumerate(dict(suspects))}
         reader = core.store.snapshot()
-        scan = core.state.begin_scan(list(positions), reader, corrections=NO_CORRECTIONS)
+        scan = core.state.begin_scan(list(dict(suspects)), reader, corrections=NO_CORRECTIONS)
         # Two nodes that merge at the same moment do not see each other's readings, so each has its own lead.
         lead_ns = LEAD_NS + first.writer % LEAD_NS
+        return partial(self._move_all, suspects, reader, scan, lead_ns)
 
-        def first_stored_ns(key: SeriesKey, start_ns: int, end_ns: int) -> int | None:
-            pieces = scan.readings(start_ns, end_ns, among=[positions[key]], limit=1)
-            return next((int(piece.times[0]) for piece in pieces), None)
+    def _is_replaced(self, record: SpoolRecord) -> bool:
+        """Return whether the broker that wrote this record has a successor."""
+        return (
+            record.source == SpoolRecord.NAMED
+            and record.cluster_id == self._core.me.cluster_id
+            and record.stamp.epoch < self._core.state.settings.epoch
+        )
 
-        def move(key: SeriesKey, reading: SpooledReading) -> bool:
-            time_ns = reading.time_unix_nano
-            previous_ns = self._moved_ns.get((key, reading.latest_unix_nano), reading.latest_unix_nano)
-            successors_ns = first_stored_ns(key, previous_ns + 1, time_ns)
-            # The node's committer may have stored this very reading, which then replaces itself.
-            if successors_ns in (None, previous_ns + 1) or first_stored_ns(key, time_ns, time_ns + 1):
-                return False
-            assert successors_ns is not None
-            reading.time_unix_nano = max(previous_ns + 1, successors_ns - lead_ns)
-            self._moved_ns[key, time_ns] = reading.time_unix_nano
-            return True
+    def _move_all(
+        self, suspects: list[tuple[SeriesKey, SpooledReading]], reader: StoreReader, scan: Scan, lead_ns: int
+    ) -> int:
+        """Move those that are late, and count them. The scan has their series, in the order of first appearance."""
+        positions = {key: position for position, key in enumerate(dict(suspects))}
+        moved_count = 0
+        with reader:
+            try:
+                for key, reading in suspects:
+                    moved_count += self._move(key, reading, scan, positions[key], lead_ns)
+            except (CorruptData, StorageFailed) as error:
+                log.error("spooled readings keep their times of arrival: %s", error)
+        return moved_count
 
-        def move_all() -> int:
-            moved_count = 0
-            with reader:
-                try:
-                    for suspect in suspects:
-                        moved_count += move(*suspect)
-                except (CorruptData, StorageFailed) as error:
-                    log.error("spooled readings keep their times of arrival: %s", error)
-            return moved_count
+    def _move(self, key: SeriesKey, reading: SpooledReading, scan: Scan, position: int, lead_ns: int) -> bool:
+        time_ns = reading.time_unix_nano
+        previous_ns = self._moved_ns.get((key, reading.latest_unix_nano), reading.latest_unix_nano)
+        successors_ns = _first_stored_ns(scan, position, previous_ns + 1, time_ns)
+        if successors_ns is None or successors_ns == previous_ns + 1:
+            return False
+        # The node's committer may have stored this very reading, which then replaces itself.
+        if _first_stored_ns(scan, position, time_ns, time_ns + 1) is not None:
+            return False
+        reading.time_unix_nano = max(previous_ns + 1, successors_ns - lead_ns)
+        self._moved_ns[key, time_ns] = reading.time_unix_nano
+        return True
 
-        return move_all
+
+def _first_stored_ns(scan: Scan, position: int, start_ns: int, end_ns: int) -> int | None:
+    pieces = scan.readings(start_ns, end_ns, among=[position], limit=1)
+    return next((int(piece.times[0]) for piece in pieces), None)
 
 
 def _key_of(reading: SpooledReading) -> SeriesKey:
