@@ -1,7 +1,8 @@
 """The size that a full store keeps under `drop_oldest`, however far the limits of its disk and quota fall.
 
 Invariant: only a snapshot lowers it, so neither other files nor a smaller disk shrink the store. It rises with all
-growth except that by *charged* entries, which the node applied while its store was full. Loop thread.
+growth except that by *charged* entries. Those must displace old readings, because the node applied them while its store
+was full. Loop thread.
 
     meta 'disk': format 3, >QQ member id, kept size, or 0 if the store was not full
 """
@@ -29,22 +30,48 @@ class KeptSize:
             # The record of another member came with a snapshot or a backup.
             recorded_bytes = size_bytes if (version, owner) == (_FORMAT, member) else 0
         self.size_bytes: int = recorded_bytes or store_bytes
-        self.is_charging = False
-        """True while the store is full, so that new entries must displace old readings."""
+        self._is_charging = False
+        self._charged_bytes = 0
+        """The charged part of the log since the last checkpoint began."""
+
+        self._checkpoint_log_bytes = 0
+        self._checkpoint_charged_bytes = 0
+        """The log that the running checkpoint covers, and its charged part."""
 
         # The log that a start replays was applied before. It is charged only if the store was full at the checkpoint.
         # If it never were, a Pi that loses power every night would outgrow its disk.
         self._replay_end_index = last_index
         self._charges_replay = recorded_bytes > 0
 
-    def charges(self, index: int) -> bool:
-        """Return whether the entry that is applied now must displace old readings."""
-        return self._charges_replay if index <= self._replay_end_index else self.is_charging
+    def note_space(self, fitting_bytes: int, *, is_full: bool) -> None:
+        """Keep the part of the store that fits now. is_full: new entries are charged."""
+        self._is_charging = is_full
+        self.size_bytes = max(self.size_bytes, fitting_bytes)
 
-    def keep(self, size_bytes: int) -> None:
-        self.size_bytes = max(self.size_bytes, size_bytes)
+    def note_entry(self, index: int, entry_bytes: int) -> None:
+        """Count an entry that was applied, if it is charged."""
+        is_charged = self._charges_replay if index <= self._replay_end_index else self._is_charging
+        if is_charged:
+            self._charged_bytes += entry_bytes
 
-    def record(self, uncharged_log_bytes: int) -> Record:
-        """Return the record for a checkpoint. Its growth is not known yet, so the size of its log stands in."""
-        size_bytes = self.size_bytes + uncharged_log_bytes if self.is_charging else 0
+    def begin_checkpoint(self, log_bytes: int) -> Record:
+        """Return the record for a checkpoint of so much log. Its growth is not known yet, so that size stands in."""
+        self._checkpoint_log_bytes = log_bytes
+        self._checkpoint_charged_bytes = self._charged_bytes
+        self._charged_bytes = 0
+        size_bytes = self.size_bytes + log_bytes - self._checkpoint_charged_bytes if self._is_charging else 0
         return "meta", DISK_KEY, _RECORD.pack(_FORMAT, self._member, size_bytes)
+
+    def checkpointed(self, before_bytes: int, after_bytes: int, high_watermark_bytes: int) -> None:
+        """Keep the growth of the store from before the checkpoint to after it, except the charged part."""
+        # Only a checkpoint shows what entries take in the store. They share its growth by their size in the log.
+        # None is charged more than that size, so that a page which happens to split costs no readings.
+        growth_bytes = after_bytes - before_bytes
+        share_bytes = growth_bytes * self._checkpoint_charged_bytes // max(self._checkpoint_log_bytes, 1)
+        uncharged_bytes = growth_bytes - min(share_bytes, self._checkpoint_charged_bytes)
+        self.size_bytes = max(self.size_bytes, min(before_bytes, high_watermark_bytes) + uncharged_bytes)
+
+    def reset(self, store_bytes: int) -> None:
+        """Begin anew with the store that a snapshot has brought."""
+        self.size_bytes = store_bytes
+        self._charged_bytes = 0

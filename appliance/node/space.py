@@ -86,7 +86,7 @@ class Space:
         return self.store_bytes + self.journal_bytes
 
     @property
-    def drops(self) -> bool:
+    def drops_oldest(self) -> bool:
         return self._options().when_full == DROP_OLDEST
 
     @property
@@ -103,7 +103,7 @@ class Space:
         therefore never less than the kept size needs. Otherwise such a disk does not count, unless all are too small.
         """
         quotas = self._quotas_bytes
-        if self.drops and self._options().is_quota_of_disk:
+        if self.drops_oldest and self._options().is_quota_of_disk:
             return max(min(quotas), (self.kept.size_bytes + self.journal_bytes) * 100 // DROP_AT_PERCENT)
         return min((quota for quota in quotas if quota >= self.used_bytes), default=max(quotas))
 
@@ -134,20 +134,20 @@ class Space:
         """Keep what fits now, and decide whether new entries must displace old readings."""
         full_bytes = self._full_bytes()
         # Below the floor no drop helps, so what the other nodes accept meanwhile is kept, also when space returns.
-        self.kept.is_charging = self.drops and self.store_bytes >= full_bytes and not self.disk.is_below_floor
-        if self.disk.free_bytes is not None:
-            self.kept.keep(min(self.store_bytes, full_bytes))
+        is_full = self.drops_oldest and self.store_bytes >= full_bytes and not self.disk.is_below_floor
+        fitting_bytes = 0 if self.disk.free_bytes is None else min(self.store_bytes, full_bytes)
+        self.kept.note_space(fitting_bytes, is_full=is_full)
 
     @property
     def excess_bytes(self) -> int:
         """The bytes by which the store has grown although it is full. Any voter may ask for their drop."""
-        is_asking = self.drops and not self.disk.is_below_floor
+        is_asking = self.drops_oldest and not self.disk.is_below_floor
         return max(self.store_bytes - self.high_watermark_bytes(), 0) if is_asking else 0
 
     @property
     def own_excess_bytes(self) -> int:
         """The excess, or more if `storage.size_max` was lowered. Only the leader's setting shrinks the store."""
-        if self.drops and not self._options().is_quota_of_disk:
+        if self.drops_oldest and not self._options().is_quota_of_disk:
             return max(self.excess_bytes, self.store_bytes - self._quota_limit_bytes())
         return self.excess_bytes
 
@@ -158,16 +158,17 @@ class Space:
             WRITE_LIMIT_PERCENT - DROP_AT_PERCENT
         ) * self.quota_bytes // 100 - self.log_slack_bytes()
         if (free_bytes := self.disk.free_bytes) is not None:
-            # That checkpoint cannot reuse the pages that it frees, so the file grows by up to twice the excess. And
-            # writes stop halfway to the floor.
-            reserve_bytes = min(reserve_bytes, (free_bytes - self.disk.floor_bytes) // (2 * 2))
+            # Writes stop halfway to the floor.
+            writable_bytes = (free_bytes - self.disk.floor_bytes) // 2
+            # That checkpoint cannot reuse the pages that it frees, so the file grows by up to twice the excess.
+            reserve_bytes = min(reserve_bytes, writable_bytes // 2)
         return self.own_excess_bytes > max(reserve_bytes, 0)
 
     def quota_problem(self) -> str:
         """Return the problem of a store that `drop_oldest` holds at its quota, or an empty text."""
         # A store that keeps its size hovers around the limit. The problem begins a little earlier, so it does not flap.
         is_near = self.store_bytes + self.log_slack_bytes() >= self._quota_limit_bytes()
-        if not (self.drops and is_near) or self.is_quota_full:
+        if not (self.drops_oldest and is_near) or self.is_quota_full:
             return ""
         return (
             f"the store is {100 * self.used_bytes // self.quota_bytes}% full: from {DROP_AT_PERCENT}% on, "
@@ -177,7 +178,7 @@ class Space:
     def low_disk_problem(self) -> str:
         """Return the problem of a disk that takes writes only because of `drop_oldest`, or an empty text."""
         bytes_max = self.disk.store_bytes_max
-        if not self.drops or bytes_max is None or self.store_bytes <= bytes_max or self.disk.is_full:
+        if not self.drops_oldest or bytes_max is None or self.store_bytes <= bytes_max or self.disk.is_full:
             return ""
         return (
             f"readings and other files leave only {(self.disk.free_bytes or 0) // MIB} MiB of the disk free: "
@@ -188,7 +189,7 @@ class Space:
 
     def capacity_bytes(self) -> int:
         """Return how much the store may grow before writes are refused or readings dropped."""
-        percent = DROP_AT_PERCENT if self.drops else WRITE_LIMIT_PERCENT
+        percent = DROP_AT_PERCENT if self.drops_oldest else WRITE_LIMIT_PERCENT
         capacity = percent * self.quota_bytes // 100 - self.used_bytes
         if (bytes_max := self.disk.store_bytes_max) is not None:
             capacity = min(capacity, bytes_max - self.disk.pages.used_bytes)
@@ -205,7 +206,7 @@ class Space:
         percent = 100 * self.used_bytes // self.quota_bytes
         if self.is_quota_full:
             what = "delete series, or set storage.when_full = drop_oldest"
-            if self.drops:
+            if self.drops_oldest:
                 what = self.obstacle or _DROPPING
             if self.log_can_shrink:
                 what = "a checkpoint is making room in the log, retry later"
@@ -260,7 +261,7 @@ class Space:
     @property
     def must_give_up_log(self) -> bool:
         """Whether only the log fills the quota, as for a slow follower. `drop_oldest` drops no readings for that."""
-        return self.drops and self.is_quota_full and not self.own_excess_bytes
+        return self.drops_oldest and self.is_quota_full and not self.own_excess_bytes
 
     def log_bytes_kept(self) -> int:
         """Return how much log to keep after a checkpoint, for watches and followers."""

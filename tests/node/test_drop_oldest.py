@@ -393,8 +393,8 @@ def test_a_store_with_the_records_of_version_0_3_opens_and_keeps_its_size(house:
 def test_the_record_has_its_golden_bytes_and_counts_for_its_own_member_only() -> None:
     golden = bytes.fromhex("03 0000000000000007 0000000000100000")
     kept = KeptSize(MemberId(7), golden, store_bytes=5 * MIB, last_index=0)
-    kept.is_charging = True
-    assert kept.record(0) == ("meta", b"disk", golden)
+    kept.note_space(0, is_full=True)
+    assert kept.begin_checkpoint(0) == ("meta", b"disk", golden)
     for member, stored in ((8, golden), (7, b"\x04" + golden[1:]), (7, golden[:-1])):
         assert KeptSize(MemberId(member), stored, store_bytes=5 * MIB, last_index=0).size_bytes == 5 * MIB
 

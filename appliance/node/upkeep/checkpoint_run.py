@@ -38,18 +38,15 @@ class CheckpointRun:
         own_records: list[Record],
         *,
         log_bytes: int,
-        charged_bytes: int,
         on_written: Callable[[CheckpointRun], None],
     ) -> None:
         """Begin a checkpoint of the node's present state.
 
         own_records: those of this member alone, written too. log_bytes: log applied since the last checkpoint.
-        charged_bytes: the part of it that was applied while the store was full (node/kept_size.py).
         on_written: called when the checkpoint is on disk.
         """
         self.phase = Phase.CAPTURING
         self.log_bytes = log_bytes
-        self.charged_bytes = charged_bytes
         self.store_bytes = 0
         """Size of the store with this checkpoint. It is known after the last write."""
 

@@ -61,9 +61,6 @@ class Checkpoints:
         self.applied_bytes = 0
         """Log that was applied since the last checkpoint began."""
 
-        self._charged_bytes = 0
-        """The part of that log which must displace old readings."""
-
         self._replay_us = 0
         """The time that a start needs for that log."""
 
@@ -105,11 +102,8 @@ class Checkpoints:
         entry_bytes = max(command_bytes(entry), LISTED_READING_BYTES * listed_count)
         self.applied_bytes += entry_bytes
         # The history that a new member gets before its vote is no growth of the cluster.
-        if (
-            self._space.kept.charges(applied.index)
-            and self._node.me.member_id in self._node.state.configuration.voters
-        ):
-            self._charged_bytes += entry_bytes
+        if self._node.me.member_id in self._node.state.configuration.voters:
+            self._space.kept.note_entry(applied.index, entry_bytes)
         self._replay_us += replay_cost_us(applied, entry, has_alarms=bool(self._node.state.alarms.rules))
         if not applied.has_only_writes and any(map(frees_space, operations)):
             self._deleted_index = applied.index
@@ -134,11 +128,10 @@ class Checkpoints:
         self.latest = position
         self.deleted_readings_index = position.index
         self.applied_bytes = 0
-        self._charged_bytes = 0
         self._replay_us = 0
         self._rewritten_bytes = 0
         self.store_bytes = self._node.store.size_bytes()
-        self._space.kept.size_bytes = self.store_bytes
+        self._space.kept.reset(self.store_bytes)
 
     def cycle(self, *, is_dropping: bool) -> None:
         """Continue the running checkpoint, or begin one that is due. is_dropping: retention has more to delete."""
@@ -205,13 +198,11 @@ class Checkpoints:
     def _begin(self) -> CheckpointRun:
         run = CheckpointRun(
             self._node,
-            [*self._own_records(), self._space.kept.record(self.applied_bytes - self._charged_bytes)],
+            [*self._own_records(), self._space.kept.begin_checkpoint(self.applied_bytes)],
             log_bytes=self.applied_bytes,
-            charged_bytes=self._charged_bytes,
             on_written=self._written,
         )
         self.applied_bytes = 0
-        self._charged_bytes = 0
         self._replay_us = 0
         self._rewritten_bytes = 0
         self._due_bytes = self._node.options.checkpoint_bytes_min
@@ -222,12 +213,9 @@ class Checkpoints:
     def _written(self, run: CheckpointRun) -> None:
         if run is self.run:
             self.latest = run.position
-            # Only a checkpoint shows what entries take in the store. They share its growth by their size in the log.
-            # None is charged more than that size, so that a page which happens to split costs no readings.
-            growth_bytes = run.store_bytes - self.store_bytes
-            charged_bytes = min(growth_bytes * run.charged_bytes // max(run.log_bytes, 1), run.charged_bytes)
-            kept_bytes = min(self.store_bytes, self._space.high_watermark_bytes())
-            self._space.kept.keep(kept_bytes + growth_bytes - charged_bytes)
+            self._space.kept.checkpointed(
+                self.store_bytes, run.store_bytes, self._space.high_watermark_bytes()
+            )
             self.store_bytes = run.store_bytes
             self.compactions.checkpointed()
             self._node.request_wake()

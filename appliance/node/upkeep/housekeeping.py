@@ -184,7 +184,7 @@ class Housekeeping:
         self.space.update_kept_size()
         own_bytes = self.space.own_excess_bytes if self._is_store_size_settled() else 0
         others_bytes = self.members_with_space.excess_bytes(members, self.checkpoints.deleted_readings_index)
-        self.space.bytes_to_drop = max(own_bytes, others_bytes) if self.space.drops else 0
+        self.space.bytes_to_drop = max(own_bytes, others_bytes) if self.space.drops_oldest else 0
 
     def _can_shrink_log(self) -> bool:
         """Return whether the store is nearly full and a checkpoint would allow the log to be trimmed."""
