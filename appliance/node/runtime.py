@@ -469,7 +469,7 @@ class Node:
         self._core.heartbeats.announce(target, partial(settle, future))
         return await future
 
-    def retention_doubt(self) -> str:
+    def retention_lag(self) -> str:
         return lag_problem(self._core)
 
     def commit_busy_ns(self) -> int:

@@ -79,7 +79,7 @@ class StandbyNode:
     def has_quorum(self) -> bool:
         return False
 
-    def retention_doubt(self) -> str:
+    def retention_lag(self) -> str:
         return ""
 
     def wall_ns(self) -> int:

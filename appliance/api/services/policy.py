@@ -20,7 +20,7 @@ from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode
 from appliance.state.retention.clock import confirm_time
 from appliance.state.retention.policies import Policy, RollUp, check_policy, delete_policy, set_policy
-from appliance.state.retention.roll_up_forecast import RollUpForecast
+from appliance.state.retention.policy_forecast import PolicyForecast
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import format_time
 from appliance.tsdb.encoding.series_keys import Names
@@ -64,7 +64,7 @@ class PolicyService(Service):
             wanted = await self._spelled(request.policy)
         with await self._node.reserve_listing("*", "*"):
             now_ns = self._node.cluster_clock.wall_ns()
-            forecast = RollUpForecast(self._node.state.retention, wanted, now_ns, deleted)
+            forecast = PolicyForecast(self._node.state.retention, wanted, now_ns, deleted)
             while not forecast.look_at_some():
                 await asyncio.sleep(0)
         return policy_pb2.GetPolicyForecastResponse(
@@ -93,7 +93,7 @@ class PolicyService(Service):
             policies=[_message(policy) for _, policy in sorted(state.retention.policies.policies.items())],
             index=position.index,
             term=position.term,
-            held=self._node.retention_doubt(),
+            held=self._node.retention_lag(),
         )
 
     async def DeletePolicy(
@@ -138,7 +138,7 @@ class PolicyService(Service):
         policies = self._node.state.retention.policies.policies
         return [globs for globs in (*others, last) if globs in policies] or [last]
 
-    async def _count_lost(self, forecast: RollUpForecast, context: Context) -> Lost | None:
+    async def _count_lost(self, forecast: PolicyForecast, context: Context) -> Lost | None:
         """Count what the series would lose. Years of readings may take too long, and the rest must still arrive."""
         lost = Lost()
         try:

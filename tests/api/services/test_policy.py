@@ -28,7 +28,7 @@ async def test_a_policy_is_set_listed_and_deleted(api: Api) -> None:
     expected = Policy("greenhouse", "*", 90 * HOUR, (RollUp(3 * HOUR, 0), RollUp(5 * HOUR, 600 * HOUR)))
     assert api.node.state.retention.policies.policies["greenhouse", "*"] == expected
 
-    with patch.object(api.node, "retention_doubt", return_value="clocks"):
+    with patch.object(api.node, "retention_lag", return_value="clocks"):
         listed = await api.call(LIST_POLICIES)
     assert [(one.sensor, one.keep_nano, len(one.roll_ups)) for one in listed.policies] == [
         ("*", 60 * HOUR, 0),

@@ -18,7 +18,7 @@ from appliance.tsdb.series.row import Series
 SERIES_AT_ONCE: Final = 200
 
 
-class RollUpForecast:
+class PolicyForecast:
     """The fields are those of raftberry.v1.GetPolicyForecastResponse."""
 
     def __init__(
