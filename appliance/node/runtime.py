@@ -152,7 +152,7 @@ class Node:
         self.other_fields: list[Callable[[NodeStatus], NodeStatus]] = []
         """Functions of other parts of the process that fill in their fields of the status."""
 
-        core.node_problems.told.sources.append(self._problems)
+        core.node_problems.notifier.list_problems = self._problems
 
     # start and stop --------------------------------------------------------------------------------------
 

@@ -407,7 +407,7 @@ def test_the_record_has_its_golden_bytes_and_counts_for_its_own_member_only() ->
 def test_the_alarm_targets_hear_once_that_new_readings_replace_old_ones(house: House, limit: str) -> None:
     made = house.made
     core = made.leader.core
-    core.node_problems.told.sources.append(lambda: own_problems(core, _Serving()))  # type: ignore[arg-type]
+    core.node_problems.notifier.list_problems = lambda: own_problems(core, _Serving())  # type: ignore[arg-type]
     submit(made, made.leader, set_alarm_target(PHONE))
     if limit == "disk":
         house.leave_free(made.leader, LOW)

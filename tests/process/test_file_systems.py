@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from appliance.limits import MIB
-from appliance.node.alarms.told_problems import TOLD
+from appliance.node.alarms.problem_notifier import NOTIFY_RULES
 from tests.process.support.nodes import Node
 
 
@@ -50,7 +50,7 @@ def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
         with httpx.Client(base_url=f"http://{node.web_address}", timeout=30, trust_env=False) as page:
             assert page.get("/readyz").status_code == 200
             problems = page.get("/api/v1/cluster").json()["status"]["problems"]
-        (problem,) = (one for one in problems if one["code"] in TOLD)
+        (problem,) = (one for one in problems if one["code"] in NOTIFY_RULES)
         assert problem["text"].startswith("the data directory is in memory (an overlay")
     finally:
         node.kill()

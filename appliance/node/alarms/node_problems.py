@@ -14,7 +14,7 @@ from appliance import features
 from appliance.model import Member, MemberId
 from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.alarms.interfaces import NotificationSender
-from appliance.node.alarms.told_problems import END_AFTER_NS, ToldProblems
+from appliance.node.alarms.problem_notifier import END_AFTER_NS, ProblemNotifier
 from appliance.node.clocks.problems import clock_faults
 from appliance.node.membership.copies import Copies
 from appliance.node.membership.superseding import Superseding
@@ -61,7 +61,7 @@ class NodeProblems:
         self._superseding = superseding
         self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
         self._own = DirectNotes(node, sender)
-        self.told = ToldProblems(node, sender, is_leading)
+        self.notifier = ProblemNotifier(node, sender, is_leading)
         self._rebuilds = DirectNotes(node, sender)
         self._splits = DirectNotes(node, sender)
         self._is_split_told = False
@@ -90,7 +90,7 @@ class NodeProblems:
         was_paused = now_ns - self._looked_ns > self._answers_within_ns
         self._looked_ns = now_ns
         self._own.cycle()
-        self.told.cycle()
+        self.notifier.cycle()
         if node.quarantine_reason:
             return
         self._rebuilds.cycle()

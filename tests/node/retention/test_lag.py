@@ -235,7 +235,9 @@ def test_the_alarm_targets_are_told_that_retention_is_held_and_what_to_type() ->
     with house() as made:
         submit(made, made.leader, set_alarm_target(Target("phone", "json", "http://phone.example/hook")))
         set_clocks(made, YEAR_NS, is_synchronized=True)
-        made.leader.core.node_problems.told.sources.append(lambda: own_problems(made.leader.core, _Serving()))
+        made.leader.core.node_problems.notifier.list_problems = lambda: own_problems(
+            made.leader.core, _Serving()
+        )
         run(made)
         (message,) = [message for _, message in made.receiver.taken]
         assert "policy confirm-time" in str(message)

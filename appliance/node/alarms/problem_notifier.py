@@ -25,7 +25,7 @@ END_AFTER_NS: Final = 60 * SECOND_NS
 
 
 @dataclass(frozen=True, slots=True)
-class Telling:
+class NotifyRule:
     """How one kind of problem is told."""
 
     ended: str
@@ -41,17 +41,17 @@ class Telling:
     """True if it also goes to the targets that have --no-node-problems."""
 
 
-TOLD: Final[Mapping[str, Telling]] = {
+NOTIFY_RULES: Final[Mapping[str, NotifyRule]] = {
     # A disk may be missing for a moment. The backup is tried again after ten minutes.
-    "backup": Telling("its backups are in order again", after_ns=660 * SECOND_NS, to_all=True),
-    "address_conflict": Telling("no other machine answers for the shared address any more"),
-    "retention_held": Telling("retention is no longer held", by_leader=True),
-    "data_in_memory": Telling("its data directory is on a disk"),
-    "disk_low": Telling("its disk is no longer low on space"),
-    "quota_reached": Telling("its store is no longer near its quota"),
-    "spool_damaged": Telling("its spool no longer reports damage"),
-    "spool_failed": Telling("its spool works again"),
-    "spool_full": Telling("its spool has space again"),
+    "backup": NotifyRule("its backups are in order again", after_ns=660 * SECOND_NS, to_all=True),
+    "address_conflict": NotifyRule("no other machine answers for the shared address any more"),
+    "retention_held": NotifyRule("retention is no longer held", by_leader=True),
+    "data_in_memory": NotifyRule("its data directory is on a disk"),
+    "disk_low": NotifyRule("its disk is no longer low on space"),
+    "quota_reached": NotifyRule("its store is no longer near its quota"),
+    "spool_damaged": NotifyRule("its spool no longer reports damage"),
+    "spool_failed": NotifyRule("its spool works again"),
+    "spool_full": NotifyRule("its spool has space again"),
 }
 """The problems that targets are told of, by their code."""
 
@@ -69,15 +69,15 @@ class _Occurrence:
     has_ended: bool = False
 
 
-class ToldProblems:
+class ProblemNotifier:
     def __init__(self, node: NodeParts, sender: NotificationSender, is_leading: Callable[[], bool]) -> None:
         self._node = node
         self._sender = sender
         self._is_leading = is_leading
         self._polled_ns = node.clock.monotonic_ns()
         self._occurrences: dict[str, _Occurrence] = {}
-        self.sources: list[Callable[[], Iterable[Problem]]] = []
-        """The functions that list the node's problems. The parts that have them are made after the core."""
+        self.list_problems: Callable[[], Iterable[Problem]] = tuple
+        """Set by the runtime, which knows the parts that have problems and is made after the core."""
 
     def cycle(self) -> None:
         """Retry the messages that wait, and look for changes if that is due."""
@@ -89,33 +89,32 @@ class ToldProblems:
         self._polled_ns = now_ns
         present = self._present()
         for code, texts in present.items():
-            self._tell(code, "; ".join(texts), now_ns)
+            self._notify(code, "; ".join(texts), now_ns)
         for code in sorted(self._occurrences.keys() - present.keys()):
             self._end(code, now_ns)
 
     def _present(self) -> dict[str, list[str]]:
         """Return the texts of the problems that this node has to tell, by code."""
         texts: dict[str, list[str]] = {}
-        for source in self.sources:
-            for problem in source():
-                if problem.text and problem.code in TOLD and self._is_teller(problem.code):
-                    texts.setdefault(problem.code, []).append(problem.text)
+        for problem in self.list_problems():
+            if problem.text and problem.code in NOTIFY_RULES and self._is_sender(problem.code):
+                texts.setdefault(problem.code, []).append(problem.text)
         return texts
 
-    def _is_teller(self, code: str) -> bool:
-        return not TOLD[code].by_leader or self._is_leading()
+    def _is_sender(self, code: str) -> bool:
+        return not NOTIFY_RULES[code].by_leader or self._is_leading()
 
-    def _tell(self, code: str, text: str, now_ns: int) -> None:
+    def _notify(self, code: str, text: str, now_ns: int) -> None:
         occurrence = self._occurrences.get(code)
         if occurrence is None or occurrence.has_ended:
             notes = occurrence.notes if occurrence else DirectNotes(self._node, self._sender)
             occurrence = self._occurrences[code] = _Occurrence(notes, now_ns, now_ns)
         occurrence.last_seen_ns = now_ns
-        if now_ns - occurrence.first_seen_ns >= TOLD[code].after_ns:
+        if now_ns - occurrence.first_seen_ns >= NOTIFY_RULES[code].after_ns:
             targets = dict(self._node.state.alarms.targets)
             informed = [name for name, target in occurrence.told.items() if targets.get(name) == target]
             occurrence.notes.tell(
-                self._message(text), is_problem=True, except_for=informed, to_all=TOLD[code].to_all
+                self._message(text), is_problem=True, except_for=informed, to_all=NOTIFY_RULES[code].to_all
             )
             occurrence.told = targets
 
@@ -129,8 +128,8 @@ class ToldProblems:
         elif now_ns - occurrence.last_seen_ns >= END_AFTER_NS:
             occurrence.has_ended = True
             # A node that no longer leads cannot know of the end. Its successor tells what still holds.
-            if self._is_teller(code):
-                occurrence.notes.end(self._message(TOLD[code].ended))
+            if self._is_sender(code):
+                occurrence.notes.end(self._message(NOTIFY_RULES[code].ended))
 
     def _message(self, text: str) -> str:
         return f"Node {self._node.me.name}: {text}."

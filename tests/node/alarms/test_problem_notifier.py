@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.node.alarms import told_problems
+from appliance.node.alarms import problem_notifier
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
-from appliance.node.alarms.told_problems import Telling
+from appliance.node.alarms.problem_notifier import NotifyRule
 from appliance.node.status.status import Problem
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
@@ -19,11 +19,11 @@ from tests.node.harness import RARE_HEARTBEATS, cluster
 @pytest.fixture
 def home(monkeypatch):
     table = {
-        "hot": Telling("it is cool again"),
-        "slow": Telling("it is quick again", after_ns=120 * SECOND_NS),
-        "shared": Telling("that is over", by_leader=True),
+        "hot": NotifyRule("it is cool again"),
+        "slow": NotifyRule("it is quick again", after_ns=120 * SECOND_NS),
+        "shared": NotifyRule("that is over", by_leader=True),
     }
-    monkeypatch.setattr(told_problems, "TOLD", table)
+    monkeypatch.setattr(problem_notifier, "NOTIFY_RULES", table)
     with cluster(consensus=RARE_HEARTBEATS) as made:
         made.elect(MINUTE_MS)
         made.run_for(20 * SECOND_MS)
@@ -35,7 +35,7 @@ def problems_of(*machines):
     """Return a list whose content is what the machines report from now on."""
     problems = []
     for machine in machines:
-        machine.core.node_problems.told.sources.append(lambda: problems)
+        machine.core.node_problems.notifier.list_problems = lambda: problems
     return problems
 
 
@@ -98,5 +98,5 @@ async def test_a_problem_of_another_part_of_the_process_is_told():
     async with memory_node() as node:
         await node.commit(set_alarm_target(PHONE))
         node.other_problems.append(lambda: [Problem("spool_full", "the spool is full")])
-        await node.wait(told_problems.POLL_EVERY_NS)
+        await node.wait(problem_notifier.POLL_EVERY_NS)
         assert [message.note for message in node.outbox.messages] == [f"Node {node.name}: the spool is full."]
