@@ -8,33 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from dataclasses import dataclass
-from typing import Final
 
 from appliance.daemon.assembly import Serving
 from appliance.daemon.lifecycle import Life
+from appliance.daemon.standby_notes import retry_notes, standby_notes
 from appliance.daemon.standing_by import stand_by, standby_status
 from appliance.errors import Fatal
 from appliance.host.start_timeout import more_time
 from appliance.model import Role
-from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.node.status.status import Problem, with_problems
-from appliance.notify.sender import webhook_sender
 from appliance.state import StateMachine
 from appliance.storage.directory import DataDirectory
-from appliance.times.clock import Clock, system_clock
 
 log = logging.getLogger(__name__)
-
-RETRY_EVERY_S: Final = 1.0
-"""How often a note that waits is offered to its target's queue, which has its own retry delay."""
-
-
-@dataclass(slots=True)
-class _Targets:
-    state: StateMachine
-    clock: Clock
 
 
 def _problem_text(name: str, reason: str) -> str:
@@ -58,11 +45,10 @@ async def stand_by_diverged(life: Life, serving: Serving) -> None:
         standby_status(life, Role.QUARANTINED, text), [Problem("diverged", text, stops_writes=True)]
     )
     with more_time(life.notifier, "reading the alarm targets"):
-        targets = _Targets(_state_of(serving.directory), system_clock)
-    addresses = [member.peer_address for member in serving.directory.identity.members]
-    notes = DirectNotes(targets, webhook_sender(asyncio.get_running_loop(), lambda: addresses, None))
+        state = _state_of(serving.directory)
+    notes = standby_notes(serving.directory.identity, state)
     notes.tell(f"Node {name} has {text}.", is_problem=True)
-    retrying = asyncio.create_task(_retry(notes))
+    retrying = asyncio.create_task(retry_notes(notes))
     try:
         await stand_by(life, serving.config, status)
     finally:
@@ -76,9 +62,3 @@ def _state_of(directory: DataDirectory) -> StateMachine:
     except Fatal as error:
         log.error("the alarm targets cannot be told: %s", error)
         return StateMachine()
-
-
-async def _retry(notes: DirectNotes) -> None:
-    while notes.is_waiting:
-        await asyncio.sleep(RETRY_EVERY_S)
-        notes.cycle()

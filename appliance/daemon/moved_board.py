@@ -16,15 +16,14 @@ from typing import Final
 from appliance.daemon.assembly import Serving
 from appliance.daemon.joining import read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent
+from appliance.daemon.standby_notes import retry_notes, standby_notes
 from appliance.errors import ConditionFailed, CorruptData, DataDirectoryRefused, WrittenByNewer
-from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.alarms.node_problems import TELL_AFTER_NS
 from appliance.node.recovery.force_new_cluster import Holding, examine_moved
 from appliance.node.recovery.moved_member import MovedMember, Step, Verdict
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.node.status.report import REUSE
 from appliance.node.status.status import CONFIRM
-from appliance.notify.sender import webhook_sender
 from appliance.peers.roll_call import call_members
 from appliance.state import StateMachine
 from appliance.storage.directory import salvage_advice
@@ -35,7 +34,7 @@ log = logging.getLogger(__name__)
 
 CALL_EVERY_S: Final = 1.0
 ALL_CLEAR_ROUNDS: Final = 600
-"""The number of times, CALL_EVERY_S apart, that the end of the wait is offered to a target that fails."""
+"""The number of times that the end of the wait is offered to a target that fails."""
 
 _RECOVER: Final = (
     "`sudo raftberry recover` on the node with the highest last index goes on without the others"
@@ -99,9 +98,7 @@ class MovedBoard:
         self.has_shared_name = False
         """Whether the cluster's name leads here, so that the owner's phone shows the advice."""
 
-        members = serving.directory.identity.members
-        sender = webhook_sender(asyncio.get_running_loop(), lambda: [m.peer_address for m in members], None)
-        self._notes = DirectNotes(self, sender)
+        self._notes = standby_notes(serving.directory.identity, self.state)
         self._tell_ns: int | None = self.clock.monotonic_ns() + TELL_AFTER_NS
         self._is_call_wanted = asyncio.Event()
         self._listeners: list[asyncio.Future[str]] = []
@@ -189,11 +186,7 @@ class MovedBoard:
 
     async def finish_notes(self) -> None:
         """Retry the notes that wait. It runs beside the next phase, so that no target delays the node."""
-        for _ in range(ALL_CLEAR_ROUNDS):
-            if not self._notes.is_waiting:
-                return
-            await asyncio.sleep(CALL_EVERY_S)
-            self._notes.cycle()
+        await retry_notes(self._notes, rounds_max=ALL_CLEAR_ROUNDS)
 
     def _stay_out(self) -> None:
         """Record the advice for good. The next phase accepts none of the card's logins."""

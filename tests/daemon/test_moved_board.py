@@ -11,7 +11,7 @@ from typing import cast
 import pytest
 
 from appliance.config.load import load
-from appliance.daemon import moved_board
+from appliance.daemon import moved_board, standby_notes
 from appliance.daemon.assembly import Serving
 from appliance.model import ClusterId, Member, MemberId
 from appliance.node.alarms import notification_queue
@@ -47,9 +47,10 @@ def wait_in_board(
             stopped.set()
         return answers
 
-    monkeypatch.setattr(moved_board, "webhook_sender", lambda *_: SimpleNamespace(send=send))
+    monkeypatch.setattr(standby_notes, "webhook_sender", lambda *_: SimpleNamespace(send=send))
     monkeypatch.setattr(moved_board, "call_members", call)
     monkeypatch.setattr(moved_board, "CALL_EVERY_S", 0)
+    monkeypatch.setattr(standby_notes, "RETRY_EVERY_S", 0)
     config = load(path=None, environment={}, flags={"storage.data": str(data), "node.name": "pi-2"})
 
     async def wait(directory: DataDirectory) -> moved_board.MovedBoard:
@@ -140,7 +141,7 @@ def test_a_card_that_votes_again_tells_the_targets_that_heard_of_its_wait(
     # The target is not free at once, so the note outlasts the phase.
     monkeypatch.setattr(notification_queue, "NEXT_AFTER_NS", 10**15)
     board, notes = wait_in_board(tmp_path, monkeypatch, [], resume)
-    monkeypatch.setattr(board, "clock", SimpleNamespace(monotonic_ns=lambda: 1 << 62))
+    monkeypatch.setattr(board._notes, "_clock", SimpleNamespace(monotonic_ns=lambda: 1 << 62))
     asyncio.run(board.finish_notes())
     assert notes[count:] == ["Node pi-2 votes again, in its new board."] * count
 

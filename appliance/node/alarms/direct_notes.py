@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Protocol
 
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.node.alarms.notification_queue import TargetQueue
-from appliance.state import StateMachine
+from appliance.state.alarms.rules import Target
 from appliance.times.clock import Clock
 
 
@@ -24,21 +23,17 @@ class _Listener:
     """True if `waiting` ends a problem. Whether the target knows of it is clear when no request runs."""
 
 
-class TargetSource(Protocol):
-    """A node, or a card that waits in another board: it knows the targets."""
-
-    state: StateMachine
-    clock: Clock
-
-
 class DirectNotes:
     """The notes about one subject, which a node sends by itself. A new note replaces the one that still waits.
 
     A target hears of the end of a problem only if it heard of its beginning. A restart forgets the notes.
     """
 
-    def __init__(self, node: TargetSource, sender: NotificationSender) -> None:
-        self._node = node
+    def __init__(
+        self, targets: Callable[[], Mapping[str, Target]], clock: Clock, sender: NotificationSender
+    ) -> None:
+        self._targets = targets
+        self._clock = clock
         self._sender = sender
         self._listeners: dict[str, _Listener] = {}
 
@@ -49,7 +44,7 @@ class DirectNotes:
 
         A service that waits for heartbeats is left out: it would take the note for one.
         """
-        for name, target in self._node.state.alarms.targets.items():
+        for name, target in self._targets().items():
             is_heartbeat_service = target.heartbeat_ns and target.kind == "json"
             is_wanted = to_all or target.wants_node_problems
             if is_wanted and not is_heartbeat_service and name not in except_for:
@@ -61,7 +56,7 @@ class DirectNotes:
     def end(self, text: str) -> None:
         """Tell the end of a problem to the targets that know of it."""
         for name, listener in self._listeners.items():
-            target = self._node.state.alarms.targets.get(name)
+            target = self._targets().get(name)
             listener.waiting = None if target is None else Message(target, note=text)
             listener.is_ending = True
         self.cycle()
@@ -75,17 +70,17 @@ class DirectNotes:
         """Send the notes that wait, also those that failed before."""
         for name, listener in self._listeners.items():
             message = listener.waiting
-            if message is None or not listener.queue.is_free(self._node.clock.monotonic_ns(), message):
+            if message is None or not listener.queue.is_free(self._clock.monotonic_ns(), message):
                 continue
             is_needless = listener.is_ending and not listener.is_told
-            if is_needless or self._node.state.alarms.targets.get(name) != message.target:
+            if is_needless or self._targets().get(name) != message.target:
                 listener.waiting = None
                 continue
             listener.queue.begin(message)
             self._sender.send(message, lambda: True, partial(self._sent, listener, message))
 
     def _sent(self, listener: _Listener, message: Message, delivery: Delivery) -> None:
-        listener.queue.ended(delivery, self._node.clock.monotonic_ns())
+        listener.queue.ended(delivery, self._clock.monotonic_ns())
         if delivery.verdict is DeliveryVerdict.SENT:
             listener.is_told = message.is_problem
             if listener.waiting is message:

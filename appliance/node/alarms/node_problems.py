@@ -8,6 +8,7 @@ target wants to be told. Loop thread only.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from appliance import features
@@ -60,12 +61,13 @@ class NodeProblems:
         self._copies = copies
         self._superseding = superseding
         self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
-        self._own = DirectNotes(node, sender)
-        self.notifier = ProblemNotifier(node, sender, is_leading)
-        self._rebuilds = DirectNotes(node, sender)
-        self._splits = DirectNotes(node, sender)
+        new_notes = partial(DirectNotes, lambda: node.state.alarms.targets, node.clock, sender)
+        self._own = new_notes()
+        self.notifier = ProblemNotifier(node, new_notes, is_leading)
+        self._rebuilds = new_notes()
+        self._splits = new_notes()
         self._is_split_told = False
-        self._returns = DirectNotes(node, sender)
+        self._returns = new_notes()
         self._returns_told: set[str] = set()
         self._looked_ns = node.clock.monotonic_ns()
         self._leading_since_ns = self._looked_ns

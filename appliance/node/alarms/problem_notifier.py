@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from appliance.node.alarms.direct_notes import DirectNotes
-from appliance.node.alarms.interfaces import NotificationSender
 from appliance.node.parts import NodeParts
 from appliance.node.status.status import Problem
 from appliance.state.alarms.rules import Target
@@ -70,9 +69,11 @@ class _Occurrence:
 
 
 class ProblemNotifier:
-    def __init__(self, node: NodeParts, sender: NotificationSender, is_leading: Callable[[], bool]) -> None:
+    def __init__(
+        self, node: NodeParts, new_notes: Callable[[], DirectNotes], is_leading: Callable[[], bool]
+    ) -> None:
         self._node = node
-        self._sender = sender
+        self._new_notes = new_notes
         self._is_leading = is_leading
         self._polled_ns = node.clock.monotonic_ns()
         self._occurrences: dict[str, _Occurrence] = {}
@@ -107,7 +108,7 @@ class ProblemNotifier:
     def _notify(self, code: str, text: str, now_ns: int) -> None:
         occurrence = self._occurrences.get(code)
         if occurrence is None or occurrence.has_ended:
-            notes = occurrence.notes if occurrence else DirectNotes(self._node, self._sender)
+            notes = occurrence.notes if occurrence else self._new_notes()
             occurrence = self._occurrences[code] = _Occurrence(notes, now_ns, now_ns)
         occurrence.last_seen_ns = now_ns
         if now_ns - occurrence.first_seen_ns >= NOTIFY_RULES[code].after_ns:
