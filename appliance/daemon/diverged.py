@@ -16,6 +16,7 @@ from appliance.daemon.standing_by import stand_by, standby_status
 from appliance.errors import Fatal
 from appliance.host.start_timeout import more_time
 from appliance.model import Role
+from appliance.node.advice import save_advice
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.node.status.status import Problem, with_problems
 from appliance.state import StateMachine
@@ -28,8 +29,8 @@ def _problem_text(name: str, reason: str) -> str:
     """Return the problem's text: what was seen, how to save the readings, and how to go on."""
     return (
         f"diverged: {reason}. {name} may hold readings that no other node has, so it keeps its data, does not vote, "
-        "and is not rebuilt. Save them here with `sudo raftberry backup --local FILE`. `sudo raftberry import FILE` "
-        "on a member adds what the cluster lacks; if the others have no majority, first `sudo raftberry recover` on "
+        f"and is not rebuilt. Save them: {save_advice()}. "
+        "If the others have no majority, the import needs `sudo raftberry recover` on "
         f"one of them. Then `sudo raftberry invite --replace {name}` there (without --replace if it is no member "
         "there), and here the line that it prints with --discard-data (a plaintext cluster: another, empty data "
         "directory)"

@@ -31,6 +31,7 @@ from appliance.ingest.wired.carried import holds_only_wired
 from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.model import ClusterId, MemberId, hex_id
 from appliance.node.access.tokens import Secret, parse_invite
+from appliance.node.advice import data_option, salvage_advice, save_advice
 from appliance.node.membership.hints import Hints
 from appliance.node.recovery.moved_card import adopt_if_alone
 from appliance.node.status.report import REUSE
@@ -38,7 +39,7 @@ from appliance.node.status.status import Problem
 from appliance.security.keyring import Keyring
 from appliance.security.proof import invite_public_key, make_request
 from appliance.state import StateMachine
-from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name, salvage_advice
+from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -52,8 +53,8 @@ HOST_TIMEOUT_S: Final = 3.0
 BOARD_CHANGE_SHOWN_NS: Final = 3_600 * SECOND_NS
 BOARD_CHANGED: Final = (
     "the board changed: this node goes on with the readings of its card, under a new cluster id; if the card is a "
-    "clone and its original still runs, save the new readings of one with `sudo raftberry backup FILE`, add them to "
-    "the other with `sudo raftberry import FILE`, and then stop the first"
+    "clone and its original still runs, bring their new readings together: "
+    f"{save_advice('on one', 'on the other', option='')}. Then stop the first"
 )
 
 _SAVE_FIRST: Final = (
@@ -201,8 +202,8 @@ class Life:
             folder = shlex.quote(str(folders[0]))
             return (
                 f"it waits for you, because a rebuild would set its data aside, and {folder} holds such data already. "
-                f"If the cluster may lack some of those readings, `sudo raftberry backup --data {folder} FILE` here "
-                f"and `sudo raftberry import FILE` on a member add them. After `sudo rm -r {folder}` it is rebuilt"
+                f"If the cluster may lack some of those readings, type {save_advice(option=data_option(folders[0]))}. "
+                f"After `sudo rm -r {folder}` it is rebuilt"
             )
         return (
             f"its peers rebuild it by themselves, from {delay_ns / 1e9:g} s on and once they have a majority"
@@ -440,8 +441,7 @@ class Life:
 def _kept(folder: Path) -> str:
     return (
         f"the data that this node had before its join stays in {folder}. If the cluster may lack some of those "
-        f"readings, `sudo raftberry backup --data {folder} FILE` and `sudo raftberry import FILE` add them. Then "
-        "delete that folder, to free its space"
+        f"readings, type {save_advice(option=data_option(folder))}. Then delete that folder, to free its space"
     )
 
 

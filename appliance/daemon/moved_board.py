@@ -18,6 +18,7 @@ from appliance.daemon.joining import read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent
 from appliance.daemon.standby_notes import retry_notes, standby_notes
 from appliance.errors import ConditionFailed, CorruptData, DataDirectoryRefused, WrittenByNewer
+from appliance.node.advice import salvage_advice
 from appliance.node.alarms.node_problems import TELL_AFTER_NS
 from appliance.node.recovery.force_new_cluster import Holding, examine_moved
 from appliance.node.recovery.moved_member import MovedMember, Step, Verdict
@@ -26,7 +27,6 @@ from appliance.node.status.report import REUSE
 from appliance.node.status.status import CONFIRM
 from appliance.peers.roll_call import call_members
 from appliance.state import StateMachine
-from appliance.storage.directory import salvage_advice
 from appliance.times.clock import Clock, system_clock
 from appliance.times.nanoseconds import SECOND_NS
 

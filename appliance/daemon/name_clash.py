@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.host.shared_name import Rival
+from appliance.node.advice import save_advice
 from appliance.node.status.status import Problem
 
 LISTEN_S: Final = 1.0
@@ -81,8 +82,8 @@ class NameClash:
         # Neither cluster knows which one the owner wants. After a takeover, the older one is the stale one.
         text = (
             f"name: another cluster, at {addresses}, also wants {self._name}.local; {outcome}. To keep both, give one "
-            "another node.shared_name. To keep one, first save the readings of the other with `sudo raftberry backup "
-            "FILE`, and add them with `sudo raftberry import FILE`. Then its machine may join"
+            "another node.shared_name. To keep one, first save the readings of the other: "
+            f"{save_advice('there', 'on the one that stays', option='')}. Then the other's machine may join"
         )
         return [Problem("name_clash", text)]
 

@@ -27,6 +27,7 @@ from appliance.daemon.joining import Intent, forget_intent, write_intent
 from appliance.daemon.peer_search import searching
 from appliance.errors import Fatal
 from appliance.model import ClusterId, Member, MemberId, hex_id
+from appliance.node.advice import save_advice
 from appliance.node.membership.hints import Hints
 from appliance.node.membership.search import PeerSearch
 from appliance.peers.credentials import PeerCredentials
@@ -76,7 +77,7 @@ def by_hand(name: str) -> str:
     return (
         f"on another member `sudo raftberry members remove {name}` and `sudo raftberry invite`, "
         "and here the line that it prints with --discard-data. If this node may have readings that the others "
-        "lack, first save them with `sudo raftberry backup --local FILE`, for `sudo raftberry import FILE`"
+        f"lack, first save them: {save_advice()}"
     )
 
 

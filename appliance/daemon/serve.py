@@ -61,6 +61,7 @@ from appliance.host.notify import from_environment as notifier_from_environment
 from appliance.host.start_timeout import more_time
 from appliance.model import Role, hex_id
 from appliance.node.access.access import Access
+from appliance.node.advice import salvage_advice
 from appliance.node.failpoints import Failpoints
 from appliance.node.membership.search import PeerSearch
 from appliance.node.options import NodeOptions
@@ -71,7 +72,7 @@ from appliance.peers.founding import Founder, FoundingDesk, decide_founding
 from appliance.peers.founding_exchange import found_cluster
 from appliance.peers.server import PeerServer
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import DataDirectory, salvage_advice
+from appliance.storage.directory import DataDirectory
 from appliance.times.clock import system_clock, system_random
 from appliance.web.devices_port import open_devices
 from appliance.web.process_info import ProcessInfo

@@ -35,13 +35,13 @@ from appliance.host.machine_id import machine_id
 from appliance.host.start_timeout import more_time
 from appliance.model import Role, hex_id
 from appliance.node.access.access import Access
+from appliance.node.advice import salvage_advice
 from appliance.node.membership.hints import Hints
 from appliance.node.membership.search import PeerSearch
 from appliance.node.standby import StandbyNode
 from appliance.node.status.report import REJOIN
 from appliance.node.status.status import NodeStatus, Problem, with_problems
 from appliance.state import StateMachine
-from appliance.storage.directory import salvage_advice
 from appliance.times.clock import system_clock
 from appliance.web.process_info import ProcessInfo
 

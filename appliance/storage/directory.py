@@ -23,7 +23,6 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -343,13 +342,6 @@ def discarded_folders(path: Path) -> list[Path]:
 def mark_diverged(path: Path, reason: str) -> None:
     """Store the reason durably: the cluster's log moves on, and may not show the contradiction again."""
     write_file(path / DIVERGED_FILE, f"{reason}\n".encode())
-
-
-def salvage_advice(path: Path) -> str:
-    """Return the clause by which a message about damage names the way to the readings."""
-    return (
-        f"`sudo raftberry backup --data {shlex.quote(str(path))} --salvage FILE` saves all that can be read"
-    )
 
 
 def stored_name(path: Path) -> str:

@@ -21,6 +21,7 @@ from appliance.daemon.joining import read_intent
 from appliance.errors import ConditionFailed, PermissionDenied, RaftberryError
 from appliance.host.machine_id import machine_id
 from appliance.model import hex_id
+from appliance.node.advice import save_advice
 from appliance.node.recovery.force_new_cluster import Holding, examine
 from appliance.node.recovery.force_new_cluster import force_new_cluster as found_anew
 from appliance.node.recovery.restoring import opened_for_its_owner
@@ -125,8 +126,7 @@ def recover(
     note(
         f"{first}; the other machines join again: `sudo raftberry invite` here (with --copy for a "
         "second and last machine), and there the line that it prints with --discard-data. They give up their "
-        "readings by that, so first save there what this node may lack: `sudo raftberry backup --local FILE`. "
-        "`sudo raftberry import FILE` adds it to this cluster"
+        f"readings by that, so first save what this node may lack: {save_advice('there', 'here')}"
     )
     return EXIT_OK
 

@@ -16,6 +16,7 @@ from typing import Final
 
 from appliance.limits import MEMBERS_MAX, OUTLIVED_AFTER_NS
 from appliance.model import ClusterId, MemberId, ReturnedMember, hex_id
+from appliance.node.advice import save_advice
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.parts import NodeParts
@@ -33,8 +34,8 @@ RETURNED_SHOWN_NS: Final = RETURNED_SHOWN_DAYS * 86_400_000_000_000
 """The time for which an old member with more entries is reported, if it does not join anew."""
 
 _END_ONE: Final = (
-    "keep one of them: `sudo raftberry backup FILE` on the other and `sudo raftberry import FILE` on the one that "
-    "stays bring the readings together. Only then stop the other's nodes, or let them join anew"
+    f"keep one of them: {save_advice('on the other', 'on the one that stays', option='')} "
+    "bring the readings together. Only then stop the other's nodes, or let them join anew"
 )
 
 
@@ -104,8 +105,8 @@ class Superseding:
         return {
             one.name: (
                 f"{one.name} is back, and may hold readings that this cluster lacks: it went on after the last entry "
-                f"that reached {self._node.me.name}. Before it joins anew, type there `sudo raftberry backup "
-                "--local FILE`. Then `sudo raftberry import FILE` on a member adds what is missing. This problem ends "
+                f"that reached {self._node.me.name}. Before it joins anew, type {save_advice('there')}. "
+                "This problem ends "
                 f"with the join, or by itself after {RETURNED_SHOWN_DAYS} days; the import does not end it"
             )
             for one in self._waiting()

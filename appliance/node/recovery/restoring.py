@@ -19,6 +19,7 @@ from pathlib import Path
 
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt
 from appliance.model import ClusterId, Member, MemberId, Position
+from appliance.node.advice import salvage_advice
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.spooled import RestoredSpool
 from appliance.state import StateMachine
@@ -29,7 +30,7 @@ from appliance.state.configuration import CONFIGURATION_KEY, encode_record, foun
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
 from appliance.state.settings.table import LAST_BACKUP_KEY
-from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others, salvage_advice
+from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.store import Record
 from appliance.tsdb.format.ids import encode_id

@@ -12,6 +12,7 @@ from typing import Final
 
 from appliance import features
 from appliance.model import MemberId
+from appliance.node.advice import save_advice
 from appliance.node.parts import NodeParts
 from appliance.node.serving.claims import CLAIM_EVERY_NS, SILENCE_NS, Claim, best_holder
 from appliance.node.serving.duty import Duty
@@ -162,7 +163,7 @@ class ServingKeeper:
             return (
                 f"address: this card comes from another board, and leaves {self.address} to the machine "
                 f"({lease.rival}) that answers for it. If that is its original, each may have readings that the other "
-                "lacks: type here `sudo raftberry backup --local FILE`, there `sudo raftberry import FILE`, and then "
+                f"lacks: type {save_advice('here', 'there')}. Then "
                 "switch this one off. Otherwise give that machine another address"
             )
         if self.has_conflict:

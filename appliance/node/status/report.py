@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
 
 from appliance.model import MemberId, Role, hex_id
+from appliance.node.advice import save_advice
 from appliance.node.clocks.problems import clock_problems
 from appliance.node.core import NodeCore
 from appliance.node.reads.watches import Watches
@@ -22,10 +23,7 @@ REJOIN = (
     "to use this machine again, `sudo raftberry invite` on a member, and here the line that it prints with "
     "--discard-data (a plaintext cluster: another, empty data directory). That gives up the readings here"
 )
-REUSE = (
-    f"{REJOIN}, so first save those that no member has: `sudo raftberry backup --local FILE` here, and "
-    "`sudo raftberry import FILE` on a member"
-)
+REUSE = f"{REJOIN}, so first save those that no member has: {save_advice()}"
 
 _EITHER_STOPS = "two voters are worse than one: if either stops, the cluster stores nothing"
 

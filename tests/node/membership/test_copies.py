@@ -109,7 +109,10 @@ def test_an_old_member_with_entries_beyond_the_recovery_is_told_once(home: Clust
         assert copy.check_hello(hello) is not None
         home.run_for(2 * SECOND_MS)
     assert list(copy.superseding.left_behind()) == ["n1"] * lacking
-    assert all("there `sudo raftberry backup" in text for text in copy.superseding.left_behind().values())
+    assert all(
+        "`sudo raftberry backup --local FILE` there" in text
+        for text in copy.superseding.left_behind().values()
+    )
     assert [text.partition(",")[0] for text, _ in told(home)] == ["Node n1 is back"] * lacking
 
 

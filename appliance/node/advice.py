@@ -1,0 +1,25 @@
+"""The clauses by which messages name the commands that save readings, so that all name the same ones."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+
+def save_advice(backup_on: str = "here", import_on: str = "on a member", *, option: str = "--local") -> str:
+    """Return the two commands that carry readings into a cluster, each with the place to type it.
+
+    option: what to back up. The default is one node's own data, which needs no majority. Empty: its whole cluster.
+    """
+    backup = " ".join(filter(None, ("sudo raftberry backup", option, "FILE")))
+    return f"`{backup}` {backup_on}, and `sudo raftberry import FILE` {import_on}"
+
+
+def data_option(path: Path) -> str:
+    """Return the option of `backup` that reads this directory."""
+    return f"--data {shlex.quote(str(path))}"
+
+
+def salvage_advice(path: Path) -> str:
+    """Return the clause by which a message about damage names the way to the readings."""
+    return f"`sudo raftberry backup {data_option(path)} --salvage FILE` saves all that can be read"
