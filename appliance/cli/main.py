@@ -115,6 +115,9 @@ COMMANDS: Final = {
     "version": ("appliance.cli.machine.version:version", "Show the version."),
 }
 
+HIDDEN_COMMANDS: Final = {"check-host-backup": "appliance.cli.cluster.backup:check_host_backup"}
+"""Commands that only our own scripts type."""
+
 EPILOG: Final = """\b
 Exit status: 0 ok, 1 error, 2 usage, 3 no quorum or no node reachable, 4 not found, 5 conflict.
 Nodes are named with --endpoint HOST:PORT (repeatable) or RAFTBERRY_ENDPOINTS=HOST:PORT,HOST:PORT.
@@ -128,9 +131,10 @@ class LazyGroup(click.Group):
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in COMMANDS:
+        location = COMMANDS[cmd_name][0] if cmd_name in COMMANDS else HIDDEN_COMMANDS.get(cmd_name)
+        if location is None:
             return None
-        module_name, _, attribute = COMMANDS[cmd_name][0].partition(":")
+        module_name, _, attribute = location.partition(":")
         # Imported modules are never garbage. Collecting during the import would cost 5% of a node's start, and each
         # of three later passes over them another 5%.
         gc.disable()

@@ -81,8 +81,8 @@ class _Received:
     is_flag=True,
     help="With --data: save all that can be read in a damaged directory, and say what may be missing.",
 )
-# The script of a container's host writes FILE itself. It has the bytes sent, and then gives them back for the check.
-@click.option("--for-host", type=click.Choice(["send", "check"]), hidden=True)
+# The script of a container's host writes FILE itself. It has the bytes sent, and gives them to `check-host-backup`.
+@click.option("--for-host", is_flag=True, hidden=True)
 @connection_options
 @output_option
 def backup_command(
@@ -90,7 +90,7 @@ def backup_command(
     local: bool,
     data: Path | None,
     salvage: bool,
-    for_host: str | None,
+    for_host: bool,
     endpoints: tuple[str, ...],
     timeout: Duration,
     output: str,
@@ -106,32 +106,44 @@ def backup_command(
     """
     consistency = reading_pb2.CONSISTENCY_LOCAL if local else reading_pb2.CONSISTENCY_LINEARIZABLE
     request = maintenance_pb2.BackupRequest(consistency=consistency, with_spool=True)
-    if for_host == "check":
-        source = _of_standard_input()
-    elif salvage:
+    if salvage:
         source = salvaged(data, None if for_host else file)
     else:
         source = _of_directory(data) if data else _of_node(endpoints, timeout, request)
-    with closing(source), _destination(file, for_host) as kept:
-        received = _Received(source, kept)
-        reader = BackupReader(received)
-        tables = Counter(table for table, _, _ in reader.records())
-    if for_host == "send":
+    if for_host:
+        _copy_checked(source, nullcontext(sys.stdout.buffer))
         return
-    if not for_host and _ends_with_container(file):
+    reader, tables, size_bytes = _copy_checked(source, whole_file(file, is_secret=True))
+    if _ends_with_container(file):
         note(
             f"warning: {click.format_filename(file)} is in the container or its volume, and is deleted with them. "
             "Copy it to the host with `docker cp`"
         )
     elif not data:
         _record(endpoints, timeout, reader)
-    _print_checked(reader, tables, output, file=click.format_filename(file), size_bytes=received.size_bytes)
+    _print_checked(reader, tables, output, file=click.format_filename(file), size_bytes=size_bytes)
 
 
-def _destination(file: Path, for_host: str | None) -> AbstractContextManager[IO[bytes]]:
-    if for_host == "send":
-        return nullcontext(sys.stdout.buffer)
-    return whole_file(Path(os.devnull) if for_host else file, is_secret=True)
+@click.command("check-host-backup", hidden=True, params=backup_command.params)
+def check_host_backup(
+    file: Path, data: Path | None, endpoints: tuple[str, ...], timeout: Duration, output: str, **_: bool
+) -> None:
+    """Check and record the FILE that a container's host has written, from standard input. Takes backup's options."""
+    reader, tables, size_bytes = _copy_checked(_of_standard_input(), whole_file(Path(os.devnull)))
+    if not data:
+        _record(endpoints, timeout, reader)
+    _print_checked(reader, tables, output, file=click.format_filename(file), size_bytes=size_bytes)
+
+
+def _copy_checked(
+    source: Generator[bytes, None, None], destination: AbstractContextManager[IO[bytes]]
+) -> tuple[BackupReader, Counter[str], int]:
+    """Copy a backup and read it to its end. Return its reader, the number of records by table, and its size."""
+    with closing(source), destination as kept:
+        received = _Received(source, kept)
+        reader = BackupReader(received)
+        tables = Counter(table for table, _, _ in reader.records())
+    return reader, tables, received.size_bytes
 
 
 def _ends_with_container(file: Path) -> bool:
