@@ -43,9 +43,11 @@ def count_dropped_of_one(
 def read_policies(connection: Connection) -> PolicyTable:
     """Return the policies of the cluster. Their zones have names only, which is enough to match series."""
     policies = PolicyTable()
-    for one in connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest()).policies:
-        if one.time_zone:
-            policies.set_zone(ZoneOffsets(one.time_zone))
+    response = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest())
+    # An older node names only the zones of its policies.
+    for zone in {*response.time_zones, *(one.time_zone for one in response.policies if one.time_zone)}:
+        policies.set_zone(ZoneOffsets(zone))
+    for one in response.policies:
         roll_ups = tuple(RollUp(_width(each, one.time_zone), each.keep_nano) for each in one.roll_ups)
         policies.set(Policy(one.sensor, one.metric, one.keep_nano, roll_ups))
     return policies

@@ -56,6 +56,7 @@ from appliance.state import OperationResult, StateMachine
 from appliance.state.alarms.rules import Target
 from appliance.state.membership import Change, UpdateMember
 from appliance.state.operations import verify_state
+from appliance.state.retention.policies import PolicyTable
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
@@ -469,8 +470,8 @@ class Node:
         self._core.heartbeats.announce(target, partial(settle, future))
         return await future
 
-    def retention_lag(self) -> str:
-        return lag_problem(self._core)
+    def retention_lag(self, policies: PolicyTable) -> str:
+        return lag_problem(self._core, policies)
 
     def commit_busy_ns(self) -> int:
         """Return the time that the running commit has taken, for the watchdog. 0 if none is running."""

@@ -30,6 +30,7 @@ from appliance.node.writes.senders import Connection
 from appliance.state import OperationResult, StateMachine
 from appliance.state.alarms.rules import Target
 from appliance.state.membership import Change
+from appliance.state.retention.policies import PolicyTable
 from appliance.storage.store import StoreReader
 from appliance.times.clock import system_clock
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
@@ -79,7 +80,7 @@ class StandbyNode:
     def has_quorum(self) -> bool:
         return False
 
-    def retention_lag(self) -> str:
+    def retention_lag(self, policies: PolicyTable) -> str:
         return ""
 
     def wall_ns(self) -> int:

@@ -336,6 +336,21 @@ def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
         expect(part(page, "Keeping readings")).not_to_contain_text("cistern/level")
 
 
+def test_settings_says_that_a_longer_pattern_keeps_its_series(tour):
+    write_hourly(tour, "icebox", "coldness", {0: 1})
+    tour.command("policy", "set", "*/coldness", "--keep", "100y")
+    with tour.owner_page("#/settings", "phone") as page:
+        press(page, "Add a rule")
+        page.get_by_label("Sensors").fill("icebox")
+        press(page, "Continue")
+        expect(page.get_by_role("dialog")).to_contain_text(
+            "1 series will follow the rule for */coldness instead (kept for 100 years)"
+        )
+        expect(page.get_by_role("dialog")).not_to_contain_text("display names")
+        tour.shoot(page, "overruled-rule-phone")
+    tour.command("policy", "delete", "*/coldness")
+
+
 def test_cluster_shows_the_node_and_its_graphs(tour):
     with tour.owner_page("#/cluster") as page:
         expect(page.locator("li.node .pill.lead")).to_have_count(1)

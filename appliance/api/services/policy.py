@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from contextlib import aclosing
 from itertools import product
 
@@ -19,7 +20,14 @@ from appliance.names.spelling import spellings
 from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode
 from appliance.state.retention.clock import confirm_time
-from appliance.state.retention.policies import Policy, RollUp, check_policy, delete_policy, set_policy
+from appliance.state.retention.policies import (
+    Policy,
+    PolicyTable,
+    RollUp,
+    check_policy,
+    delete_policy,
+    set_policy,
+)
 from appliance.state.retention.policy_forecast import PolicyForecast
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import format_time
@@ -28,6 +36,7 @@ from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from raftberry.v1 import policy_pb2, reading_pb2
 
 Lost = policy_pb2.GetPolicyForecastResponse.Lost
+OtherPolicy = policy_pb2.GetPolicyForecastResponse.OtherPolicy
 
 
 class PolicyService(Service):
@@ -78,6 +87,9 @@ class PolicyService(Service):
             lost=await self._count_lost(forecast, context),
             ended_roll_ups=[_roll_up_message(RollUp(width, 0)) for width in forecast.ended_widths],
             successors=map(_message, forecast.successors),
+            overruling=_other_policies(forecast.overruling),
+            displaced=_other_policies(forecast.displaced),
+            is_held=not request.confirms_time and bool(self._node.retention_lag(forecast.policies)),
             time_unix_nano=now_ns,
             is_time_synchronized=isinstance(self._node, Node) and self._node.cluster_clock.is_synchronized,
         )
@@ -93,7 +105,8 @@ class PolicyService(Service):
             policies=[_message(policy) for _, policy in sorted(state.retention.policies.policies.items())],
             index=position.index,
             term=position.term,
-            held=self._node.retention_lag(),
+            held=self._node.retention_lag(state.retention.policies),
+            time_zones=sorted(state.retention.policies.zones.offsets),
         )
 
     async def DeletePolicy(
@@ -144,12 +157,12 @@ class PolicyService(Service):
         try:
             async with asyncio.timeout((deadline_ns(context) - time.monotonic_ns()) / 2 / SECOND_NS):
                 for before, losing in forecast.losing.items():
-                    await self._count_before(before, losing, lost)
+                    await self._count_before(before, losing, forecast.policies, lost)
         except (TimeoutError, Overloaded):
             return None
         return lost
 
-    async def _count_before(self, before: int, losing: set[Names], lost: Lost) -> None:
+    async def _count_before(self, before: int, losing: set[Names], policies: PolicyTable, lost: Lost) -> None:
         spec = QuerySpec(
             "*",
             "*",
@@ -161,7 +174,7 @@ class PolicyService(Service):
         async with aclosing(await self._node.query(spec.raw())) as result:
             async for chunks in result:
                 for chunk in chunks:
-                    if self._node.state.retention.policies.rolled_from(chunk.metric)[1]:
+                    if policies.rolled_from(chunk.metric)[1]:
                         lost.roll_up_value_count += int(chunk.values.sum())
                     else:
                         lost.reading_count += int(chunk.values.sum())
@@ -206,6 +219,12 @@ def _message(policy: Policy) -> policy_pb2.Policy:
         roll_ups=map(_roll_up_message, policy.roll_ups),
         time_zone=_zone_name(policy),
     )
+
+
+def _other_policies(series_counts: Counter[Policy]) -> list[OtherPolicy]:
+    return [
+        OtherPolicy(policy=_message(one), series_count=count) for one, count in series_counts.most_common()
+    ]
 
 
 def _roll_up_message(one: RollUp) -> policy_pb2.RollUp:

@@ -65,8 +65,9 @@ class RollUpType(click.ParamType[policy_pb2.RollUp]):
 def policy() -> None:
     """Set how long readings and their roll-ups are kept.
 
-    A policy applies to the series that match its glob SENSOR/METRIC. If several match, the longest glob wins. The last
-    slash ends the sensor, so 'barn/east/*' is the sensor barn/east with all its metrics.
+    A policy applies to the series that match its glob SENSOR/METRIC. If several match, the longest glob wins, and
+    of equally long ones the first in `policy list`. The last slash ends the sensor, so 'barn/east/*' is the sensor
+    barn/east with all its metrics.
 
     \b
     Example: raftberry policy set 'greenhouse/*' --keep 90d --rollup 1m:2y

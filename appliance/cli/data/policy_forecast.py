@@ -54,6 +54,16 @@ def note_forecast(found: GetPolicyForecastResponse) -> bool:
     """Print the warnings of a forecast, and return whether readings would go."""
     for one in found.successors:
         note(f"series then follow {describe(one)}")
+    for other in found.overruling:
+        note(
+            f"warning: {other.series_count} series follow {describe(other.policy)}, instead of this one: the longest "
+            "glob wins, and of equally long ones the first in `policy list`"
+        )
+    for other in found.displaced:
+        note(
+            f"warning: it takes {other.series_count} series over from {describe(other.policy)}; their history will "
+            "go sooner"
+        )
     for ended in found.ended_roll_ups:
         note(
             f"warning: the roll-up of {_spell_width(ended)} ends: its stored windows stay, but newer readings get "
@@ -76,6 +86,11 @@ def note_forecast(found: GetPolicyForecastResponse) -> bool:
         note(
             f"warning: {lost} of {found.losing_series_count} series will be deleted, back to "
             f"{format_time(found.oldest_lost_unix_nano)}; only a backup brings them back"
+        )
+    if lost and found.is_held:
+        note(
+            "retention is held, so they may stay longer: this goes by the cluster's date, "
+            f"{format_time(found.time_unix_nano)[:10]}, which is not confirmed yet (see `policy list`)"
         )
     return bool(lost)
 

@@ -7,6 +7,7 @@ from typing import Final
 from appliance.node.parts import NodeParts
 from appliance.state.alarms.texts import duration_text
 from appliance.state.retention.clock import UNCONFIRMED_LAG_NS_MAX
+from appliance.state.retention.policies import PolicyTable
 from appliance.times.nanoseconds import DAY_NS
 from appliance.times.text import format_time
 
@@ -20,9 +21,12 @@ def retention_now_ns(node: NodeParts) -> int:
     return node.state.retention.clock_after(cluster_ns, node.writes.running_time()).time_ns
 
 
-def lag_problem(node: NodeParts) -> str:
-    """Return why readings stay much longer than a policy says, and what to do. Empty if they do not."""
-    policies = node.state.retention.policies.policies.values()
+def lag_problem(node: NodeParts, table: PolicyTable | None = None) -> str:
+    """Return why readings stay much longer than a policy says, and what to do. Empty if they do not.
+
+    table: the policies after a change that is forecast, instead of the present ones.
+    """
+    policies = (table or node.state.retention.policies).policies.values()
     keeps_ns = {policy.keep_ns for policy in policies}
     keeps_ns |= {roll_up.keep_ns for policy in policies for roll_up in policy.roll_ups}
     keeps_ns.discard(0)

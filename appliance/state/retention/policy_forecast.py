@@ -5,13 +5,15 @@ It looks at some series in each turn of the loop. Series that are created meanwh
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from appliance.names.roll_ups import Width, format_width, is_roll_up
-from appliance.state.retention.policies import Policy, Retention
+from appliance.names.roll_ups import CalendarWidth, Width, format_width
+from appliance.state.retention.policies import Policy, PolicyTable, Retention
+from appliance.state.retention.shorter_keeping import keeps_less
+from appliance.times.calendar_windows import ZoneOffsets
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.row import Series
 
@@ -30,13 +32,22 @@ class PolicyForecast:
         """
         self._retention = retention
         self._wanted = set(wanted)
-        self._policies = retention.policies.copy()
+        self._only_wanted = PolicyTable()
+        self.policies = retention.policies.copy()
+        """The table after the change, by which the leader would drop."""
+
+        # Whether a name is that of a roll-up depends on the known zones, and setting a policy adds its own.
+        widths = (one.width for policy in wanted for one in policy.roll_ups)
+        added = {width.zone for width in widths if isinstance(width, CalendarWidth)}
+        for zone in added.union(retention.policies.zones.offsets):
+            self.policies.set_zone(ZoneOffsets(zone))
         self.ended_widths: dict[Width, None] = {}
         for policy in wanted:
-            self._policies.set(policy)
+            self.policies.set(policy)
+            self._only_wanted.set(policy)
             self._note_ended(retention.policies.policies.get((policy.sensor, policy.metric)), policy)
         for globs in deleted:
-            self._policies.delete(*globs)
+            self.policies.delete(*globs)
         self._series: Iterator[Series | None] = retention.each_series()
         self.series_count = 0
         self.new_series_count = 0
@@ -49,6 +60,8 @@ class PolicyForecast:
         """The series that would lose readings, by the time before which they would."""
 
         self.successors: dict[Policy, None] = {}
+        self.overruling: Counter[Policy] = Counter()
+        self.displaced: Counter[Policy] = Counter()
         self._now_ns = now_ns
 
     def look_at_some(self) -> bool:
@@ -72,19 +85,33 @@ class PolicyForecast:
             if one.width not in kept:
                 self.ended_widths[one.width] = None
 
+    def _count_other_policy(self, names: Names, before: Policy | None, after: Policy) -> None:
+        """Count a series that a wanted policy matches in vain, or takes from one that keeps it longer."""
+        if after not in self._wanted:
+            if self._only_wanted.find(*names):
+                self.overruling[after] += 1
+        elif (
+            before
+            and (before.sensor, before.metric) != (after.sensor, after.metric)
+            and keeps_less(after, before)
+        ):
+            self.displaced[before] += 1
+
     def _look_at(self, series: Series) -> None:
         sensor, metric = series.names
-        policy = self._policies.find(sensor, metric)
+        policy = self.policies.find(sensor, metric)
         if policy is None or series.value_type is None:
             return
         before = self._retention.policies.find(sensor, metric)
         is_concerned = policy in self._wanted or policy != before
+        width = self.policies.rolled_from(metric)[1]
         if is_concerned:
-            self._count_loss(series, policy.keep_ns_of(self._policies.rolled_from(metric)[1]))
+            self._count_loss(series, policy.keep_ns_of(width))
             if not self._wanted:
                 self.successors[policy] = None
-        if is_roll_up(metric):
+        if width is not None:
             return
+        self._count_other_policy(series.names, before, policy)
         self.series_count += is_concerned
         if series.is_text:
             return

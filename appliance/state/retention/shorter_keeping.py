@@ -26,6 +26,12 @@ def describe_shorter_keeping(policies: PolicyTable, pairs: Iterable[tuple[Names,
     ]
 
 
+def keeps_less(new: Policy, old: Policy) -> bool:
+    """Return whether the new policy drops readings or stored roll-ups sooner than the old one."""
+    widths = (None, *(one.width for one in old.roll_ups))
+    return any(_is_shorter(new.keep_ns_of(width), old.keep_ns_of(width)) for width in widths)
+
+
 def _loss(old: Policy, new: Policy) -> str:
     """Return what the new policy keeps less of, or an empty text."""
     if not new.keep_ns:

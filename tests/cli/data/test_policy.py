@@ -150,3 +150,73 @@ def test_a_node_that_cannot_count_still_names_the_series(
         "the older readings of 2 series will be deleted"
         in raftberry("policy", "set", "*", "--keep", "1d").err
     )
+
+
+@pytest.mark.parametrize(
+    ("earlier", "change"),
+    [
+        ("set meter --keep 35d --rollup 1mo", "set meter --keep 35d"),
+        ("set meter --keep 35d --rollup 1mo", "set meter --keep 35d --rollup 1mo --timezone Europe/Rome"),
+        ("set meter --keep 35d --rollup 1mo", "delete meter"),
+        ("set meter --keep 35d --rollup 1mo", "confirm-time --yes"),
+        ("list", "set meter --keep 35d --rollup 1mo"),
+    ],
+)
+def test_roll_ups_of_the_calendar_are_not_forecast_to_go_with_the_readings(
+    raftberry: Raftberry, node: ServedNode, earlier: str, change: str
+) -> None:
+    node.store("meter", "t@1mo-UTC.max", {0: 1.0})
+    raftberry("policy", "set", "*", "--keep", "35d")
+    raftberry("policy", *earlier.split())
+    result = raftberry("policy", *change.split())
+    assert (result.status, "will be deleted" in result.err) == (0, False)
+
+
+def test_the_forecast_tells_roll_ups_from_readings_as_the_new_policy_will(
+    raftberry: Raftberry, node: ServedNode
+) -> None:
+    node.store("meter", "t@1mo-UTC.max", {0: 1.0})
+    node.store("meter", "t@1mo-Europe.Rome.max", {0: 1.0, 1: 1.0})
+    said = raftberry("policy", "set", "meter", "--keep", "35d", "--rollup", "1mo:1y").err
+    assert "2 readings and 1 values of roll-ups of 2 series will be deleted" in said
+
+
+def test_a_write_to_a_roll_up_whose_policy_has_ended_is_not_said_to_be_dropped(raftberry: Raftberry) -> None:
+    raftberry("policy", "set", "meter", "--keep", "35d", "--rollup", "1mo")
+    raftberry("policy", "set", "meter", "--keep", "35d")
+    result = raftberry("write", "meter", "t@1mo-UTC.max", "7", "--time", "2020-01-01T00:00:00Z")
+    assert (result.status, result.err) == (0, "")
+
+
+@pytest.mark.usefixtures("history")
+@pytest.mark.parametrize(("winner", "loser"), [("*/total", "hall"), ("h???/*", "hall")])
+def test_series_that_follow_another_policy_instead_are_counted(
+    raftberry: Raftberry, node: ServedNode, winner: str, loser: str
+) -> None:
+    node.store("hall", "total@1h.max", {0: 1.0})
+    raftberry("policy", "set", winner, "--keep", "2y")
+    said = raftberry("policy", "set", loser, "--keep", "10y").err
+    assert f"warning: 1 series follow the policy {winner}, which keeps readings for 2 years, instead" in said
+    assert "instead" not in raftberry("policy", "set", "hall/total", "--keep", "10y").err
+
+
+@pytest.mark.usefixtures("history")
+@pytest.mark.parametrize(
+    ("words", "is_shorter"),
+    [
+        ("--keep 2y --rollup 1h", True),
+        ("--keep 10y --rollup 1h:5y", True),
+        ("--rollup 1h:5y", True),
+        ("--keep 10y --rollup 1h", False),
+        ("--rollup 1h", False),
+    ],
+)
+def test_a_glob_that_takes_series_from_a_longer_keeping_policy_says_so(
+    raftberry: Raftberry, words: str, is_shorter: bool
+) -> None:
+    raftberry("policy", "set", "hall", "--keep", "10y", "--rollup", "1h")
+    said = raftberry("policy", "set", "*/total", *words.split()).err
+    assert (
+        "warning: it takes 1 series over from the policy hall/*, which keeps readings for 10" in said
+    ) is is_shorter
+    assert "will be deleted" not in said

@@ -12,6 +12,7 @@ from appliance.client.connection import Connection
 from appliance.errors import InvalidArgument
 from appliance.rpc.methods import CONFIRM_TIME
 from appliance.times.nanoseconds import DAY_NS
+from appliance.times.text import format_time
 from raftberry.v1 import policy_pb2
 from tests.cli.conftest import AtTerminal, Raftberry
 from tests.cli.served_node import ServedNode
@@ -61,3 +62,17 @@ def test_a_time_that_is_not_the_clusters_is_refused(node: ServedNode, time_unix_
         pytest.raises(InvalidArgument, match="nothing was changed"),
     ):
         connection.call(CONFIRM_TIME, policy_pb2.ConfirmTimeRequest(time_unix_nano=time_unix_nano))
+
+
+@pytest.mark.usefixtures("jumped")
+@pytest.mark.parametrize("has_policy", [True, False])
+def test_a_forecast_names_the_hold_and_the_date(
+    raftberry: Raftberry, node: ServedNode, has_policy: bool
+) -> None:
+    if not has_policy:
+        raftberry("policy", "delete", "*")
+    date = format_time(node.node.clock.now_ns)[:10]
+    said = raftberry("policy", "set", "hall", "--keep", "1y").err
+    assert f"retention is held, so they may stay longer: this goes by the cluster's date, {date}," in said
+    assert "is held" not in raftberry("policy", "confirm-time", "--yes").err
+    assert "is held" not in raftberry("policy", "set", "hall", "--keep", "1d").err

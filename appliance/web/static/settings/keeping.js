@@ -35,6 +35,9 @@ function span(nano) {
   return days % 365 ? counted(days, "day") : counted(days / 365, "year");
 }
 
+const dateOf = (/** @type {string} */ nano) =>
+  new Date(millisecondsOf(nano)).toLocaleDateString(undefined, { dateStyle: "long" });
+
 const kept = (/** @type {string} */ nano) => (BigInt(nano) ? `for ${span(nano)}` : "for ever");
 
 const averagesOf = (/** @type {Proto.RollUp} */ one) => `averages of ${one.step || span(one.width_nano)}`;
@@ -64,15 +67,41 @@ async function sensorsNamed(name) {
 }
 
 /** Return the sentence about the readings that a change would delete, or "". @param {Forecast} forecast */
-function lossOf({ lost, losing_series_count, oldest_lost_unix_nano }) {
+function lossOf({ lost, losing_series_count, oldest_lost_unix_nano, time_unix_nano, is_held }) {
   const readings = Number(lost?.reading_count);
   const values = Number(lost?.roll_up_value_count);
   const parts = [readings && counted(readings, "reading"), values && `${counted(values, "value")} of averages`];
   const what = lost ? parts.filter(Boolean).join(" and ") : Number(losing_series_count) && "Older readings";
   if (!what) return "";
-  const oldest = new Date(millisecondsOf(oldest_lost_unix_nano)).toLocaleDateString(undefined, { dateStyle: "long" });
-  return `${what} of ${count(Number(losing_series_count))} series, back to ${oldest}, will be deleted. Only a backup brings them back.`;
+  const held = is_held
+    ? ` Deleting is held, so they may stay longer: this goes by the cluster’s date, ${dateOf(time_unix_nano)}, which is not confirmed yet.`
+    : "";
+  return `${what} of ${count(Number(losing_series_count))} series, back to ${dateOf(oldest_lost_unix_nano)}, will be deleted. Only a backup brings them back.${held}`;
 }
+
+/** Return the sentences about other rules that match the same series. @param {Forecast} forecast */
+function otherRuleWarnings({ overruling, displaced }) {
+  /** @param {Forecast["overruling"]} others @param {(series: string, name: string, keeps: string) => string} say */
+  const sentences = (others, say) =>
+    others.flatMap(({ policy, series_count }) =>
+      policy ? say(count(Number(series_count)), nameOf(policy), describe(policy).toLowerCase()) : [],
+    );
+  return [
+    ...sentences(
+      overruling,
+      (series, name, keeps) =>
+        `${series} series will follow the rule for ${name} instead (${keeps}), because the longest pattern decides.`,
+    ),
+    ...sentences(
+      displaced,
+      (series, name, keeps) =>
+        `It takes ${series} series over from the rule for ${name} (${keeps}), so their history will go sooner.`,
+    ),
+  ];
+}
+
+/** Return whether a rule would match no series at all. @param {Forecast} forecast */
+const matchesNothing = ({ series_count, overruling }) => !Number(series_count) && !overruling.length;
 
 /** Return the sentences about averages that a change would end, or that would not fit. @param {Forecast} forecast */
 const averageWarnings = ({ ended_roll_ups, new_series_count, free_series_count, refused_count }) =>
@@ -89,8 +118,9 @@ const averageWarnings = ({ ended_roll_ups, new_series_count, free_series_count, 
  */
 function save(policy, forecast) {
   const set = () => call("PolicyService/SetPolicy", { policy });
-  const warnings = averageWarnings(forecast);
-  const isIdle = !Number(forecast.series_count) && !isAll(policy);
+  const warnings = [...otherRuleWarnings(forecast), ...averageWarnings(forecast)];
+  const isIdle = matchesNothing(forecast) && !isAll(policy);
+  const mayDelete = isLimited(policy) && (isAll(policy) || Number(forecast.series_count) > 0);
   if (!isLimited(policy) && !warnings.length && !isIdle) return set();
   const losing = lossOf(forecast);
   const text = [
@@ -98,8 +128,8 @@ function save(policy, forecast) {
     losing ||
       (isIdle
         ? "Rules take stored names, as the page Sensors lists them, and no display names. This one would wait for new series."
-        : isLimited(policy) && "No reading is that old yet."),
-    isLimited(policy) && !isIdle && whenDeleted(policy),
+        : mayDelete && "No reading is that old yet."),
+    mayDelete && whenDeleted(policy),
     ...warnings,
   ];
   return confirm(losing ? "Delete old readings?" : "Set this rule?", text.filter(Boolean).join(" "), {
@@ -125,7 +155,7 @@ async function edit(policies, policy) {
       return () => !policies.some(isAll) || remove(asked);
     }
     const forecast = await call("PolicyService/GetPolicyForecast", { policy: asked });
-    const stored = policy || Number(forecast.series_count) ? [] : await sensorsNamed(asked.sensor);
+    const stored = policy || !matchesNothing(forecast) ? [] : await sensorsNamed(asked.sensor);
     if (stored.length && !stored.includes(asked.sensor))
       throw new FieldError("sensor", `This is a display name. Type the stored one: ${stored.slice(0, 3).join(" or ")}`);
     return () => save(asked, forecast);
@@ -219,7 +249,7 @@ export const KeepingSection = section(
     return html`<p>${describeSpace(status)}</p>
       ${held ? waiting : null}
       <${Items} rows=${shown.map((policy) => policyRow(policy, policies))} />
-      ${shown.length > 1 && html`<p class="hint">Where several rules match a series, the one with the longest pattern decides.</p>`}
+      ${shown.length > 1 && html`<p class="hint">Where several rules match a series, the one with the longest pattern decides, and of equally long ones the upper.</p>`}
       <div class="actions"><${ChangeButton} onPress=${() => edit(policies)}>Add a rule<//></div>`;
   },
 );
