@@ -197,7 +197,8 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     if tables.feature_level >= features.LOG_TIMES:
         puts.append(("meta", TIMES_KEY, encode_times(tables.times)))
     # Also below its feature level, so that no restart during an upgrade confirms a clock. Earlier versions ignore it.
-    if tables.retention.clock.time_ns:
+    # From that level on even without a time, because a store without the record gets a guess.
+    if tables.retention.clock.time_ns or tables.feature_level >= features.RETENTION_CLOCK:
         puts.append(("meta", RETENTION_KEY, encode_retention(tables.retention.clock)))
     if tables.term_ends_changed:
         puts.append(("meta", TERMS_KEY, encode_term_ends(tables.term_ends)))

@@ -69,7 +69,9 @@ class Replay:
         """Fill the log with entries that only raise the feature level, as a lost one may have done."""
         state = self._state
         raising = encode_command(
-            [raise_feature_level(features.LEVEL)], time_unix_nano=state.times.last_ns, elapsed_nano=0
+            [raise_feature_level(features.LEVEL, state.retention.clock.time_ns)],
+            time_unix_nano=state.times.last_ns,
+            elapsed_nano=0,
         )
         for index in range(state.position.index + 1, last_index + 1):
             state.apply(index, state.position.term, raising if state.feature_level < features.LEVEL else b"")

@@ -10,17 +10,21 @@ from pathlib import Path
 
 import pytest
 
+from appliance import features
 from appliance.errors import DataDirectoryRefused
 from appliance.limits import PAGE_BYTES
 from appliance.node.salvage.backup import Losses, salvage_directory
+from appliance.node.salvage.replay import Replay
+from appliance.state import StateMachine
 from appliance.state.operations import encode_command
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import parse_meta
+from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.remains.lmdb_pages import LmdbPages
 from appliance.storage.ring_file import STRIDE_BYTES
 from appliance.storage.store import TABLE_BYTES
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
-from tests.node.salvage.house import House, Readings, salvage, store_state, unexplained
+from tests.node.salvage.house import START_NS, House, Readings, salvage, store_state, unexplained
 
 STORE = "store.1/data.mdb"
 JOURNAL = "journal/data.mdb"
@@ -111,6 +115,13 @@ def test_a_bad_page_of_the_ring_costs_only_its_entry(original: House, data: Path
 def test_a_bad_page_after_the_last_one_may_have_held_a_write(original: House, data: Path) -> None:
     zero(data / RING, 5 * STRIDE_BYTES)
     assert check(original, data) == (original.readings, Losses(gaps=[(max(original.arrived_ns.values()), 0)]))
+
+
+def test_the_stand_in_for_a_lost_entry_leaves_retention_its_time() -> None:
+    state = StateMachine()
+    state.apply(2, 1, encode_command([], time_unix_nano=START_NS, elapsed_nano=0))
+    Replay(state, MemoryStore(MemoryDisk()).snapshot(), None).skip_to(3)
+    assert (state.feature_level, state.retention.clock.time_ns) == (features.LEVEL, START_NS)
 
 
 def test_no_reading_gets_the_name_of_a_series_that_was_created_after_a_lost_one(tmp_path: Path) -> None:

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from appliance import features
+from appliance.state import StateMachine
 from appliance.state.layouts import decode_retention, encode_retention
+from appliance.state.operations import encode_command, raise_feature_level
 from appliance.state.retention.clock import PROBATION_NS, UNCONFIRMED_LAG_NS_MAX, RetentionClock, RunningTime
+from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.times.nanoseconds import DAY_NS
+from tests.state.fakes import write
 
 START_NS = 1_800_000_000 * 10**9
 HOUR_NS = DAY_NS // 24
@@ -47,6 +52,34 @@ def test_a_jump_that_is_taken_back_is_not_made_up() -> None:
 def test_it_follows_a_clock_back_but_not_forward_again() -> None:
     assert lag_after((-40 * DAY_NS, 1, 1)) == 0
     assert lag_after((-40 * DAY_NS, 1, 1), (40 * DAY_NS, 1, 1)) == 40 * DAY_NS
+
+
+@pytest.mark.parametrize("level", [features.RETENTION_CLOCK - 1, features.RETENTION_CLOCK])
+@pytest.mark.parametrize("first_ns", [1, START_NS], ids=["clock never set", "clock set"])
+@pytest.mark.parametrize("restored_after", range(1, 6))
+def test_a_state_from_a_checkpoint_goes_on_like_the_others(
+    level: int, first_ns: int, restored_after: int
+) -> None:
+    entries = [
+        (1, first_ns, raise_feature_level(level)),
+        (1, first_ns, write([START_NS - DAY_NS], [1.0])),
+        (2, first_ns, raise_feature_level(features.RETENTION_CLOCK)),
+        (2, first_ns, write([START_NS - HOUR_NS], [1.0])),
+        (4, START_NS + DAY_NS, write([START_NS], [1.0])),
+    ]
+
+    def hash_after(checkpoint_place: int) -> bytes:
+        state = StateMachine()
+        store = MemoryStore(MemoryDisk())
+        for place, (term, time_ns, operation) in enumerate(entries, 1):
+            state.apply(place + 1, term, encode_command([operation], time_unix_nano=time_ns, elapsed_nano=1))
+            if place == checkpoint_place:
+                for batch in state.capture_checkpoint().batches(store.snapshot):
+                    store.commit(batch)
+                state = StateMachine.restore(store.snapshot())
+        return state.hash(store.snapshot())
+
+    assert hash_after(restored_after) == hash_after(0)
 
 
 def test_its_record_has_golden_bytes() -> None:
