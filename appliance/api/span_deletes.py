@@ -3,6 +3,9 @@
 The state machine cannot look that up when it applies the operation: see tsdb/series/span_deletes.py. Invariant: a
 series' readings and deletes are counted before the remaining readings are read. So after a write or another delete in
 between, the operation is refused and built again.
+
+The state cannot tell either whether a window that the span cuts has all its readings. If it has, it is deleted here,
+and the leader computes it again. Otherwise it would stay, as any window that counts more readings than there are.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from appliance.api.slices import in_slices, unchanged
 from appliance.errors import ConditionFailed
 from appliance.model import TEXT_TYPE, Position
 from appliance.names.globs import matcher
+from appliance.names.roll_ups import ROLL_UP_FIGURES, TIME_MEAN_FIGURE, Width, roll_up_metric
 from appliance.node.standby import AnyNode
 from appliance.state import SeriesInfo
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
@@ -39,6 +43,14 @@ class Deleted(NamedTuple):
     reading_count: int
 
 
+class _CutWindow(NamedTuple):
+    """A window of a roll-up that lies partly in the span, and the stored counts that only the delete makes too high."""
+
+    width: Width
+    begin: int
+    outdated_counts: range
+
+
 async def delete_span(
     node: AnyNode, sensor: str, metric: str, span: Span, *, deadline_ns: int | None
 ) -> Deleted:
@@ -46,7 +58,11 @@ async def delete_span(
     series_count = 0
     reading_count = 0
     for info, its_span, is_matched in await spans_to_delete(node, sensor, metric, span):
+        cut = await _cut_windows(node, info, span) if is_matched else []
+        # Before, so that a delete that is interrupted can be repeated. After, as a round may have come between.
+        await _delete_outdated(node, info, cut, deadline_ns=deadline_ns)
         count = await _delete(node, info, its_span, deadline_ns=deadline_ns)
+        await _delete_outdated(node, info, cut, deadline_ns=deadline_ns)
         if count and is_matched:
             series_count += 1
             reading_count += count
@@ -88,6 +104,40 @@ async def spans_to_delete(
             if inner.first <= inner.last:
                 found.append((rolled, inner, False))
     return found
+
+
+async def _cut_windows(node: AnyNode, info: SeriesInfo, span: Span) -> list[_CutWindow]:
+    """Return the windows of the series' policy that lose some readings, and of which none was dropped."""
+    retention = node.state.retention
+    series = node.state.find_series(info.sensor, info.metric, is_text=info.value_type is TEXT_TYPE)
+    policy = retention.policies.find(info.sensor, info.metric)
+    if series is None or policy is None or not retention.guards_roll_ups(series, policy):
+        return []
+    ends = max(span.first, series.first_time), min(span.last, series.last_time)
+    dropped_before = series.dropped_before
+    found: list[_CutWindow] = []
+    for width in (one.width for one in policy.roll_ups):
+        windows = retention.policies.zones.windows_of(width)
+        for begin in sorted(set(map(windows.begin_of, ends))):
+            window = Span(begin, min(windows.end_of(begin) - 1, TIME_MAX))
+            if begin < dropped_before or span.covers(window):
+                continue
+            count = await _count(node, info, window)
+            deleted = await _count(node, info, Span(max(span.first, begin), min(span.last, window.last)))
+            found.append(_CutWindow(width, begin, range(count - deleted + 1, count + 1)))
+    return found
+
+
+async def _delete_outdated(
+    node: AnyNode, info: SeriesInfo, cut: list[_CutWindow], *, deadline_ns: int | None
+) -> None:
+    for width, begin, outdated_counts in cut:
+        counts = replace(info, metric=roll_up_metric(info.metric, width, "count"))
+        stored = await _end(node, counts, begin, begin + 1, descending=False)
+        if stored is not None and stored.values.item(0) in outdated_counts:
+            for figure in (TIME_MEAN_FIGURE, *ROLL_UP_FIGURES):
+                rolled = replace(info, metric=roll_up_metric(info.metric, width, figure))
+                await _delete(node, rolled, Span(begin, begin), deadline_ns=deadline_ns)
 
 
 async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:

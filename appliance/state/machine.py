@@ -563,6 +563,7 @@ class StateMachine(StateReads):
     def _delete_readings(self, operation: command_pb2.Operation) -> OperationResult:
         series_count = self._tables.series.count
         delete_readings(self._tables.series, operation.delete_readings)
+        self._tables.retention.span_deleted(operation.delete_readings, self.position.index)
         if self._tables.series.count < series_count and self.feature_level >= features.PRESENT_READINGS:
             self._tables.alarms.series_deleted([operation.delete_readings.sensor], self._now)
         self._forget_history_of_deleted(series_count - self._tables.series.count)

@@ -8,11 +8,14 @@ import pytest
 
 from appliance import features
 from appliance.api.span_deletes import TRIES_MAX, delete_span
-from appliance.errors import ConditionFailed
+from appliance.errors import ConditionFailed, Overloaded
+from appliance.state.operations import delete_series
+from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets
 from appliance.tsdb.encoding.chunks import Span
-from tests.memory_node import MemoryNode, memory_node
+from appliance.tsdb.series.stats import NOTHING_WRITTEN
+from tests.memory_node import MemoryNode, memory_node, until
 from tests.state.fakes import write
 
 HOUR = 3_600_000_000_000
@@ -48,6 +51,56 @@ async def test_windows_of_roll_ups_go_when_they_lie_wholly_in_the_span(node: Mem
     await delete_span(node, "s", "m", Span(HOUR // 2, 3 * HOUR - 1), deadline_ns=None)
     assert await times(node, "m") == [0, 3 * HOUR]
     assert await times(node, "m@1h.mean") == [0, 3 * HOUR]
+
+
+async def roll_up(node: MemoryNode) -> dict[int, float]:
+    """Return the hourly means after retention has done all its work."""
+    await node.commit(set_policy(Policy("*", "*", 0, (RollUp(HOUR, 0),))))
+    node.pass_time(HOUR)
+    series = node.state.find_series("s", "m")
+    policy = node.state.retention.policies.find("s", "m")
+
+    def is_done() -> bool:
+        node.guarded(node.core.upkeep)
+        return all(start == NOTHING_WRITTEN for _, start in node.state.retention.unrolled(series, policy))
+
+    await until(is_done)
+    return await node.readings("s", "m@1h.mean")
+
+
+@pytest.mark.parametrize(
+    ("span", "means"),
+    [
+        (Span(2, 2), {0: 2.0, HOUR: 50.0, 2 * HOUR: 7.0}),
+        (Span(2, HOUR + 1), {0: 1.0, HOUR: 1.0, 2 * HOUR: 7.0}),
+        (Span(2 * HOUR + 1, 2 * HOUR + 1), {0: 34.0, HOUR: 50.0}),
+    ],
+)
+async def test_a_window_that_the_span_cuts_is_computed_from_what_stays(
+    node: MemoryNode, span: Span, means: dict[int, float]
+) -> None:
+    await node.store("s", "m", {1: 1.0, 2: 98.0, 3: 3.0, HOUR + 1: 99.0, HOUR + 2: 1.0, 2 * HOUR + 1: 7.0})
+    await roll_up(node)
+    await delete_span(node, "s", "m", span, deadline_ns=None)
+    assert await roll_up(node) == means
+
+
+async def test_a_delete_that_fails_leaves_no_hole_in_the_roll_up(node: MemoryNode) -> None:
+    await node.store("s", "m", {1: 1.0, 2: 98.0, 3: 3.0})
+    await roll_up(node)
+    node.write_errors.extend([None, Overloaded("busy")])
+    with pytest.raises(Overloaded):
+        await delete_span(node, "s", "m", Span(2, 2), deadline_ns=None)
+    assert await roll_up(node) == {0: 34.0}
+
+
+async def test_deleting_a_late_reading_leaves_the_roll_up_of_those_that_are_gone(node: MemoryNode) -> None:
+    await node.store("s", "m", {1: 1.0, 2: 2.0, 3: 3.0})
+    await roll_up(node)
+    await node.commit(delete_series("s", "m"))
+    await node.store("s", "m", {4: 99.0, 5: 99.0})
+    await delete_span(node, "s", "m", Span(4, 4), deadline_ns=None)
+    assert await roll_up(node) == {0: 2.0}
 
 
 def write_before_deletes(node: MemoryNode, count: int) -> None:

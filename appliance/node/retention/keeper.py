@@ -21,7 +21,14 @@ from appliance.node.parts import NodeParts
 from appliance.node.retention.eviction import Eviction
 from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
-from appliance.node.retention.roll_ups import RollUpJob, RollUpPhase, compute, prepare
+from appliance.node.retention.roll_ups import (
+    RollUpJob,
+    RollUpPhase,
+    compare,
+    compute,
+    prepare,
+    prepare_comparison,
+)
 from appliance.node.retention.zone_rules import amended
 from appliance.node.space import Space
 from appliance.state import Applied
@@ -68,7 +75,7 @@ class RetentionKeeper:
         self._eviction = Eviction(node, space)
         self._rolling: list[Name] = []
         self._postponed: list[Drop] = []
-        """Drops of series in `_rolling` whose windows are first computed again, because their roll-ups lack some."""
+        """Drops of series with roll-ups, whose windows are first compared with the stored ones."""
 
         self._proposed_at = 0
         self._job: RollUpJob | None = None
@@ -144,15 +151,19 @@ class RetentionKeeper:
                 self._names = None
                 break
             self._look_at(key, now, limit_ns)
-            if len(self._drops) >= DROPS_PER_ENTRY or len(self._rolling) >= ROLL_UPS_AT_ONCE:
+            if len(self._drops) >= DROPS_PER_ENTRY or self._is_round_full:
                 break
-        if self._rolling and (self._names is None or len(self._rolling) >= ROLL_UPS_AT_ONCE):
+        if (self._rolling or self._postponed) and (self._names is None or self._is_round_full):
             job = self._job = RollUpJob(self._rolling, limit_ns, now, drops=self._postponed)
             self._rolling = []
             self._postponed = []
-            self._propose([mark_roll_ups(job.names, [(drop.sensor, drop.metric) for drop in job.drops])])
+            self._compare_windows(job)
             return
         self._node.request_wake()
+
+    @property
+    def _is_round_full(self) -> bool:
+        return max(len(self._rolling), len(self._postponed)) >= ROLL_UPS_AT_ONCE
 
     def _look_at_zone(self, name: str, now: int) -> None:
         zone = amended(self._node.state.retention.policies.zones.offsets[name], now)
@@ -178,10 +189,8 @@ class RetentionKeeper:
         drop = Drop(*name, min(before, state.retention.droppable_before(series)), series.is_text)
         if series.first_time >= drop.before:
             return
-        if state.retention.lacks_roll_ups(series, policy, drop.before, now):
+        if state.retention.guards_roll_ups(series, policy):
             self._postponed.append(drop)
-            if name not in self._rolling:
-                self._rolling.append(name)
         else:
             self._drops.append(drop)
 
@@ -228,18 +237,53 @@ class RetentionKeeper:
         job = self._job
         node = self._node
         assert job is not None
-        if job.phase is RollUpPhase.MARKING:
+        if job.phase is RollUpPhase.COMPARED:
+            self._mark(job)
+        elif job.phase is RollUpPhase.MARKING:
             self._compute_roll_ups(job)
         elif job.phase is RollUpPhase.WRITING and job.results:
             self._propose(job.take())
         elif job.phase is RollUpPhase.WRITING:
             self._job = None
             self._eviction.paused_until_ns = 0  # readings that were rolled up may be dropped
-            self._drops += job.drops
+            self._release(job, job.drops)
             if job.again:
                 self._rolling += job.again
                 self._names = self._names or iter(())
             node.request_wake()
+
+    def _compare_windows(self, job: RollUpJob) -> None:
+        node = self._node
+        if not job.drops:
+            self._mark(job)
+            return
+        generation = self._generation
+        prepared = prepare_comparison(job, node.state, node.store)
+
+        def done(lacking: set[Name]) -> None:
+            if generation == self._generation:
+                self._release(job, [drop for drop in job.drops if (drop.sensor, drop.metric) not in lacking])
+                job.drops = [drop for drop in job.drops if (drop.sensor, drop.metric) in lacking]
+                job.names += sorted(lacking.difference(job.names))
+                job.phase = RollUpPhase.COMPARED
+                node.request_wake()
+
+        node.workers.read(lambda: compare(job, prepared), done)
+
+    def _mark(self, job: RollUpJob) -> None:
+        if job.names:
+            job.phase = RollUpPhase.MARKING
+            self._propose([mark_roll_ups(job.names, [(drop.sensor, drop.metric) for drop in job.drops])])
+        else:
+            self._job = None
+            self._node.request_wake()
+
+    def _release(self, job: RollUpJob, drops: list[Drop]) -> None:
+        """Pass on the drops that have waited, unless the owner has lengthened their policy meanwhile."""
+        for drop in drops:
+            policy = self._node.state.retention.policies.find(drop.sensor, drop.metric)
+            if policy and 0 < policy.keep_ns <= job.retention_ns - drop.before:
+                self._drops.append(drop)
 
     def _compute_roll_ups(self, job: RollUpJob) -> None:
         node = self._node

@@ -6,8 +6,11 @@ pool.
 
 A late reading causes all later windows to be computed again, but only windows that changed are written. A window
 whose values were all corrected to NaN gets count 0 and NaN if it was written before
-(state/retention/emptied_windows.py). One whose readings were dropped keeps the roll-up that it has
+(state/retention/emptied_windows.py). One whose readings are gone keeps the roll-up that it has
 (state/retention/late_windows.py).
+
+Before a policy drops readings, their windows are computed once more and compared with the stored ones, of which a
+delete or a salvage may have taken some. A series that differs is rolled up again from its first reading.
 """
 
 from __future__ import annotations
@@ -65,6 +68,12 @@ RESULT_BYTES_PER_ENTRY: Final = 128 * KIB
 class RollUpPhase(Enum):
     """Phases of a round of roll-ups, in their order."""
 
+    COMPARING = auto()
+    """The pool compares the windows of the readings to drop with the stored ones."""
+
+    COMPARED = auto()
+    """The series that lack windows have joined the round."""
+
     MARKING = auto()
     """The mark of the series is proposed."""
 
@@ -87,12 +96,12 @@ class RollUpJob:
     limit_ns: int
     retention_ns: int = TIME_MAX
     """The time by which windows are too old to be kept."""
-    phase: RollUpPhase = RollUpPhase.MARKING
+    phase: RollUpPhase = RollUpPhase.COMPARING
     results: list[command_pb2.Operation] = field(default_factory=list)
     again: list[tuple[str, str]] = field(default_factory=list)
     """Series with more windows than one round computes, whose computed windows were all written."""
     drops: list[Drop] = field(default_factory=list)
-    """Drops that wait for this round, because the roll-ups of their series began too late."""
+    """Drops that wait for the comparison, and after it those whose windows this round has to write first."""
     reader: StoreReader | None = None
     """Reader for the series views of `prepare`."""
     widths: dict[int, Width] = field(default_factory=dict)
@@ -181,8 +190,30 @@ def prepare(job: RollUpJob, state: StateMachine, store: Store, refusals: RollUpR
     return prepared
 
 
-def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJob) -> Prepared | None:
-    """Capture one width of a series. Return None if it is not marked, or no window is due."""
+def prepare_comparison(job: RollUpJob, state: StateMachine, store: Store) -> list[Prepared]:
+    """Capture the windows of the readings that the job's drops would take."""
+    prepared: list[Prepared] = []
+    job.reader = store.snapshot()
+    for drop in job.drops:
+        series = state.find_series(drop.sensor, drop.metric)
+        policy = state.retention.policies.find(drop.sensor, drop.metric)
+        if series is None or policy is None:
+            continue
+        for roll_up in policy.roll_ups:
+            windows = state.retention.policies.zones.windows_of(roll_up.width)
+            span = range(windows.begin_of(series.first_time), first_whole(windows, drop.before))
+            if one := _prepare(state, series, roll_up, job, span):
+                prepared.append(one)
+    return prepared
+
+
+def _prepare(
+    state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJob, span: range | None = None
+) -> Prepared | None:
+    """Capture one width of a series. Return None if it is not marked, or no window is due.
+
+    span: the windows to compute, in place of those that wait.
+    """
     sensor, metric = series.names
     width = roll_up.width
     progress = series.roll_up
@@ -194,11 +225,12 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJo
         if (found := state.find_series(sensor, roll_up_metric(metric, width, figure)))
     }
     windows = state.retention.policies.zones.windows_of(width)
-    end = windows.begin_of(job.limit_ns)
+    due_to = windows.begin_of(job.limit_ns)
+    start, end = (start, due_to) if span is None else (span.start, min(span.stop, due_to))
     if roll_up.keep_ns:
         # Earlier windows would be dropped at once. The last one is always written, for the alarms on it.
         kept_from = first_whole(windows, min(job.limit_ns, job.retention_ns) - roll_up.keep_ns)
-        start = max(start, windows.begin_of(min(kept_from, end - 1)))
+        start = max(start, windows.begin_of(min(kept_from, due_to - 1)))
     if start >= end:
         return None
     rolled = command_pb2.RollUpReadings(
@@ -211,7 +243,10 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJo
     one = Prepared(rolled, width, windows, start, end, view_series(series))
     one.written = {kind: view_series(found) for kind, found in written.items() if found.last_time >= start}
     one.whole_from = first_whole(windows, series.dropped_before)
-    one.late = _late_windows(one, series, written)
+    # Below that level, no delete of a span takes along the windows that it cuts, and no late window is computed.
+    if Aggregation.COUNT in written and state.feature_level >= features.GUARDED_DROPS:
+        views = {kind: view_series(found) for kind, found in written.items()}
+        one.late = LateWindows(view_series(series), views, windows, one.whole_from)
     if series.value_type is not INTEGER_TYPE and Aggregation.COUNT in one.written:
         one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
     if series.names in state.corrections.present.by_names:
@@ -231,20 +266,19 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJo
     return one
 
 
-def _late_windows(one: Prepared, series: Series, written: dict[Aggregation, Series]) -> LateWindows | None:
-    """Return what protects the written windows whose readings are gone, or None if the round meets no such window."""
-    if Aggregation.COUNT not in one.written:
-        return None
-    first_window = one.windows.begin_of(series.first_time)
-    is_cut = (
-        series.dropped_before < series.first_time
-        and written[Aggregation.COUNT].first_time < first_window
-        and one.start <= first_window
-    )
-    if one.start >= one.whole_from and not is_cut:
-        return None
-    views = {kind: view_series(found) for kind, found in written.items()}
-    return LateWindows(view_series(series), views, one.whole_from, first_window if is_cut else None)
+def compare(job: RollUpJob, prepared: list[Prepared]) -> set[tuple[str, str]]:
+    """Return the series for which a round would write a window."""
+    assert job.reader is not None
+    lacking: set[tuple[str, str]] = set()
+    with job.reader as reader:
+        raw_store = StoredReadings(reader)
+        written_store = StoredReadings(reader)
+        for one in prepared:
+            while one.start < one.end and one.name not in lacking:
+                if len(changed_windows(_writable(one, raw_store, written_store), one.written, written_store)):
+                    lacking.add(one.name)
+                one.start, one.rolled.rolled_to_unix_nano = one.rolled.rolled_to_unix_nano, one.end
+    return lacking
 
 
 def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operation]:
@@ -256,9 +290,7 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
         raw_store = StoredReadings(reader)
         written_store = StoredReadings(reader)
         for one in prepared:
-            computed = _with_emptied(one, _compute_windows(one, raw_store), written_store)
-            if one.late:
-                computed = one.late.writable(computed, written_store)
+            computed = _writable(one, raw_store, written_store)
             changed = _only_changed(one, computed, written_store)
             for figure, aggregation in zip(ROLL_UP_FIGURES, AGGREGATIONS, strict=True):
                 if aggregation in changed:
@@ -282,6 +314,11 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
     return operations
 
 
+def _writable(one: Prepared, raw_store: StoredReadings, written_store: StoredReadings) -> Windows:
+    computed = _with_emptied(one, _compute_windows(one, raw_store), written_store)
+    return one.late.writable(computed, written_store) if one.late else computed
+
+
 def _time_means(one: Prepared, computed: Windows, changed: Windows, store: StoredReadings) -> list[Columns]:
     """Return the time means of the changed windows, after those of up to WINDOWS_MAX older ones that have none."""
     if not one.weighable or not changed:
@@ -293,15 +330,17 @@ def _time_means(one: Prepared, computed: Windows, changed: Windows, store: Store
     last = min(last, one.rolled.rolled_to_unix_nano - 1)
     since = {kind: clip(columns, first, last) for kind, columns in computed.items()}
     steps = time_means(one.weighable, store, one.windows, since, is_begun=one.weighted_from is not None)
-    if steps is None or not len(steps.times):
+    if steps is None or not len((steps := clip(steps, one.whole_from, TIME_MAX)).times):
         return []
-    steps = clip(steps, one.whole_from, TIME_MAX)
     end = min(steps.times.item(0), TIME_MAX if one.weighted_from is None else one.weighted_from)
-    if one.weighable_from >= end:
-        return [steps]
-    start = one.windows.begin_of(max(one.weighable_from, end - WINDOWS_MAX * usual_ns(one.width)))
-    earlier = earlier_time_means(one.weighable, store, one.windows, start, end)
-    return [earlier, steps] if earlier else [steps]
+    parts = [steps]
+    if one.weighable_from < end:
+        start = one.windows.begin_of(max(one.weighable_from, end - WINDOWS_MAX * usual_ns(one.width)))
+        if earlier := earlier_time_means(one.weighable, store, one.windows, start, end):
+            parts.insert(0, earlier)
+    if one.late:
+        parts = [one.late.writable_time_means(part, store) for part in parts]
+    return [part for part in parts if len(part.times)]
 
 
 def _readings(one: Prepared, store: StoredReadings) -> Iterator[Columns]:

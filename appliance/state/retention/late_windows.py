@@ -1,7 +1,11 @@
 """Windows of a roll-up whose readings are gone, at least in part, and which have readings again.
 
 Such a window gets a roll-up if it has none. One that it has stays: it is all that is left of the readings that are
-gone, and nothing tells whether the present ones are among those. Called on a pool thread.
+gone, and nothing tells whether the present ones are among those.
+
+Readings are gone if some of their window were dropped, or if its stored count exceeds the readings that it has now: the
+roll-up was imported, or the series was deleted or salvaged. A reading that was corrected to NaN still counts, and the
+delete of a span takes its windows along (api/span_deletes.py). Called on a pool thread.
 """
 
 from __future__ import annotations
@@ -11,10 +15,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance.state.retention.changed_windows import only_windows
 from appliance.state.retention.emptied_windows import Windows
-from appliance.tsdb.encoding.columns import find
+from appliance.state.retention.roll_up_windows import RollUpWindows
+from appliance.tsdb.encoding.columns import Columns, Times, find
 from appliance.tsdb.query.increase import only_finite
 from appliance.tsdb.query.iterator import read_ascending
 from appliance.tsdb.query.reader import StoredReadings
@@ -28,11 +34,9 @@ class LateWindows:
     written: Mapping[Aggregation, SeriesView]
     """The series of the roll-up. The counts are among them."""
 
+    windows: RollUpWindows
     whole_from: int
     """The first window from which no reading was dropped."""
-
-    cut_window: int | None
-    """The window of the first reading, if the roll-up is older. A backup may have brought only its last readings."""
 
     def writable(self, computed: Windows, store: StoredReadings) -> Windows:
         """Return those of the computed windows that replace no roll-up of readings that are gone."""
@@ -40,17 +44,45 @@ class LateWindows:
             return computed
         times = computed[Aggregation.COUNT].times
         counts = computed[Aggregation.COUNT].values
-        written_counts = np.zeros(len(times), np.int64)
-        last = min(times.item(-1), max(self.whole_from, times.item(0)))
-        for piece in read_ascending(self.written[Aggregation.COUNT], store, first=times.item(0), last=last):
-            places, is_known = find(piece.times, times)
-            written_counts[places[is_known]] = piece.values[is_known]
+        written_counts = self._written_counts(times, store)
         is_writable = (times >= self.whole_from) | (written_counts == 0)
-        if times.item(0) == self.cut_window and written_counts[0] > counts[0]:
-            is_writable[0] = False
-        elif 0 < written_counts[0] < counts[0] and not is_writable[0]:
+        is_lower = is_writable & (counts < written_counts)
+        is_writable[is_lower] = self._reading_counts(times[is_lower], store) >= written_counts[is_lower]
+        if 0 < written_counts[0] < counts[0] and not is_writable[0]:
             is_writable[0] = self._is_continued(times.item(0), written_counts.item(0), store)
         return only_windows(computed, times[is_writable])
+
+    def writable_time_means(self, means: Columns, store: StoredReadings) -> Columns:
+        """Return the means of the windows that lack no reading. A value also holds in windows without readings."""
+        written_counts = self._written_counts(means.times, store)
+        is_writable = written_counts == 0
+        is_written = ~is_writable
+        is_writable[is_written] = (
+            self._reading_counts(means.times[is_written], store) >= written_counts[is_written]
+        )
+        return Columns(means.times[is_writable], means.values[is_writable])
+
+    def _written_counts(self, times: Times, store: StoredReadings) -> NDArray[np.int64]:
+        """Return the stored count of each of these windows, or 0."""
+        counts = np.zeros(len(times), np.int64)
+        view = self.written[Aggregation.COUNT]
+        if len(times) and times.item(0) <= view.last_time:
+            for piece in read_ascending(view, store, first=times.item(0), last=times.item(-1)):
+                places, is_known = find(piece.times, times)
+                counts[places[is_known]] = piece.values[is_known]
+        return counts
+
+    def _reading_counts(self, times: Times, store: StoredReadings) -> NDArray[np.int64]:
+        """Return the number of readings in each of these windows, with those that are not finite."""
+        counts = np.zeros(len(times), np.int64)
+        if len(times):
+            grid = self.windows.grid()
+            last = min(self.windows.end_of(times.item(-1)) - 1, self.raw.last_time)
+            for piece in read_ascending(self.raw, store, first=times.item(0), last=last):
+                begins, firsts = grid.split(piece.times)
+                places, is_known = find(begins, times)
+                counts[places[is_known]] += np.diff(firsts, append=len(piece.times))[is_known]
+        return counts
 
     def _is_continued(self, window: int, count: int, store: StoredReadings) -> bool:
         """Return whether a window's roll-up is that of its first readings, as when an import has gone on since."""

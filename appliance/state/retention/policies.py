@@ -342,22 +342,21 @@ class Retention:
     def _guards_drops(self) -> bool:
         return self.policies.feature_level >= features.GUARDED_DROPS
 
-    def lacks_roll_ups(self, series: Series, policy: Policy, before: int, now: int) -> bool:
-        """Return whether a roll-up begins after readings that are about to be dropped, though it would keep them.
+    def guards_roll_ups(self, series: Series, policy: Policy) -> bool:
+        """Return whether a series has roll-ups, and its stored windows are compared before a drop or an overwrite."""
+        return self._guards_drops and bool(policy.roll_ups) and self.is_source(series)
 
-        It was then kept for a shorter time when they were rolled up, or it was deleted since.
+    def span_deleted(self, delete: command_pb2.DeleteReadings, index: int) -> None:
+        """Have the windows of a deleted span computed again, whether it was of readings or of their roll-up.
+
+        A round that is under way may have counted deleted readings, so it loses its mark.
         """
-        if not self._guards_drops or not self.is_source(series):
-            return False
-        counts = dict(self._counts_of(series))
-        for one in policy.roll_ups:
-            windows = self.policies.zones.windows_of(one.width)
-            wanted = windows.begin_of(series.first_time)
-            if one.keep_ns:
-                wanted = max(wanted, first_whole(windows, now - one.keep_ns))
-            if wanted < before and (one.width not in counts or wanted < counts[one.width].first_time):
-                return True
-        return False
+        series = self._series.find(delete.sensor, self.policies.rolled_from(delete.metric)[0])
+        if not self._guards_drops or delete.is_text or series is None or series.roll_up is None:
+            return
+        self._series.begin_change(series)
+        series.written_from = min(series.written_from, max(delete.first_unix_nano, series.first_time))
+        series.roll_up = RollUpProgress(index, series.roll_up.rolled_from)
 
     def unrolled(self, series: Series, policy: Policy) -> Iterator[tuple[Width, int]]:
         """Yield for each width the beginning of the first window to compute, or NOTHING_WRITTEN if there is none."""

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import numpy as np
 import pytest
 
+from appliance.model import ValueType
+from appliance.node.retention import roll_ups
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.operations import delete_series
+from appliance.state.operations import delete_series, encode_columns, write_readings
 from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MAX
 from raftberry.internal.v1 import command_pb2
@@ -39,6 +42,21 @@ def apply(made: Cluster, *operations: command_pb2.Operation) -> None:
     index = made.leader.core.log.last_index
     made.run_for(2_000)
     assert made.leader.core.log.last_index == index
+
+
+def imported(
+    hours: list[int], count: int, figures: tuple[str, ...] = ("mean", "min", "max", "count")
+) -> list[command_pb2.Operation]:
+    """Return the writes of hourly roll-ups, each of `count` readings of 20."""
+    counts = encode_columns(
+        "greenhouse", "t@1h.count", np.array(hours), np.full(len(hours), count), value_type=ValueType.INTEGER
+    )
+    return [
+        write_readings([counts])
+        if one == "count"
+        else write(hours, [20.0] * len(hours), metric=f"t@1h.{one}")
+        for one in figures
+    ]
 
 
 @pytest.mark.parametrize("has_newer", [True, False])
@@ -96,6 +114,88 @@ def test_the_roll_up_of_a_window_that_a_backup_brings_in_part_stays(home: Cluste
     apply(home, set_policy(HOURLY), write([older, cut, cut + 1, whole], [1.0, 2.0, 4.0, 5.0]))
     apply(home, delete_series("greenhouse", "t"), write([cut + 1, whole], [4.0, 6.0]))
     assert list(values_of(home.leader, "t@1h.mean").values()) == [1.0, 3.0, 6.0]
+
+
+@pytest.mark.parametrize("late", [99.0, float("nan")])
+@pytest.mark.parametrize("keep_ns", [0, 30 * HOUR_NS])
+@pytest.mark.parametrize("is_imported", [False, True], ids=["deleted", "imported"])
+def test_a_few_late_readings_replace_no_roll_up_of_more(
+    home: Cluster, is_imported: bool, keep_ns: int, late: float
+) -> None:
+    *hours, newer = hours_ago(home, 20, 18, 16, 2)
+    apply(home, set_policy(Policy("*", "*", 0, HOURLY.roll_ups)))
+    if is_imported:
+        apply(home, *imported(hours, 3))
+    else:
+        apply(home, write([hour + at for hour in hours for at in range(3)], [20.0] * 9))
+        apply(home, delete_series("greenhouse", "t"))
+    apply(home, write([newer], [20.0]))
+    apply(home, write([hour + at for hour in hours for at in (5, 6)], [late] * 6))
+    apply(home, set_policy(Policy("*", "*", keep_ns // 3, HOURLY.roll_ups)))
+    assert len(times_of(home.leader, "t")) == (1 if keep_ns else 7)
+    assert list(values_of(home.leader, "t@1h.count").values()) == [3, 3, 3, 1]
+    for figure in ("mean", "min", "max"):
+        assert list(values_of(home.leader, f"t@1h.{figure}").values()) == [20.0] * 4
+
+
+def test_a_late_reading_holds_no_value_over_imported_means_weighted_by_time(home: Cluster) -> None:
+    before, *hours, newer = hours_ago(home, 7, 6, 5, 4)
+    weighted = write(hours, [20.0, 20.0], metric="t@1h-Weighted.mean")
+    apply(home, set_policy(HOURLY), *imported(hours, 3), weighted)
+    apply(home, write([before, hours[1] + 1, newer], [99.0] * 3))
+    after = values_of(home.leader, "t@1h-Weighted.mean")
+    assert [after[hour] for hour in (before, *hours)] == [99.0, 20.0, 20.0]
+
+
+@pytest.mark.parametrize("windows_max", [7, roll_ups.WINDOWS_READ_MAX])
+@pytest.mark.parametrize("figure", ["mean", "count"])
+def test_a_hole_in_the_middle_of_a_roll_up_is_filled_before_the_readings_go(
+    home: Cluster, monkeypatch: pytest.MonkeyPatch, figure: str, windows_max: int
+) -> None:
+    """No operation tells where the hole is, as after a salvage."""
+    monkeypatch.setattr(roll_ups, "WINDOWS_READ_MAX", windows_max)
+    times = hours_ago(home, *range(100, 1, -1))
+    apply(home, set_policy(Policy("*", "*", 0, HOURLY.roll_ups)), write(times, [20.0] * len(times)))
+    rest = times[:40] + times[45:]
+    apply(home, delete_series("greenhouse", f"t@1h.{figure}"), *imported(rest, 1, (figure,)))
+    assert times_of(home.leader, f"t@1h.{figure}") == rest
+    apply(home, set_policy(HOURLY))
+    assert len(times_of(home.leader, "t")) < 32
+    assert times_of(home.leader, f"t@1h.{figure}") == times
+
+
+def test_a_drop_whose_windows_are_all_stored_takes_one_entry(home: Cluster) -> None:
+    times = hours_ago(home, *range(100, 1, -1))
+    apply(home, set_policy(Policy("*", "*", 0, HOURLY.roll_ups)), write(times, [20.0] * len(times)))
+    index = home.leader.core.log.last_index
+    apply(home, set_policy(HOURLY))
+    assert (len(times_of(home.leader, "t")) < 32, home.leader.core.log.last_index) == (True, index + 2)
+
+
+def test_a_policy_that_is_lengthened_while_the_windows_are_compared_drops_nothing(home: Cluster) -> None:
+    times = hours_ago(home, 100, 2)
+    forever = set_policy(Policy("*", "*", 0, HOURLY.roll_ups))
+    apply(home, forever, write(times, [20.0, 20.0]))
+    home.leader.workers.holds_reads = True
+    apply(home, set_policy(HOURLY))
+    submit(home, home.leader, forever)
+    home.leader.workers.release_reads()
+    apply(home)
+    assert times_of(home.leader, "t") == times
+
+
+def test_a_round_that_began_before_the_delete_of_a_span_writes_nothing(home: Cluster) -> None:
+    (hour,) = hours_ago(home, 5)
+    home.leader.workers.holds_reads = True
+    submit(home, home.leader, set_policy(HOURLY), write([hour, hour + 1, hour + 2], [1.0, 99.0, 3.0]))
+    home.run_for(2_000)
+    delete = command_pb2.DeleteReadings(
+        sensor="greenhouse", metric="t", first_unix_nano=hour + 1, last_unix_nano=hour + 1
+    )
+    submit(home, home.leader, command_pb2.Operation(delete_readings=delete))
+    home.leader.workers.release_reads()
+    apply(home)
+    assert values_of(home.leader, "t@1h.mean") == {hour: 2.0}
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
