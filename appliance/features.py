@@ -190,6 +190,9 @@ BACKUP_CLUSTER_IDS: Final = 14
 TERM_ENDS: Final = 14
 """The state keeps the last entry of each past term: see state/term_ends.py."""
 
+ORDERED_MERGES: Final = 14
+"""A spool's merge is refused if it has not seen the one before it: see ingest/spool/DESIGN.md."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

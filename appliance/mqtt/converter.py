@@ -92,8 +92,10 @@ class _Unstored:
     """The number of series that they create, by whether these hold text."""
 
     new_family_sizes: Counter[bytes] = field(default_factory=Counter)
+    count: int = 0
 
     def add(self, key: SeriesKey, time_ns: int, number: float) -> None:
+        self.count += 1
         self.numbers.setdefault(key, {})[time_ns] = number
         newest = self.newest.get(key)
         if newest is None or time_ns >= newest.time_ns:
@@ -171,8 +173,13 @@ class MessageConverter:
         self._own_times = OwnTimes(self._newest, self._number_at)
         self.stale.clear()
 
+    @property
+    def unmarked_count(self) -> int:
+        """The number of readings since the last mark."""
+        return self._unstored.count
+
     def mark(self) -> None:
-        """Forget the readings from before the previous mark. Call it only when these are stored."""
+        """Forget the readings from before the previous mark. Call it when these are stored, or too many to keep."""
         self._marked = self._unstored
         self._unstored = _Unstored()
         self._follow_level()

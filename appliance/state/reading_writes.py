@@ -113,6 +113,9 @@ class ReadingWrites:
 
     def _check_latest(self, change: command_pb2.ChangeBroker) -> None:
         """Raise ConditionFailed if a merge has placed its readings without one that came since."""
+        seen_index = change.spool.seen_index if self.tables.feature_level >= features.ORDERED_MERGES else 0
+        if seen_index and self.tables.broker.cursors.has_merge_after(seen_index):
+            raise ConditionFailed("another spool was merged meanwhile: nothing was stored")
         if change.spool.HasField("latest_checksum") and self.tables.feature_level >= features.CHECKED_MERGES:
             batch = decode_batch(change.readings).batch
             if latest_checksum(self.tables.series, batch) != change.spool.latest_checksum:

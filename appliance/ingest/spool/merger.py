@@ -16,6 +16,7 @@ from appliance import features
 from appliance.errors import NotApplied, OutcomeUnknown
 from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.named_rows import NamedRows, RowBatch
+from appliance.ingest.spool.free_times import begin_freeing
 from appliance.ingest.spool.placement import LateReadings
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, row_of, stamp_here
 from appliance.ingest.spool.spool import FAILURE_RETRY_NS, Spool
@@ -126,10 +127,13 @@ class SpoolMerger:
             self._submit(span, [operation for operation in steps if operation is not None])
         else:
             span = list(map(self._dated, span))
-            if job := self._late.begin(span, self._spool.contents.broker_newest_ns):
-                self._read_in_thread(job, partial(self._merge, span))
+            late = self._late.begin(span, self._spool.contents.broker_newest_ns)
+            if jobs := [job for job in (late, begin_freeing(self._core, span)) if job]:
+                seen_index = state.position.index if state.feature_level >= features.ORDERED_MERGES else 0
+                merge = partial(self._merge, span, seen_index)
+                self._read_in_thread(lambda: sum(job() for job in jobs), merge)
             else:
-                self._merge(span, 0)
+                self._merge(span, 0, 0)
 
     def _skip(self, span: list[SpoolRecord]) -> None:
         """Release records that the state has. Count them if that is due to a try whose answer was lost."""
@@ -155,12 +159,13 @@ class SpoolMerger:
         rows = [row for record in span for row in map(row_of, record.readings) if row is not None]
         return self._batch.build(self._core.state, rows)
 
-    def _merge(self, span: list[SpoolRecord], moved_count: int) -> None:
+    def _merge(self, span: list[SpoolRecord], seen_index: int, moved_count: int) -> None:
         if self._is_stopped:
             return
         self._core.cluster_clock.note_spooled(_newest_ns(span))
         self._moved_count = moved_count
         change = self._change_of(span)
+        change.spool.seen_index = seen_index
         if (batch := self._build(span)) is not None:
             encode_batch(batch, change.readings)
             change.readings.is_from_mqtt = span[0].source != SpoolRecord.WIRED

@@ -15,11 +15,12 @@ from functools import partial
 from typing import Final
 
 from appliance.errors import CorruptData, StorageFailed
+from appliance.ingest.spool.records import series_key_of
 from appliance.node.core import NodeCore
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS
-from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
+from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.query.scan import Scan
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 
@@ -54,7 +55,7 @@ class LateReadings:
             for record in span
             if record.time_unix_nano >= broker_end_ns - LAST_MOMENTS_NS
             for reading in record.readings
-            if reading.is_arrival and core.state.has_series(key := _key_of(reading))
+            if reading.is_arrival and core.state.has_series(key := series_key_of(reading))
         ]
         if not suspects:
             return None
@@ -105,8 +106,3 @@ class LateReadings:
 def _first_stored_ns(scan: Scan, position: int, start_ns: int, end_ns: int) -> int | None:
     pieces = scan.readings(start_ns, end_ns, among=[position], limit=1)
     return next((int(piece.times[0]) for piece in pieces), None)
-
-
-def _key_of(reading: SpooledReading) -> SeriesKey:
-    key = key_of(reading.sensor, reading.metric)
-    return text_key(key) if reading.HasField("text") else key

@@ -9,6 +9,7 @@ from appliance.ingest.series_lookup import NAMED_SERIES_MAX
 from appliance.node.clocks.guess import ArrivalTime
 from appliance.node.core import NodeCore
 from appliance.state.broker.stamps import Stamp
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
 from raftberry.internal.v1.spool_pb2 import SpooledReading
 
 RECORD_READINGS_MAX: Final = NAMED_SERIES_MAX
@@ -41,6 +42,11 @@ def row_of(reading: SpooledReading) -> Row | None:
     if kind is None:
         return None
     return (reading.sensor, reading.metric), reading.time_unix_nano, getattr(reading, kind)
+
+
+def series_key_of(reading: SpooledReading) -> SeriesKey:
+    key = key_of(reading.sensor, reading.metric)
+    return text_key(key) if reading.HasField("text") else key
 
 
 def stamp_here(core: NodeCore, cluster_id: int, stamp: Stamp) -> Stamp:

@@ -100,6 +100,9 @@ class SpoolCursors:
     def of(self, writer: int) -> int:
         return self._cursors.get(writer, (0, 0))[1]
 
+    def has_merge_after(self, index: int) -> bool:
+        return any(merged > index for merged, _ in self._cursors.values())
+
     def put(self, writer: int, index: int, number: int) -> None:
         self._cursors[writer] = index, number
         self._records.put(records.cursor_key(writer), records.encode_pair(index, number))

@@ -36,6 +36,9 @@ ACKNOWLEDGE_S: Final = 0.5
 
 FLUSH_S: Final = 3.0
 
+ALONE_READINGS_MIN: Final = 10_000
+"""The last readings that the converter knows without a majority. The spool's merge protects the older ones."""
+
 
 class Period:
     """Begins to serve when it is made."""
@@ -110,8 +113,11 @@ class Period:
         committer = self.committer
         self._guarded(committer.check_majority)
         self._guarded(self.broker.tick)
-        is_alone = committer.majority is not Majority.PRESENT
-        if committer.confirmed >= self._marked_ticket or committer.is_full or is_alone:
+        if committer.majority is Majority.PRESENT:
+            may_forget = committer.confirmed >= self._marked_ticket
+        else:
+            may_forget = self.converter.unmarked_count >= ALONE_READINGS_MIN
+        if may_forget or committer.is_full:
             self.converter.mark()
             self._marked_ticket = committer.add(())
 
