@@ -65,6 +65,11 @@ class _Client:
         self.is_steady = False
         """If true, it keeps a connection that works."""
 
+    @property
+    def is_served(self) -> bool:
+        """Whether its broker still runs. A client notices a dead one only after a while."""
+        return self.is_connected and self._period in self._around.periods()
+
     def start(self) -> None:
         self._after(0, self._connect)
 
@@ -85,7 +90,7 @@ class _Client:
         period = self._rng.choice(periods)
         self._period_ns = period.begun_ns
         period.process.call(partial(self._open, period, self._attempt))
-        self._after(self._rng.randint(200, 5_000), partial(self._leave, period))
+        self._after(self._rng.randint(200, 5_000), self._leave)
 
     def _open(self, period: Period, attempt: int) -> None:
         if attempt == self._attempt and period in self._around.periods():
@@ -111,9 +116,9 @@ class _Client:
         assert self._period is not None
         self._around.checker.acknowledged(sent, self._period.process, is_alone=self._period.has_waived)
 
-    def _leave(self, period: Period) -> None:
-        if self.is_steady and self.is_connected and period in self._around.periods():
-            self._after(200, partial(self._leave, period))
+    def _leave(self) -> None:
+        if self.is_steady and self.is_served:
+            self._after(200, self._leave)
         else:
             self.closed()
 

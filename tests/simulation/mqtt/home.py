@@ -105,7 +105,7 @@ class Home(Checker):
             return
         is_done = self._run_until(
             lambda: (
-                all(each.is_connected and not each.is_busy for each in self._publishers) and self._is_stored()
+                all(each.is_served and not each.is_busy for each in self._publishers) and self._is_stored()
             )
         )
         require(is_done, "broker_progress", "messages are not acknowledged although all faults are over")
