@@ -19,6 +19,7 @@ from appliance.errors import ConditionFailed, InvalidArgument, SeriesGone
 from appliance.model import Verdict
 from appliance.state.alarms.instances import Now
 from appliance.state.broker.latest_times import latest_checksum
+from appliance.state.broker.stamps import LAST_ORDERED
 from appliance.state.producers import Subject, check_sequence
 from appliance.state.results import OperationResult
 from appliance.state.tables import Tables
@@ -105,16 +106,20 @@ class ReadingWrites:
         if change.HasField("spool"):
             self.tables.times.note_stamp(change.spool.time_unix_nano)
             skipped_count = broker.merge(change, plain.index)
+            if self._is_ordered(change):
+                broker.cursors.put(LAST_ORDERED, plain.index, plain.index)
         else:
             skipped_count = broker.apply(change, has_stamps=self.tables.feature_level >= features.SPOOL)
         if has_readings and not skipped_count:
             return plain
         return OperationResult(Verdict.APPLIED, plain.index, plain.term, skipped_count=skipped_count)
 
+    def _is_ordered(self, change: command_pb2.ChangeBroker) -> bool:
+        return bool(change.spool.seen_index) and self.tables.feature_level >= features.ORDERED_MERGES
+
     def _check_latest(self, change: command_pb2.ChangeBroker) -> None:
         """Raise ConditionFailed if a merge has placed its readings without one that came since."""
-        seen_index = change.spool.seen_index if self.tables.feature_level >= features.ORDERED_MERGES else 0
-        if seen_index and self.tables.broker.cursors.has_merge_after(seen_index):
+        if self._is_ordered(change) and self.tables.broker.cursors.of(LAST_ORDERED) > change.spool.seen_index:
             raise ConditionFailed("another spool was merged meanwhile: nothing was stored")
         if change.spool.HasField("latest_checksum") and self.tables.feature_level >= features.CHECKED_MERGES:
             batch = decode_batch(change.readings).batch

@@ -20,6 +20,9 @@ It decides the result of `apply`, so a change needs a feature level."""
 SPOOL_WRITERS_MAX: Final = 1_000
 """The number of cursors. A change needs a feature level too."""
 
+LAST_ORDERED: Final = 0
+"""In place of a writer: the cursor whose number is the index of the last merge with a `seen_index`."""
+
 
 class Stamp(NamedTuple):
     """A point in the order of the broker's operations."""
@@ -99,9 +102,6 @@ class SpoolCursors:
 
     def of(self, writer: int) -> int:
         return self._cursors.get(writer, (0, 0))[1]
-
-    def has_merge_after(self, index: int) -> bool:
-        return any(merged > index for merged, _ in self._cursors.values())
 
     def put(self, writer: int, index: int, number: int) -> None:
         self._cursors[writer] = index, number

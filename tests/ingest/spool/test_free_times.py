@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.errors import OutcomeUnknown
+from appliance.errors import ConditionFailed, OutcomeUnknown
 from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.query.scan import Scan
+from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import MemorySpoolFile
 from tests.ingest.spool.test_spool import SERIES, file_of, merge, merging
@@ -105,3 +106,19 @@ async def test_readings_that_fill_a_gap_cost_one_read(monkeypatch: pytest.Monkey
         monkeypatch.setattr(Scan, "bits", lambda *some, **named: reads.append(1) or bits(*some, **named))
         await merge(node, spool_of(*((T + n, 3.0) for n in range(RECORD_READINGS_MAX))))
         assert (len(reads), node.state.reading_count) == (1, RECORD_READINGS_MAX + 2)
+
+
+async def test_only_a_merge_that_has_looked_up_its_times_refuses_another() -> None:
+    """Wired readings are merged all the time, and would starve a long look-up."""
+    async with memory_node() as node:
+        seen_index = node.state.position.index
+
+        def span(writer: int, index: int) -> Operation:
+            spool = {"writer": writer, "first_number": 1, "last_number": 1, "seen_index": index}
+            return Operation(change_broker={"spool": spool})
+
+        await node.commit(span(1, 0))
+        await node.commit(span(2, seen_index))
+        with pytest.raises(ConditionFailed):
+            await node.commit(span(3, seen_index))
+        await node.commit(span(3, node.state.position.index))
