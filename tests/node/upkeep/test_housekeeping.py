@@ -31,8 +31,8 @@ def test_a_transfer_that_takes_long_does_not_let_the_journal_grow(monkeypatch: p
         made.run_for(500)
         held_from = leader.core.sender.oldest_index()
         assert held_from is not None, "a transfer is under way, and stays so"
-        write(10)
-        assert leader.core.log.anchor.index <= held_from
+        write(5)
+        assert leader.core.log.anchor.index <= held_from < leader.core.housekeeping.checkpoints.latest.index
         write(100)
         assert leader.core.sender.oldest_index() == held_from
         assert leader.core.housekeeping.sizes.total_bytes < TINY.journal_bytes_max + 1_000

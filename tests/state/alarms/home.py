@@ -56,7 +56,7 @@ class DatedHome(Home):
     def __init__(self, *rules: Rule, level: int = features.LEVEL) -> None:
         self.unix_ns = NOW
         super().__init__()
-        self.done(self.apply(raise_feature_level(level), *map(set_alarm, rules)))
+        self.done(self.apply(raise_feature_level(level, NOW), *map(set_alarm, rules)))
 
     def apply(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> Applied:
         self.unix_ns += elapsed_ns
