@@ -46,6 +46,8 @@ NOTIFY_RULES: Final[Mapping[str, NotifyRule]] = {
     "address_conflict": NotifyRule("no other machine answers for the shared address any more"),
     "retention_held": NotifyRule("retention is no longer held", by_leader=True),
     "data_in_memory": NotifyRule("its data directory is on a disk"),
+    # A rebuild sets data aside without the owner. One who has typed a join gets time to finish.
+    "discarded_data": NotifyRule("its old data is no longer on its disk", after_ns=3_600 * SECOND_NS),
     "disk_low": NotifyRule("its disk is no longer low on space"),
     "quota_reached": NotifyRule("its store is no longer near its quota"),
     "spool_damaged": NotifyRule("its spool no longer reports damage"),
