@@ -52,7 +52,11 @@ from appliance.util.units import Duration
     is_flag=True,
     help="Do not ask before writing several series, replacing values, or writing what retention will delete.",
 )
-@click.option("--again", is_flag=True, help="Write all readings, also those that are stored already.")
+@click.option(
+    "--again",
+    is_flag=True,
+    help="Write all readings, also those that are stored already, or would replace corrected ones.",
+)
 @click.option(
     "--keep-last",
     is_flag=True,

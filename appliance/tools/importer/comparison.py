@@ -2,7 +2,8 @@
 
 A file does not say whether `export` wrote it, and an export differs from the stored readings: it has their corrections,
 and for a spreadsheet its times are cut to the millisecond. Invariant: a reading that `export` would write now is
-recognised, so importing a cluster's own export changes nothing.
+recognised, so importing a cluster's own export changes nothing. An export from before the latest correction cannot be
+recognised. So where a correction changes values, a file's reading does not take the place of a stored one.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ from raftberry.v1 import correction_pb2, reading_pb2
 from raftberry.v1.reading_pb2 import Correction
 
 Mask = NDArray[np.bool_]
+Key = tuple[str, str, bool]
+"""Sensor, metric, and whether the series holds text."""
 
 
 class Compared(NamedTuple):
@@ -39,6 +42,9 @@ class Compared(NamedTuple):
     is_stored: Mask
     is_exported: Mask
     """It is not stored like this, but an export would have it."""
+
+    is_doubtful: Mask
+    """A correction changes what is stored for its time, so it may be that reading as an earlier export had it."""
 
     differs: Mask
     """Another value is stored for its time."""
@@ -49,8 +55,12 @@ class Compared(NamedTuple):
 class Comparison:
     """Asks the cluster for the readings of the same series and times."""
 
-    def __init__(self, connection: Connection, texts: TextSpool, *, is_raw: bool) -> None:
-        """Read the cluster's corrections. is_raw: the readings are a backup's, so they are as they were stored."""
+    def __init__(self, connection: Connection, texts: TextSpool, *, is_raw: bool, is_trusted: bool) -> None:
+        """Read the cluster's corrections.
+
+        is_raw: the readings are a backup's, so they are as they were stored. is_trusted: none counts as doubtful.
+        """
+        self._is_trusted = is_trusted
         self._connection = connection
         self._texts = texts
         self._is_raw = is_raw
@@ -64,23 +74,28 @@ class Comparison:
 
     def compare(self, series: CollectedSeries, readings: Readings, *, exists: bool) -> Compared:
         """Compare ascending readings of one series. exists: the cluster stores readings under its name."""
-        is_stored, is_exported, differs = np.zeros((3, readings.size), np.bool_)
+        is_stored, is_exported, is_doubtful, differs = np.zeros((4, readings.size), np.bool_)
         step_ns = 1 if self._is_raw or (readings.times % MILLISECOND_NS).any() else MILLISECOND_NS
         # A series that only continues another has readings too.
-        if self._corrections_of(series):
-            for shown, places, rows in self._matches(series, readings, step_ns, is_raw=False):
+        if self._corrections_of(series.key):
+            for shown, places, rows in self._matches(series.key, readings, step_ns, is_raw=False):
                 is_exported[rows[self._are_equal(readings.at(rows), shown, places)]] = True
+        if not self._is_trusted:
+            is_doubtful = self._has_corrected_reading(series.key, readings, step_ns)
         examples: dict[int, str] = {}
-        for stored, places, rows in self._matches(series, readings, step_ns, is_raw=True) if exists else ():
+        for stored, places, rows in (
+            self._matches(series.key, readings, step_ns, is_raw=True) if exists else ()
+        ):
             is_equal = self._are_equal(readings.at(rows), stored, places)
             is_exact = readings.times[rows] == np.array(stored.time_unix_nano, np.int64)[places]
             is_stored[rows[is_equal & is_exact]] = True
             is_exported[rows[is_equal]] = True
             differs[rows[is_exact]] = True
-            for index in np.flatnonzero(is_exact & ~is_exported[rows])[:1].tolist():
+            for index in np.flatnonzero(is_exact & ~is_exported[rows] & ~is_doubtful[rows])[:1].tolist():
                 value = (stored.text_value or stored.int_value or stored.value)[places[index]]
                 examples[int(rows[index])] = quoted(str(value))
-        differs &= ~is_exported
+        is_doubtful &= ~is_exported
+        differs &= ~(is_exported | is_doubtful)
         first = next(
             (
                 f"{value} of {series.name} at {format_time(int(readings.times[row]))}"
@@ -89,43 +104,77 @@ class Comparison:
             ),
             "",
         )
-        return Compared(is_stored, is_exported & ~is_stored, differs, first)
+        return Compared(is_stored, is_exported & ~is_stored, is_doubtful, differs, first)
 
     def count_converted(self, series: CollectedSeries, times: NDArray[np.int64]) -> int:
         """Return how many readings of these times would be shown converted."""
+        return int(self._is_converted(series.key, times).sum())
+
+    def _is_converted(self, key: Key, times: NDArray[np.int64], step_ns: int = 1) -> Mask:
+        """Return which times a `convert` covers. Each stands for the `step_ns` that begin with it."""
         is_converted = np.zeros(len(times), np.bool_)
-        for one in self._corrections_of(series):
-            if one.kind == Correction.KIND_CONVERT and not series.is_text:
-                is_late = times >= one.start_time_unix_nano if one.HasField("start_time_unix_nano") else True
+        for one in self._corrections_of(key):
+            if one.kind == Correction.KIND_CONVERT and not key[2]:
+                start = one.start_time_unix_nano // step_ns * step_ns
+                is_late = times >= start if one.HasField("start_time_unix_nano") else True
                 is_early = times < one.end_time_unix_nano if one.HasField("end_time_unix_nano") else True
                 is_converted |= is_late & is_early
-        return int(is_converted.sum())
+        return is_converted
 
-    def _corrections_of(self, series: CollectedSeries) -> list[Correction]:
+    def _has_corrected_reading(self, key: Key, readings: Readings, step_ns: int) -> Mask:
+        """Return for which times a reading is stored that an export may have with another value, or under this name."""
+        source, width = rolled_from(key[1])
+        # Strikes and ranges only hide readings, but they change the windows of a roll-up, also beyond their span.
+        is_changed = self._is_converted(key, readings.times, step_ns) | bool(
+            width and self._corrections_of(key)
+        )
+        has_reading = self._has_reading(key, readings, step_ns, is_changed)
+        # The cluster refuses a circle of continued series, so this ends.
+        pending = [(key[0], source, np.ones(readings.size, np.bool_))]
+        while pending:
+            sensor, metric, is_shown = pending.pop()
+            for one in self._corrections_of((sensor, metric, key[2])):
+                if one.kind == Correction.KIND_CONTINUE:
+                    is_old = is_shown & (readings.times < one.at_time_unix_nano)
+                    old = one.old_sensor, one.old_metric + key[1].removeprefix(source), key[2]
+                    has_reading |= self._has_reading(old, readings, step_ns, is_old)
+                    pending.append((one.old_sensor, one.old_metric, is_old))
+        return has_reading
+
+    def _has_reading(self, key: Key, readings: Readings, step_ns: int, is_asked: Mask) -> Mask:
+        """Return for which of the asked times the series stores a reading."""
+        has_reading = np.zeros(readings.size, np.bool_)
+        if len(asked := np.flatnonzero(is_asked)):
+            for _, _, rows in self._matches(key, readings.at(asked), step_ns, is_raw=True):
+                has_reading[asked[rows]] = True
+        return has_reading
+
+    def _corrections_of(self, key: Key) -> list[Correction]:
         """Return the corrections of a series, and for a roll-up those of its source too."""
-        metrics = {series.metric, rolled_from(series.metric)[0]}
-        sensor = composed(series.sensor)
+        sensor = composed(key[0])
+        metrics = {key[1], rolled_from(key[1])[0]}
         return [one for metric in metrics for one in self._corrections.get((sensor, composed(metric)), ())]
 
     def _matches(
-        self, series: CollectedSeries, readings: Readings, step_ns: int, *, is_raw: bool
+        self, key: Key, readings: Readings, step_ns: int, *, is_raw: bool
     ) -> Iterator[tuple[reading_pb2.Readings, NDArray[np.intp], NDArray[np.intp]]]:
         """Yield the cluster's readings, the places of those whose time the file has, and the file's rows for them.
 
         The cluster's times are first cut to a multiple of `step_ns`.
         """
+        sensor, metric, is_text = key
         end = int(readings.times[-1]) + step_ns
         request = reading_pb2.QueryRequest(
-            sensor=series.sensor,
-            metric=series.metric,
+            sensor=sensor,
+            metric=metric,
             start_time_unix_nano=int(readings.times[0]),
             end_time_unix_nano=end if end <= TIME_MAX else None,
-            include_text=series.is_text,
+            include_text=is_text,
             raw=is_raw,
         )
         for response in self._connection.stream(QUERY, request):
             for found in response.readings:
-                if bool(found.text_value) == series.is_text:
+                if bool(found.text_value) == is_text:
                     times = np.array(found.time_unix_nano, np.int64) // step_ns * step_ns
                     rows = np.minimum(np.searchsorted(readings.times, times), readings.size - 1)
                     places = np.flatnonzero(readings.times[rows] == times)

@@ -166,6 +166,11 @@ def describe_changes(counts: Written, *, keeps_stored: bool) -> Iterator[str]:
             f"warning: {counts.differing} readings will replace another stored value, such as "
             f"{counts.first_differing}"
         )
+    if counts.doubtful:
+        yield (
+            f"warning: {counts.doubtful} readings are left out, such as those of {counts.first_doubtful}: a correction "
+            "changes what is stored for their time, so they may be from an earlier export; --again writes them"
+        )
     if counts.converted:
         yield (
             f"warning: a correction will convert {counts.converted} of the readings, such as those of "
@@ -188,6 +193,8 @@ def describe_outcome(
             f"  {counts.exported} readings were not written, because they are stored ones as an export shows them: "
             "corrected, or with times cut to the millisecond"
         )
+    if counts.doubtful:
+        yield f"  {counts.doubtful} readings were not written, because a corrected one is stored for their time"
     if counts.differing and keeps_stored:
         yield (
             f"  {counts.differing} readings were not written, because the cluster has another value for their time, "

@@ -104,6 +104,46 @@ def test_an_own_export_changes_nothing(
     assert repr(node.series) == before
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("corrected")
+def test_an_own_export_changes_nothing_after_further_corrections(
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, today: int
+) -> None:
+    forms = {str(tmp_path / "plain.csv"): "--text", str(tmp_path / "excel.csv"): "--for-excel de"}
+    for file, form in forms.items():
+        assert raftberry("export", file, *form.split()).status == 0
+    writes = len(node.writes)
+    span = f"--start {today - 4 * DAY_NS + HOUR_NS // 2} --end {today - 3 * DAY_NS}"
+    for words in (
+        f"strike probe t {span}",
+        f"strike old total {span}",
+        f"strike old mode --start 1970-01-02 --end {today}",
+        "range new total --max 5",
+        "convert old total --offset 1",
+    ):
+        assert raftberry("correction", *words.split()).status == 0
+    for file in forms:
+        result = raftberry("import", file)
+        assert (result.status, len(node.writes)) == (0, writes), (file, result.err)
+        assert "are left out" in result.err
+
+
+def test_a_converted_value_is_replaced_only_with_again(
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path
+) -> None:
+    node.store("hall", "t", {day * DAY_NS: 1.0 for day in range(3)})
+    raftberry("correction", "convert", "hall", "t", "--factor", "2", "--start", "1970-01-03")
+    raftberry("correction", "range", "hall", "t", "--max", "50")
+    file = tmp_path / "hall.csv"
+    file.write_text("timestamp,t\n" + "".join(f"1970-01-0{day}T00:00:00Z,7\n" for day in (2, 3, 4)))
+    said = raftberry("import", str(file)).err
+    assert "warning: 1 readings are left out, such as those of hall t" in said
+    assert "warning: 1 readings will replace another stored value" in said
+    assert list(node.series["hall", "t"].values()) == [1, 7, 2, 14]
+    assert "left out" not in raftberry("import", str(file), "--again").err
+    assert list(node.series["hall", "t"].values()) == [1, 7, 14, 14]
+
+
 @pytest.mark.parametrize("options", [(), ("--again",)])
 def test_a_person_is_asked_before_a_stored_value_is_replaced(
     raftberry: Raftberry, node: ServedNode, at_terminal: AtTerminal, tmp_path: Path, options: tuple[str, ...]
