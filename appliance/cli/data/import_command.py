@@ -9,17 +9,21 @@ import sys
 import time
 from contextlib import closing
 from typing import Any
+from zoneinfo import ZoneInfoNotFoundError
 
 import click
 
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.data.import_options import reading_options
 from appliance.cli.data.import_retention import add_zones, find_dropped, zones_of
+from appliance.cli.data.import_roll_ups import RollUpCheck
 from appliance.cli.data.import_source import ImportSource, SourceType, read_source, source_name
 from appliance.cli.questions import confirm
+from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType
 from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
+from appliance.names.roll_ups import format_width
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import check_conflicts
 from appliance.tools.importer.refusal import FileRefused
@@ -138,13 +142,14 @@ def import_files(
             question = f"Write {collected.reading_count} readings into {len(series)} series?"
             may_ask = not yes and sys.stdin is not None and sys.stdin.isatty()
             zones = zones_of(collected)
-            dropped_count = _warn_of_retention(connection, collected, zones)
-            if may_ask and (len(series) > 1 or dropped_count or warnings):
+            roll_ups = _check_roll_ups(connection, collected, writer)
+            dropped_count = _warn_of_retention(connection, collected, zones, roll_ups)
+            if may_ask and (len(series) > 1 or dropped_count or warnings or (roll_ups and roll_ups.missed)):
                 confirm(question)
             # Only now may the cluster change. If it refuses a zone, policies treat those roll-ups as readings.
             if (known := add_zones(connection, zones)) != zones:
                 warned_count = dropped_count
-                dropped_count = _warn_of_retention(connection, collected, known)
+                dropped_count = _warn_of_retention(connection, collected, known, roll_ups)
                 if may_ask and dropped_count > warned_count:
                     confirm(question)
             with click.progressbar(length=collected.reading_count, label=names, file=sys.stderr) as progress:
@@ -156,7 +161,25 @@ def import_files(
         click.echo(f"{names}: {rows} rows in {where}, {writer.counts.written} written now")
 
 
-def _warn_of_retention(connection: Connection, collected: Collected, zones: list[str]) -> int:
+def _check_roll_ups(connection: Connection, collected: Collected, writer: ImportWriter) -> RollUpCheck | None:
+    """Warn of readings that a roll-up will lack. Return None if that cannot be found out."""
+    try:
+        check = RollUpCheck(connection, read_policies(connection), time.time_ns())
+        check.count_missed(collected, writer.chosen())
+    except (RaftberryError, ZoneInfoNotFoundError) as error:
+        note(f"whether the readings will be rolled up is not known: {error}")
+        return None
+    for (name, width), count in check.missed.items():
+        note(
+            f"warning: {count} readings of {name} will be in no roll-up of {format_width(width)}, unless they were "
+            "stored before: their windows have lost readings, and keep the roll-up that they have"
+        )
+    return check
+
+
+def _warn_of_retention(
+    connection: Connection, collected: Collected, zones: list[str], roll_ups: RollUpCheck | None
+) -> int:
     """Name the series whose policy would drop readings at once. Return the number of these readings."""
     try:
         dropped = find_dropped(connection, collected, time.time_ns(), zones)
@@ -169,5 +192,7 @@ def _warn_of_retention(connection: Connection, collected: Collected, zones: list
             f"warning: {total} readings are older than their retention policy keeps them, and will be dropped:"
         )
     for series, count in dropped:
-        click.echo(f"  {series.name}: {count} of {series.count}", err=True)
+        widths = ", ".join(map(format_width, roll_ups.complete_widths(series))) if roll_ups else ""
+        rolled = f", rolled up first to {widths}" if widths else ""
+        click.echo(f"  {series.name}: {count} of {series.count}{rolled}", err=True)
     return total

@@ -137,6 +137,7 @@ class ImportWriter:
                     f"{series.name} holds whole numbers, and the file has others: choose another --metric"
                 )
             self._chosen.append(zlib.compress(is_chosen.tobytes()))
+            counts.present_before += readings.size - int(is_chosen.sum())
             counts.exported += int(found.is_exported.sum())
             counts.differing += int(found.differs.sum())
             counts.first_differing = counts.first_differing or found.first_differing
@@ -148,8 +149,16 @@ class ImportWriter:
                 counts.first_converted = counts.first_converted or series.name
             on_progress(readings.size)
 
+    def chosen(self) -> Iterator[tuple[int, Readings]]:
+        """Yield the readings that `compare` has chosen, in pieces of one series each, with its number."""
+        for (number, readings), mask in zip(self._by_series(), self._chosen, strict=True):
+            is_chosen = np.frombuffer(zlib.decompress(mask), np.bool_)
+            if is_chosen.any():
+                yield number, readings.at(is_chosen)
+
     def write(self, on_progress: Callable[[int], None]) -> None:
         """Write what is missing. on_progress: called with the number of further readings that are stored now."""
+        on_progress(self.counts.present_before)
         producer_id = f"import-{uuid.uuid4().hex}"
         if not self._may_read and not self._writes_all:
             producer_id = self._producer_of_readings()
@@ -161,7 +170,7 @@ class ImportWriter:
             give_up_s=self._give_up_s,
             on_trouble=self._on_trouble,
         )
-        batches = (batch for batch in self._batches(on_progress) if not self._is_skipped(batch, on_progress))
+        batches = (batch for batch in self._batches() if not self._is_skipped(batch, on_progress))
         with closing(writer.acknowledgements(batches)) as acknowledgements:
             for one in acknowledgements:
                 count = sum(len(readings.time_unix_nano) for readings in one.batch.readings)
@@ -203,11 +212,11 @@ class ImportWriter:
         on_progress(count)
         return True
 
-    def _batches(self, on_progress: Callable[[int], None]) -> Iterator[Batch]:
+    def _batches(self) -> Iterator[Batch]:
         sequence = 1
         held: list[reading_pb2.Readings] = []
         capacity = BATCH_READINGS
-        for number, readings in self._missing(on_progress):
+        for number, readings in self.chosen():
             start = 0
             while start < readings.size:
                 part = readings.at(slice(start, start + capacity))
@@ -233,16 +242,6 @@ class ImportWriter:
             starts = np.flatnonzero(np.diff(piece.series, prepend=piece.series[:1] + 1)).tolist()
             for start, end in zip(starts, [*starts[1:], piece.size], strict=True):
                 yield int(piece.series[start]), piece.at(slice(start, end))
-
-    def _missing(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Readings]]:
-        """Yield the readings that `compare` has chosen, series by series."""
-        for (number, readings), chosen in zip(self._by_series(), self._chosen, strict=True):
-            is_chosen = np.frombuffer(zlib.decompress(chosen), np.bool_)
-            count = readings.size - int(is_chosen.sum())
-            self.counts.present_before += count
-            on_progress(count)
-            if count < readings.size:
-                yield number, readings.at(is_chosen)
 
     def _texts(self, readings: Readings) -> Iterator[str]:
         return map(self._collected.texts.text, readings.bits.tolist())

@@ -224,3 +224,43 @@ def test_a_time_zone_is_added_only_after_a_yes(
     at_terminal("y")
     assert raftberry("import", str(file)).status == 0
     assert "AddTimeZone" in node.calls
+
+
+@pytest.mark.slow
+def test_an_import_says_beforehand_which_readings_no_roll_up_will_hold(
+    raftberry: Raftberry, node: ServedNode, at_terminal: AtTerminal, tmp_path: Path
+) -> None:
+    def write(*days: str) -> None:
+        file.write_text("timestamp,t\n" + "".join(f"2020-{day}T12:00:00Z,{int(day[3:])}\n" for day in days))
+
+    file = tmp_path / "hall.csv"
+    raftberry("policy", "set", "*", "--keep", "35d", "--rollup", "1d", "--rollup", "1mo", "--rollup", "1h:1y")
+    write("10-01", "10-02")
+    said = raftberry("import", str(file)).err
+    assert "hall t: 2 of 2, rolled up first to 1d, 1mo-UTC\n" in said
+    assert "no roll-up" not in said
+    apply_policies(node)
+    write("10-20", "10-21", "10-22", "11-01")
+    at_terminal("n")
+    said = raftberry("import", str(file)).err
+    assert "hall t: 4 of 4, rolled up first to 1d\n" in said
+    assert "warning: 3 readings of hall t will be in no roll-up of 1mo-UTC" in said
+    assert "no roll-up of 1d" not in said
+    assert raftberry("import", str(file), "--yes").status == 0
+    apply_policies(node)
+    assert list(node.series["hall", "t@1mo-UTC.count"].values()) == [2, 1]
+    assert sum(node.series["hall", "t@1d.count"].values()) == 6
+
+
+def test_readings_that_are_still_kept_may_miss_their_roll_up_too(
+    raftberry: Raftberry, node: ServedNode, at_terminal: AtTerminal, tmp_path: Path
+) -> None:
+    node.store("hall", "t@1d.count", {0: 5, DAY_NS: 1})
+    node.store("hall", "t", {DAY_NS: 1.0})
+    raftberry("policy", "set", "*", "--rollup", "1d")
+    file = tmp_path / "hall.csv"
+    file.write_text("timestamp,t\n1970-01-01T12:00:00Z,1\n1970-01-02T12:00:00Z,1\n")
+    at_terminal("n")
+    result = raftberry("import", str(file))
+    assert "warning: 1 readings of hall t will be in no roll-up of 1d" in result.err
+    assert node.series["hall", "t"] == {DAY_NS: 1.0}
