@@ -136,10 +136,11 @@ class PolicyTable:
         self._begin_lengths: set[tuple[int, int]] = set()
 
     def copy(self) -> PolicyTable:
-        """Return a table with the same policies, to try changes on."""
+        """Return a table with the same policies and zones, to try changes on."""
         table = PolicyTable()
         table.feature_level = self.feature_level
         table.policies = dict(self.policies)
+        table.zones.offsets = dict(self.zones.offsets)
         table._compiled = dict(self._compiled)
         return table
 

@@ -36,11 +36,10 @@ class PolicyForecast:
         self.policies = retention.policies.copy()
         """The table after the change, by which the leader would drop."""
 
-        # Whether a name is that of a roll-up depends on the known zones, and setting a policy adds its own.
-        widths = (one.width for policy in wanted for one in policy.roll_ups)
-        added = {width.zone for width in widths if isinstance(width, CalendarWidth)}
-        for zone in added.union(retention.policies.zones.offsets):
-            self.policies.set_zone(ZoneOffsets(zone))
+        # Setting a policy makes its zone known, and series with that zone in their names become roll-ups.
+        for width in (one.width for policy in wanted for one in policy.roll_ups):
+            if isinstance(width, CalendarWidth) and not self.policies.zones.knows(width):
+                self.policies.set_zone(ZoneOffsets(width.zone))
         self.ended_widths: dict[Width, None] = {}
         for policy in wanted:
             self.policies.set(policy)
