@@ -38,7 +38,13 @@ def _read(data: Path, scratch: Path | None) -> Generator[bytes, None, None]:
 
 
 def describe_losses(losses: Losses) -> Iterator[str]:
-    yield from list(_missing(losses)) or ["nothing is missing of what this node had stored"]
+    yield f"readings saved: {losses.saved_count:,}"
+    if missing := list(_missing(losses)):
+        yield from missing
+    elif losses.has_dropped_records:
+        yield "damaged records were left out, but the remaining ones account for all readings"
+    else:
+        yield "nothing is missing of what this node had stored"
     if losses.has_stale_readings:
         yield "readings that were deleted or overwritten may be back: earlier copies have replaced lost records"
     if losses.has_placeholders:

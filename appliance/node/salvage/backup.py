@@ -50,6 +50,11 @@ class Losses:
     """Whether readings that were deleted may be back."""
 
     has_placeholders: bool = False
+    has_dropped_records: bool = field(default=False, compare=False)
+    """Whether records were damaged, also if others have made up for them."""
+
+    saved_count: int = field(default=0, compare=False)
+    """The readings in the backup, without those of the spool."""
 
 
 def salvage_directory(
@@ -78,6 +83,8 @@ def salvage_directory(
             losses.gaps = replay.gaps
         if state.position == LOG_START:
             raise DataDirectoryRefused(f"nothing in {data} can be read: no backup was written")
+        losses.has_dropped_records = bool(store.lost) or journal.has_dropped_records
+        losses.saved_count = state.reading_count
         losses.has_placeholders = any(
             sensor == PLACEHOLDER_SENSOR for sensor, _ in state.series_names(include_text=True)
         )

@@ -38,6 +38,7 @@ class JournalRemains:
         )
         """False if entries after `last_index` may have been lost."""
 
+        self.has_dropped_records = bool(self._pages.lost)
         stale = self._read_ring(directory / RING_FILE)
         self._add_stale(stale, state.hard_state.term)
 

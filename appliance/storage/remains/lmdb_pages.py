@@ -57,8 +57,14 @@ class _Node(NamedTuple):
     key: bytes
     value: Location
     child: int
-    is_big: bool
-    """Whether the value has pages of its own."""
+    inline_bytes: int
+    """In a leaf, the size of the value, or of the number of its first page if it has pages of its own."""
+
+
+class _Page(NamedTuple):
+    flags: int
+    nodes: list[_Node]
+    has_all_nodes: bool
 
 
 class UnreliableFile:
@@ -148,9 +154,13 @@ class LmdbPages:
 
     def _read_tree(self, meta: MetaPage) -> None:
         free_root, root = meta.roots
-        for number, keys in self._leaves(root, self.lost):
-            self._read_leaf(number, keys)
-        if len(self.records) < meta.record_count and (free := self._free_pages(free_root)) is not None:
+        self._read_records(root)
+        free = self._free_pages(free_root)
+        if free and not free.isdisjoint(self._tree):
+            # A branch may lead to an earlier version of a page, whose records have right checksums.
+            self.lost = [ALL_KEYS]
+            return
+        if len(self.records) < meta.record_count and free is not None:
             # The leaves below a bad branch are still there. They are the pages that are neither reached nor free.
             for number in range(
                 _META_COUNT, min(meta.last_page + 1, self._file.size_bytes // self.page_bytes)
@@ -164,59 +174,54 @@ class LmdbPages:
         elif not self.lost:
             self.lost.append(ALL_KEYS)
 
-    def _leaves(self, root: int, lost: list[KeyRange]) -> Iterator[tuple[int, KeyRange]]:
-        """Yield each leaf of a tree with the keys that belong there. Add those of unreadable pages to `lost`."""
-        pending = [] if root == NO_PAGE else [(root, ALL_KEYS)]
+    def _leaf_nodes(self, root: int) -> Iterator[_Node | None]:
+        """Yield the nodes of a tree's leaves in the order of their keys, and None where some are missing."""
+        pending: list[int | None] = [] if root == NO_PAGE else [root]
         while pending:
-            number, keys = pending.pop()
-            flags, nodes = (0, []) if number in self._tree else self._page(number)
-            if not nodes:
-                lost.append(keys)
+            number = pending.pop()
+            if number is None or number in self._tree or not (page := self._page(number)).nodes:
+                yield None
                 continue
             self._tree.add(number)
-            if flags == LEAF:
-                yield number, keys
-                continue
-            edges = [keys.start, *(node.key for node in nodes[1:]), keys.stop]
-            for place, node in enumerate(nodes):
-                start, stop = edges[place : place + 2]
-                # The keys of a branch have no checksum.
-                is_ordered = keys.start <= start < stop <= keys.stop
-                pending.append((node.child, KeyRange(start, stop) if is_ordered else keys))
-
-    def _read_leaf(self, number: int, keys: KeyRange) -> None:
-        start = keys.start
-        is_missing_some = False
-        for node in self._page(number)[1]:
-            if self._is_sound(node):
-                if is_missing_some:
-                    self.lost.append(KeyRange(start, node.key))
-                self.records[node.key] = node.value
-                start = node.key + b"\0"
-                is_missing_some = False
-            elif node.is_big and start <= node.key < keys.stop:
-                self.lost.append(KeyRange(node.key, node.key + b"\0"))
+            missing = [] if page.has_all_nodes else [None]
+            if page.flags == LEAF:
+                yield from [*page.nodes, *missing]
             else:
+                pending += reversed([*(node.child for node in page.nodes), *missing])
+
+    def _read_records(self, root: int) -> None:
+        """Read the tree's records. Only sound neighbours bound what is lost: no other key has a right checksum."""
+        start = b""
+        is_missing_some = False
+        for node in self._leaf_nodes(root):
+            if node is None or not self._is_sound(node):
                 is_missing_some = True
+                continue
+            self.records[node.key] = node.value
+            if node.key < start:
+                # A damaged pointer has led elsewhere, so neighbours prove nothing.
+                self.lost.append(ALL_KEYS)
+            elif is_missing_some:
+                self.lost.append(KeyRange(start, node.key))
+            start = node.key + b"\0"
+            is_missing_some = False
         if is_missing_some:
-            self.lost.append(KeyRange(start, keys.stop))
+            self.lost.append(KeyRange(start, KEYS_STOP))
 
     def _free_pages(self, root: int) -> set[int] | None:
         """Return the numbers in LMDB's tree of free pages, or None if that is damaged too."""
         free: set[int] = set()
-        lost: list[KeyRange] = []
-        for number, _ in self._leaves(root, lost):
-            for node in self._page(number)[1]:
-                value = self.record(node.value)
-                if not value or len(value) % PAGE_NUMBER.size:
-                    return None
-                count, *numbers = (one for (one,) in PAGE_NUMBER.iter_unpack(value))
-                free.update(numbers[:count])
-        return None if lost else free
+        for node in self._leaf_nodes(root):
+            value = self.record(node.value) if node else b""
+            if not value or len(value) % PAGE_NUMBER.size:
+                return None
+            count, *numbers = (one for (one,) in PAGE_NUMBER.iter_unpack(value))
+            free.update(numbers[:count])
+        return free
 
     def _sound_nodes(self, number: int) -> list[_Node]:
-        flags, nodes = self._page(number)
-        return [node for node in nodes if self._is_sound(node)] if flags == LEAF else []
+        page = self._page(number)
+        return [node for node in page.nodes if self._is_sound(node)] if page.flags == LEAF else []
 
     def _is_sound(self, node: _Node) -> bool:
         """Return whether the record has a right checksum. Raises WrittenByNewer."""
@@ -226,17 +231,20 @@ class LmdbPages:
             return False
         return True
 
-    def _page(self, number: int) -> tuple[int, list[_Node]]:
-        """Return the flags and the nodes of a branch or a leaf. Any other page has no nodes."""
+    def _page(self, number: int) -> _Page:
+        """Return a branch or a leaf. Any other page has no nodes."""
         offset = number * self.page_bytes
         page = self._file.read(offset, self.page_bytes)
         if not page:
-            return 0, []
-        own_number, _, flags, lower, _ = PAGE_HEADER.unpack_from(page)
+            return _Page(0, [], has_all_nodes=False)
+        own_number, _, flags, lower, upper = PAGE_HEADER.unpack_from(page)
         if own_number != number or flags not in (BRANCH, LEAF) or not PAGE_HEADER.size <= lower <= len(page):
-            return 0, []
+            return _Page(0, [], has_all_nodes=False)
         places = struct.unpack_from(f"<{(lower - PAGE_HEADER.size) // 2}H", page, PAGE_HEADER.size)
-        return flags, [self._node(page, offset, min(place, len(page) - NODE.size)) for place in places]
+        nodes = [self._node(page, offset, min(place, len(page) - NODE.size)) for place in places]
+        # LMDB packs the nodes without gaps from `upper` to the end, each to an even size.
+        sizes_bytes = [NODE.size + len(one.key) + one.inline_bytes * (flags == LEAF) for one in nodes]
+        return _Page(flags, nodes, upper + sum(size + size % 2 for size in sizes_bytes) >= len(page))
 
     def _node(self, page: bytes, page_offset: int, place: int) -> _Node:
         """Return the node at a place in its page. In a damaged page it is nonsense, which its checksum shows."""
@@ -249,4 +257,5 @@ class LmdbPages:
             value = Location(first_page * self.page_bytes + PAGE_HEADER.size, size_bytes)
         else:
             value = Location(page_offset + value_place, size_bytes if size_bytes < len(page) else 0)
-        return _Node(page[place + NODE.size : value_place], value, size_bytes | flags << 32, is_big)
+        inline_bytes = PAGE_NUMBER.size if is_big else value.size_bytes
+        return _Node(page[place + NODE.size : value_place], value, size_bytes | flags << 32, inline_bytes)
