@@ -58,6 +58,7 @@ POSITION_KEY: Final = b"\0position"
 """The key of the position record. No table has byte 0. Payload >QQ: index, term."""
 
 _POSITION: Final = struct.Struct(">QQ")
+_TABLE_NAMES: Final = {table_byte: table for table, table_byte in TABLE_BYTES.items()}
 _STORE_NAME: Final = re.compile(r"store\.([1-9][0-9]{0,17})")
 _Transaction: TypeAlias = "lmdb.Transaction[memoryview]"
 
@@ -178,6 +179,7 @@ class LmdbReader:
         # The transaction also ends with the reader's last reference.
         self._release_pages = weakref.finalize(self, free_pages.hold())
         self._position = _position(transaction)
+        self._sound_neighbours: set[bytes] = set()
 
     @property
     def position(self) -> Position:
@@ -198,11 +200,12 @@ class LmdbReader:
         end = prefix_stop(table_byte) if stop is None else table_byte + stop
         assert end is not None
         with lmdb_errors(f"store {table}"), self._opened().cursor() as cursor:
-            if not cursor.set_range(table_byte + start):
+            if not self._seek(cursor, table_byte + start):
                 return
             for key, record in cursor:
                 stored = bytes(key)
                 if stored >= end:
+                    self._check_neighbour(cursor)
                     return
                 payload = sound_payload(stored, record)
                 if payload is None:
@@ -212,13 +215,29 @@ class LmdbReader:
     def keys(self, table: str) -> Iterator[bytes]:
         table_byte = TABLE_BYTES[table]
         with lmdb_errors(f"store {table}"), self._opened().cursor() as cursor:
-            found = cursor.set_range(table_byte)
+            found = self._seek(cursor, table_byte)
             while found:
                 stored = bytes(cursor.key())
                 if not stored.startswith(table_byte):
+                    self._check_neighbour(cursor)
                     return
                 yield stored[1:]
                 found = cursor.next()
+
+    def _seek(self, cursor: lmdb.Cursor[memoryview], start: bytes) -> bool:
+        """Move to the first key from `start` on, and return whether there is one. Check the record before it."""
+        if cursor.prev() if cursor.set_range(start) else cursor.last():
+            self._check_neighbour(cursor)
+            return cursor.next()
+        return cursor.first()
+
+    def _check_neighbour(self, cursor: lmdb.Cursor[memoryview]) -> None:
+        """Check a record beside a range: with a flipped bit in its key, it may be one that belongs into it."""
+        stored = bytes(cursor.key())
+        if stored not in self._sound_neighbours:
+            table = _TABLE_NAMES.get(stored[:1], stored[:1].hex())
+            decode_record(stored, cursor.value(), where=f"store {table} {stored[1:].hex()}")
+            self._sound_neighbours.add(stored)
 
     def records(self) -> Iterator[Record]:
         for table in TABLES:

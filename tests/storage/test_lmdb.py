@@ -398,3 +398,19 @@ def test_the_free_pages_that_a_reader_holds_are_not_reusable(tmp_path: Path) -> 
     del forgotten
     assert store.pages().reusable_bytes == store.pages().free_bytes > 0
     store.close()
+
+
+@pytest.mark.parametrize("flipped", [b"\x04kind-3", b"\x04kind-0", b"\x24kind-2", b"\x00kind-2"])
+def test_a_scan_does_not_pass_over_a_record_whose_key_has_left_its_range(
+    tmp_path: Path, flipped: bytes
+) -> None:
+    store = LmdbStore.create(tmp_path, map_bytes=64 * MIB)
+    store.commit(StoreBatch(Position(2, 1), [("keys", b"kind-%d" % one, b"fine") for one in (1, 2, 4)]))
+    with (tmp_path / "store.1" / "data.mdb").open("r+b") as file:
+        file.seek(file.read().index(b"\x04kind-2"))
+        file.write(flipped)
+    with store.snapshot() as reader:
+        with pytest.raises(CorruptData, match="checksum"):
+            list(reader.scan("keys", b"kind-2", b"kind-3"))
+        with pytest.raises(CorruptData, match="checksum"):
+            list(reader.scan("keys"))
