@@ -24,7 +24,7 @@ from appliance.peers.authority import fetch_authority
 from appliance.peers.credentials import NotWhoItClaims, PeerCredentials
 from appliance.peers.wire import PeerAddress
 from appliance.security import profile
-from appliance.security.keyring import Authority, Keyring
+from appliance.security.keyring import AUTHORITY_FILE, Authority, Keyring
 from appliance.storage.identity import Identity
 from appliance.times.retry_delay import RetryDelay
 from appliance.util.addresses import is_loopback, split_address
@@ -81,12 +81,22 @@ class Trust:
         return address if is_open else ""
 
     def prepare(self, members: Sequence[Member]) -> None:
-        """Create the CA if this node is a cluster of one, and the node's certificate. Raises ConfigurationError."""
+        """Create the CA if this node is a cluster of one, and the node's certificate.
+
+        Raises ConfigurationError, DataDirectoryRefused.
+        """
         if len(members) == 1 and not self._config.security.insecure and self.keyring.authority is None:
+            if self.keyring.node_file.exists():
+                log.error(
+                    "%s is empty or missing, so this node makes a new CA: its clients need the new certificate and "
+                    "new tokens",
+                    self.keyring.path / AUTHORITY_FILE,
+                )
             self.keyring.found(self._cluster_id)
         self.renew()
         if not self.is_secured:
             return
+        self.keyring.check_complete()
         if not self.keyring.has_material:
             raise ConfigurationError(
                 f"client.address {self._config.client.address} or peer.address {self._config.peer.address} can be "

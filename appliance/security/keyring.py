@@ -14,13 +14,16 @@ docs/security.md explains the drawback. Loop thread only, except for `material`,
 from __future__ import annotations
 
 import logging
+import re
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
@@ -48,6 +51,14 @@ OPEN_FILE: Final = "OPEN"
 ADDRESS_FILE: Final = "ADDRESS"
 
 _SERIAL_BITS: Final = 120
+_WAYS_OUT: Final = {
+    AUTHORITY_FILE: (
+        "copy it from another member, where it is the same, with its owner and mode. A node that is alone makes a "
+        "new CA if you delete it; its clients then need the new certificate and new tokens"
+    ),
+    NODE_FILE: f"delete it, and the node makes a new one. If it cannot, copy {AUTHORITY_FILE} from another member",
+    OPEN_FILE: "write this machine's host into it, by which the others reach it, such as pi-1.local",
+}
 
 
 class Authority:
@@ -122,18 +133,37 @@ class Keyring:
         self.authority = None
         self.certificate = None
         self._material = None
-        try:
-            authority_pem = _read(self.path / AUTHORITY_FILE)
-            if authority_pem:
+        with self._reading(AUTHORITY_FILE) as file:
+            if authority_pem := _read(file):
                 self.authority = Authority.parse(authority_pem)
-            node_pem = _read(self.path / NODE_FILE)
-            if node_pem and self.authority:
+        with self._reading(NODE_FILE) as file:
+            if (node_pem := _read(file)) and self.authority:
                 self._use(node_pem)
-        except (ValueError, OSError) as error:
-            raise DataDirectoryRefused(
-                f"{self.path}: {error}; move this directory away: a node that is alone makes a new CA, another joins "
-                "its cluster again"
-            ) from error
+        with self._reading(OPEN_FILE) as file:
+            # Without a host, the node would listen only on loopback, and nothing would say why.
+            if file.exists() and not re.fullmatch(rb"[^\0- ]+", file.read_bytes().strip()):
+                raise ValueError("it names no host")
+
+    def check_complete(self) -> None:
+        """Raise DataDirectoryRefused if this node has had a certificate, and a file of it is empty or gone."""
+        if not self.has_material and any((self.path / one).exists() for one in (AUTHORITY_FILE, NODE_FILE)):
+            raise self._refusal(
+                NODE_FILE if self.authority else AUTHORITY_FILE, "is damaged: it is empty or missing"
+            )
+
+    @contextmanager
+    def _reading(self, name: str) -> Iterator[Path]:
+        try:
+            yield self.path / name
+        except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+            raise self._refusal(name, f"is damaged: {error}") from error
+        except OSError as error:
+            raise self._refusal(name, f"cannot be read: {error.strerror}") from error
+
+    def _refusal(self, name: str, finding: str) -> DataDirectoryRefused:
+        return DataDirectoryRefused(
+            f"{self.path / name} {finding}; the readings are not affected: {_WAYS_OUT[name]}"
+        )
 
     @property
     def material(self) -> TlsMaterial:
@@ -260,7 +290,7 @@ class Keyring:
         certificate = x509.load_pem_x509_certificate(node_pem)
         key = serialization.load_pem_private_key(node_pem, None)
         if key.public_key() != certificate.public_key() or not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ValueError(f"{NODE_FILE}: the key is not that of the certificate")
+            raise ValueError("the key is not that of the certificate")
         self.certificate = certificate
         self._material = TlsMaterial(
             authority_pem=self.authority.pem,

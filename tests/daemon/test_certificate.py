@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from appliance.config.load import load
 from appliance.daemon.port_security import Trust, host_names
-from appliance.model import ClusterId, MemberId
+from appliance.errors import DataDirectoryRefused
+from appliance.model import ClusterId, Member, MemberId
 from appliance.security.keyring import Keyring
 from appliance.security.profile import host_names as names_in
 from appliance.storage.identity import Identity
@@ -33,3 +36,28 @@ def test_a_certificate_without_the_shared_name_is_renewed(tmp_path: Path) -> Non
     added = set(names_in(keyring.certificate)) - set(old)
     assert added == {"raftberry-cluster", "raftberry-cluster.local"}
     assert keyring.authority.pem == authority
+
+
+@pytest.mark.parametrize("content", [b"", bytes(300)], ids=["empty", "zeros"])
+@pytest.mark.parametrize(
+    ("name", "way_out"), [("authority.pem", "copy it from another member"), ("OPEN", "write this machine's")]
+)
+def test_a_damaged_file_of_a_member_is_named_with_the_way_out(
+    tmp_path: Path, name: str, way_out: str, content: bytes
+) -> None:
+    flags = {"storage.data": str(tmp_path), "node.name": "pi-1"}
+    config = load(path=Path("/dev/null"), environment={}, flags=flags).listening("pi-1.local")
+    members = [Member(MemberId(one), f"pi-{one}", 1, f"pi-{one}.local:7441") for one in (1, 2)]
+    keyring = Keyring(tmp_path)
+    keyring.found(IDENTITY.cluster_id)
+    keyring.open_door("pi-1.local")
+    Trust(config, keyring, IDENTITY).prepare(members)
+    file = keyring.path / name
+    sound = file.read_bytes()
+    file.write_bytes(content)
+    with pytest.raises(DataDirectoryRefused, match=f"{file} is damaged.*{way_out}"):
+        Trust(config, Keyring(tmp_path), IDENTITY).prepare(members)
+    file.write_bytes(sound)
+    keyring.node_file.unlink()
+    Trust(config, Keyring(tmp_path), IDENTITY).prepare(members)
+    assert Keyring(tmp_path).has_material
