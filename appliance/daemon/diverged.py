@@ -11,16 +11,11 @@ import logging
 
 from appliance.daemon.assembly import Serving
 from appliance.daemon.lifecycle import Life
-from appliance.daemon.standby_notes import retry_notes, standby_notes
+from appliance.daemon.standby_notes import tell_stored_targets
 from appliance.daemon.standing_by import stand_by, standby_status
-from appliance.errors import Fatal
-from appliance.host.start_timeout import more_time
 from appliance.model import Role
 from appliance.node.advice import save_advice
-from appliance.node.recovery.stored_backup import state_with_log
 from appliance.node.status.status import Problem, with_problems
-from appliance.state import StateMachine
-from appliance.storage.directory import DataDirectory
 
 log = logging.getLogger(__name__)
 
@@ -45,21 +40,8 @@ async def stand_by_diverged(life: Life, serving: Serving) -> None:
     status = with_problems(
         standby_status(life, Role.QUARANTINED, text), [Problem("diverged", text, stops_writes=True)]
     )
-    with more_time(life.notifier, "reading the alarm targets"):
-        state = _state_of(serving.directory)
-    notes = standby_notes(serving.directory.identity, state)
-    notes.tell(f"Node {name} has {text}.", is_problem=True)
-    retrying = asyncio.create_task(retry_notes(notes))
+    telling = asyncio.create_task(tell_stored_targets(serving.config.data, f"Node {name} has {text}."))
     try:
         await stand_by(life, serving.config, status)
     finally:
-        retrying.cancel()
-
-
-def _state_of(directory: DataDirectory) -> StateMachine:
-    try:
-        with directory.store.snapshot() as checkpoint:
-            return state_with_log(checkpoint, directory.journal, directory.store.page_bytes())
-    except Fatal as error:
-        log.error("the alarm targets cannot be told: %s", error)
-        return StateMachine()
+        telling.cancel()

@@ -22,6 +22,7 @@ from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, withdraw_intent, write_intent
 from appliance.daemon.moved_board import MovedBoard
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent, rebuild_keeps_data
+from appliance.daemon.standby_notes import tell_stored_targets
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
 from appliance.host.machine_id import advertised_host, machine_id, present_host, primary_address
 from appliance.host.notify import Notifier
@@ -83,6 +84,10 @@ class Life:
         self.moved_board: MovedBoard | None = None
         self.last_notes: asyncio.Task[None] | None = None
         """The task that sends what a moved card still had to tell when its phase ended. This keeps it alive."""
+
+        self._quarantine_note: asyncio.Task[None] | None = None
+        self.has_served = False
+        """Whether a node has run in this process. Such a node tells the targets of its quarantine by itself."""
 
         self.card_hints: Hints | None = None
         """The addresses that a moved card has tried for the members. Its node dials them too, once it votes again."""
@@ -165,6 +170,20 @@ class Life:
     def end_joiner(self, failure: str) -> None:
         self._joiner = None
         self._join_failure = failure or self._join_failure
+
+    def tell_quarantine(self, problem: str) -> None:
+        """Tell the alarm targets of a quarantine without a node, once for all the phases that it lasts."""
+        if self._quarantine_note is None:
+            text = f"Node {self.config.node.name} is {problem}."
+            self._quarantine_note = asyncio.create_task(tell_stored_targets(self.config.data, text))
+
+    def begin_serving(self, parts: Parts) -> None:
+        """Note that a node runs, so that a quarantine is over."""
+        self.parts = parts
+        self.has_served = True
+        if self._quarantine_note is not None:
+            self._quarantine_note.cancel()
+            self._quarantine_note = None
 
     def rebuild_later(self, reason: str) -> None:
         """Schedule a rebuild of this quarantined node from its peers, unless an operator acts first."""

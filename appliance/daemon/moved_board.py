@@ -98,7 +98,10 @@ class MovedBoard:
         self.has_shared_name = False
         """Whether the cluster's name leads here, so that the owner's phone shows the advice."""
 
-        self._notes = standby_notes(serving.directory.identity, self.state)
+        self._notes = standby_notes(
+            [one.peer_address for one in serving.directory.identity.members],
+            lambda: self.state.alarms.targets,
+        )
         self._tell_ns: int | None = self.clock.monotonic_ns() + TELL_AFTER_NS
         self._is_call_wanted = asyncio.Event()
         self._listeners: list[asyncio.Future[str]] = []

@@ -142,6 +142,8 @@ async def _is_settled(life: Life) -> bool:
             "majority and do; nothing is given up before. If no other node is sound, "
             f"{salvage_advice(life.config.data)}"
         )
+        if not life.has_served:
+            life.tell_quarantine(reason)
         rebuilder = life.start_rebuilder(intent)
         refusal = await stand_by_during(
             life, life.config, rebuilder.run(), Role.QUARANTINED, reason, rebuilder.hints
@@ -286,6 +288,7 @@ async def _run(life: Life, serving: Serving, failpoints: Failpoints | None) -> N
             life.rebuild_later(str(error))
             reason = f"{reason}; {life.remedy()}"
         log.critical("%s", reason)
+        life.tell_quarantine(reason)
         status = standby_status(life, Role.QUARANTINED, reason)
         await stand_by(life, serving.config, status)
         return
@@ -360,7 +363,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     if life.card_hints is not None:
         core.contacts.hints.take_over(life.card_hints)
         life.card_hints = None
-    life.parts = parts
+    life.begin_serving(parts)
     keeping = asyncio.create_task(trust.keep(lambda: addresses_of(core.contacts.peers.values())))
     backups = BackupKeeper(config.backup, config.data, parts.node, is_service=config.is_service)
     local_server = make_local_server(life, config, parts.node, admission, observing.peer_statuses, backups)

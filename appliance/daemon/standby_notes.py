@@ -3,24 +3,51 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
+from appliance.errors import Fatal
 from appliance.node.alarms.direct_notes import DirectNotes
+from appliance.node.salvage.targets import readable_targets
 from appliance.notify.sender import webhook_sender
-from appliance.state import StateMachine
-from appliance.storage.identity import Identity
+from appliance.state.alarms.rules import Target
+from appliance.storage.directory import IDENTITY_FILE
+from appliance.storage.identity import decode_identity
 from appliance.times.clock import system_clock
+
+log = logging.getLogger(__name__)
 
 RETRY_EVERY_S: Final = 1.0
 """How often a note that waits is offered to its target's queue, which has its own retry delay."""
 
 
-def standby_notes(identity: Identity, state: StateMachine) -> DirectNotes:
-    """Return notes for the alarm targets of this state."""
-    addresses = [member.peer_address for member in identity.members]
+def standby_notes(addresses: Sequence[str], targets: Callable[[], Mapping[str, Target]]) -> DirectNotes:
+    """Return notes for these alarm targets. addresses: those of the members."""
     sender = webhook_sender(asyncio.get_running_loop(), lambda: addresses, None)
-    return DirectNotes(lambda: state.alarms.targets, system_clock, sender)
+    return DirectNotes(targets, system_clock, sender)
+
+
+async def tell_stored_targets(data: Path, text: str) -> None:
+    """Tell a problem to the targets that can be read in a data directory, until all have got it."""
+    try:
+        targets = await asyncio.to_thread(readable_targets, data)
+    except (Fatal, OSError) as error:
+        log.error("the alarm targets cannot be told: %s", error)
+        return
+    notes = standby_notes(_member_addresses(data), lambda: targets)
+    notes.tell(text, is_problem=True)
+    await retry_notes(notes)
+
+
+def _member_addresses(data: Path) -> list[str]:
+    try:
+        return [one.peer_address for one in decode_identity((data / IDENTITY_FILE).read_bytes()).members]
+    except (Fatal, OSError):
+        # The sender allows more if all members are on this machine, which nothing shows here.
+        return ["unknown:1"]
 
 
 async def retry_notes(notes: DirectNotes, *, rounds_max: float = math.inf) -> None:

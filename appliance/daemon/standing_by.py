@@ -144,6 +144,7 @@ async def stand_by_in_doubt(life: Life, doubt: str) -> None:
         f"and `sudo raftberry restore FILE --replace` goes on with that. Otherwise, {REJOIN}"
     )
     log.critical("%s", reason)
+    life.tell_quarantine(reason)
     await stand_by(life, life.config, standby_status(life, Role.QUARANTINED, reason))
 
 

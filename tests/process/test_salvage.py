@@ -12,9 +12,11 @@ import pytest
 from appliance.storage.ring_file import FILE_BYTES, STRIDE_BYTES
 from appliance.storage.ring_pages import RING_PAGE_BYTES, RingPage, decode_any_page
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from tests.process.support.alarm_steps import texts
 from tests.process.support.client import readings_of
 from tests.process.support.nodes import wait_for
 from tests.process.support.secured import SecuredCluster, SecuredNode
+from tests.process.support.webhooks import Receiver
 from tests.process.test_backup import run_command
 
 COUNT = 6
@@ -109,10 +111,13 @@ def test_every_refusal_of_a_damaged_single_node_names_the_salvage(tmp_path: Path
 
 
 @pytest.mark.timeout(600)
-def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(tmp_path: Path) -> None:
+def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(
+    tmp_path: Path, receiver: Receiver
+) -> None:
     with SecuredCluster(tmp_path, size=3) as cluster:
         cluster.form()
         first, *others = cluster.nodes
+        assert first.command("alarm", "target", "set", "phone", receiver.url).returncode == 0
         sensor = write_into_rings(cluster.nodes)
         old = first.status(timeout_s=10)
         for node in cluster.nodes:
@@ -124,6 +129,8 @@ def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(tmp
         for node in cluster.nodes:
             wait_for("a request for a rebuild", lambda node=node: "asks its peers" in problems_of(node))
             assert "--salvage FILE" in problems_of(node)
+            told = f"Node {node.name} is quarantined: "
+            wait_for("a message", lambda told=told: any(told in text for text in texts(receiver, 1)))
 
         files = [salvage(node, tmp_path) for node in cluster.nodes]
         restore(first, files[0])
@@ -140,3 +147,24 @@ def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(tmp
         assert old is not None
         assert new is not None
         assert new.cluster_id != old.cluster_id
+
+
+@pytest.mark.parametrize("damaged", ["journal/ring", "store.1/data.mdb", "CURRENT"])
+def test_a_node_that_starts_in_quarantine_tells_the_targets(
+    tmp_path: Path, receiver: Receiver, damaged: str
+) -> None:
+    with SecuredCluster(tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        node.start()
+        node.wait_serving()
+        assert node.command("alarm", "target", "set", "phone", receiver.url).returncode == 0
+        sensor = write_into_rings([node])
+        node.kill()
+        if damaged == "journal/ring":
+            zero_page(node, sensor, 5)
+        else:
+            (node.data / damaged).unlink()
+        node.start()
+        (text,) = texts(receiver, 1)
+        assert f"Node {node.name} is quarantined: " in text
+        assert "--salvage FILE" in text

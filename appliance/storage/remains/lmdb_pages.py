@@ -98,8 +98,12 @@ class UnreliableFile:
 class LmdbPages:
     """The sound records of a data.mdb, as of the newest commit whose meta page is left."""
 
-    def __init__(self, path: Path) -> None:
-        """Read and verify the whole tree. Raises DataDirectoryRefused, also for a later version's data."""
+    def __init__(self, path: Path, *, prefixes: tuple[bytes, ...] = (b"",)) -> None:
+        """Read and verify the tree. Raises DataDirectoryRefused, also for a later version's data.
+
+        prefixes: the records of other keys are not read, and count as lost.
+        """
+        self._prefixes = prefixes
         self._file = UnreliableFile(path)
         self.records: dict[bytes, Location] = {}
         self.lost: list[KeyRange] = []
@@ -154,7 +158,7 @@ class LmdbPages:
 
     def _read_tree(self, meta: MetaPage) -> None:
         free_root, root = meta.roots
-        self._read_records(root)
+        has_damaged_node = self._read_records(root)
         free = self._free_pages(free_root)
         if free and not free.isdisjoint(self._tree):
             # A branch may lead to an earlier version of a page, whose records have right checksums.
@@ -169,7 +173,8 @@ class LmdbPages:
                     self._tree.add(number)
                     for node in self._sound_nodes(number):
                         self.records.setdefault(node.key, node.value)
-        if len(self.records) == meta.record_count:
+        # In a damaged leaf, the remains of a deleted record can make up the count.
+        if len(self.records) == meta.record_count and not has_damaged_node:
             self.lost.clear()
         elif not self.lost:
             self.lost.append(ALL_KEYS)
@@ -189,12 +194,17 @@ class LmdbPages:
             else:
                 pending += reversed([*(node.child for node in page.nodes), *missing])
 
-    def _read_records(self, root: int) -> None:
-        """Read the tree's records. Only sound neighbours bound what is lost: no other key has a right checksum."""
+    def _read_records(self, root: int) -> bool:
+        """Read the tree's records, and return whether one was damaged.
+
+        Only sound neighbours bound what is lost: no other key has a right checksum.
+        """
+        has_damaged_node = False
         start = b""
         is_missing_some = False
         for node in self._leaf_nodes(root):
             if node is None or not self._is_sound(node):
+                has_damaged_node |= node is not None
                 is_missing_some = True
                 continue
             self.records[node.key] = node.value
@@ -207,6 +217,7 @@ class LmdbPages:
             is_missing_some = False
         if is_missing_some:
             self.lost.append(KeyRange(start, KEYS_STOP))
+        return has_damaged_node
 
     def _free_pages(self, root: int) -> set[int] | None:
         """Return the numbers in LMDB's tree of free pages, or None if that is damaged too."""
@@ -224,7 +235,9 @@ class LmdbPages:
         return [node for node in page.nodes if self._is_sound(node)] if page.flags == LEAF else []
 
     def _is_sound(self, node: _Node) -> bool:
-        """Return whether the record has a right checksum. Raises WrittenByNewer."""
+        """Return whether the record is wanted and has a right checksum. Raises WrittenByNewer."""
+        if not node.key.startswith(self._prefixes):
+            return False
         try:
             decode_record(node.key, self.record(node.value), where=f"record {node.key.hex()}")
         except CorruptData:

@@ -29,9 +29,9 @@ from appliance.storage.store import TABLE_BYTES, TABLES, Record, full_key, prefi
 
 
 class StoreRemains:
-    def __init__(self, directory: Path) -> None:
-        """Read the store in this directory. Raises DataDirectoryRefused."""
-        self._pages = LmdbPages(directory / DATA_FILE)
+    def __init__(self, directory: Path, *, only: bytes = b"") -> None:
+        """Read the store in this directory, or `only` the full keys with that prefix. Raises DataDirectoryRefused."""
+        self._pages = LmdbPages(directory / DATA_FILE, prefixes=(only, POSITION_KEY))
         self._records: dict[bytes, Location | bytes] = dict(self._pages.records)
         self._keys = sorted(self._records)
         self.page_bytes = self._pages.page_bytes
@@ -47,13 +47,15 @@ class StoreRemains:
             self.lost = [ALL_KEYS]
 
     @classmethod
-    def of_data_directory(cls, path: Path) -> StoreRemains:
+    def of_data_directory(cls, path: Path, *, only: bytes = b"") -> StoreRemains:
         """Read the store that CURRENT names, or else the one that is furthest."""
         stores = stores_in(path)
         with closing(UnreliableFile(path / CURRENT_FILE)) as current:
             name = current.read(0, current.size_bytes).strip()
         named = [one for one in stores if one.name.encode() == name]
-        found = sorted(map(cls, named or stores or [path]), key=lambda one: one.position.index)
+        found = sorted(
+            (cls(one, only=only) for one in named or stores or [path]), key=lambda one: one.position.index
+        )
         for other in found[:-1]:
             other.close()
         return found[-1]

@@ -23,6 +23,7 @@ from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.remains.lmdb_pages import LmdbPages
 from appliance.storage.ring_file import STRIDE_BYTES
 from appliance.storage.store import TABLE_BYTES
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
 from tests.node.salvage.house import START_NS, House, Readings, salvage, store_state, unexplained
 
@@ -145,7 +146,10 @@ def test_a_lost_block_is_named_by_its_series_and_span(original: House, data: Pat
     zero(data / STORE, pages_of(data, "blocks")[1])
     found, losses = check(original, data)
     missing = sorted(original.readings.keys() - found.keys())
-    assert losses.series == [(("cellar", "m"), missing[0], missing[-1])]
+    ((names, first, last),) = losses.series
+    assert names == ("cellar", "m")
+    # The blocks before and after it bound the span.
+    assert missing[0] - first == last - missing[-1] == ROUND_READINGS * SECOND_NS
     assert not losses.settings
     state = salvage(data).state
     assert state.alarms.rules.keys() == {"warm"}
@@ -155,7 +159,9 @@ def test_a_lost_block_is_named_by_its_series_and_span(original: House, data: Pat
 
 def test_the_log_brings_back_the_readings_of_a_lost_block(original: House, data: Path) -> None:
     zero(data / STORE, pages_of(data, "blocks")[-1])
-    assert check(original, data) == (original.readings, Losses(has_stale_readings=True))
+    # Nothing proves that the last record before the policies was a block.
+    losses = Losses(has_stale_readings=True, settings=["tokens", "retention policies"])
+    assert check(original, data) == (original.readings, losses)
 
 
 def test_a_log_from_the_beginning_needs_no_store(tmp_path: Path) -> None:

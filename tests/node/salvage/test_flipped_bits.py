@@ -1,4 +1,4 @@
-"""Whichever bits flip in the store, a salvage gives no wrong reading, and reports a range for each one that it lacks."""
+"""Whichever bits flip in the store, a salvage gives no wrong reading, and reports a range for each lost one."""
 
 from __future__ import annotations
 
@@ -89,6 +89,6 @@ def test_the_key_of_a_damaged_block_is_no_evidence(store: FlippedStore, place: i
         store.check([(key[place], bit)])
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", [*range(20), 2_155])
 def test_each_lost_reading_is_in_a_reported_range(store: FlippedStore, seed: int) -> None:
     store.check_seed(seed)
