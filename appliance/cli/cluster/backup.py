@@ -247,7 +247,8 @@ def _report(restored: Restored, config: Config, aside: Path | None, output: str)
         note(f"the new cluster sends messages about alarms to {target.name} ({shown(target.url)})")
     if restored.is_opened:
         note(
-            "the node listens for other machines, encrypted, as the old cluster did. Programs need new tokens"
+            "the node listens for other machines, encrypted, as the old cluster did. Its CA is new: programs need "
+            "its certificate, or a new token if they find the CA by their token. The backup's tokens stay valid"
         )
 
 
