@@ -2,7 +2,8 @@
 
 Invariant: it covers only content that entries decide, in canonical form. Readings are hashed as a reader sees them
 (each time once, NaN as one NaN), never as encoded bytes. A text is hashed as its id, once it was found. Sizes and dirty
-marks are left out. It is prepared on the loop thread and runs on any thread.
+marks are left out, and so are the ends of terms: an election changes no content. It is prepared on the loop thread and
+runs on any thread.
 """
 
 from __future__ import annotations
@@ -125,7 +126,6 @@ def begin_hash(tables: Tables, reader: StoreReader) -> PreparedHash:
             *tables.series.delete_counts.stored(),
             *(astuple(tables.times) if tables.feature_level >= features.LOG_TIMES else ()),
             *(tables.retention.clock if tables.feature_level >= features.RETENTION_CLOCK else ()),
-            *(number for end in tables.term_ends for number in (end.index, end.term)),
             len(tables.configuration.members),
             len(tables.keys.records),
             len(tables.producers.records),

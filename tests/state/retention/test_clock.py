@@ -68,7 +68,7 @@ def test_a_state_from_a_checkpoint_goes_on_like_the_others(
         (4, START_NS + DAY_NS, write([START_NS], [1.0])),
     ]
 
-    def hash_after(checkpoint_place: int) -> bytes:
+    def hash_after(checkpoint_place: int) -> tuple:
         state = StateMachine()
         store = MemoryStore(MemoryDisk())
         for place, (term, time_ns, operation) in enumerate(entries, 1):
@@ -77,7 +77,7 @@ def test_a_state_from_a_checkpoint_goes_on_like_the_others(
                 for batch in state.capture_checkpoint().batches(store.snapshot):
                     store.commit(batch)
                 state = StateMachine.restore(store.snapshot())
-        return state.hash(store.snapshot())
+        return state.hash(store.snapshot()), state.term_ends
 
     assert hash_after(restored_after) == hash_after(0)
 
