@@ -109,8 +109,10 @@ def open_beside(house: SecuredNode, fresh: SecuredNode) -> None:
     """Open a second cluster, which must keep off the name."""
     wait_for("the warning", lambda: "another cluster answers to" in fresh.command("login").stderr)
     fresh.command("login", "--yes", "--timeout", "60s").check_returncode()
-    wait_for("the house to report", lambda: "it has no readings" in house.command("status").stderr)
-    wait_for("the new node to report", lambda: "this one has no readings" in fresh.command("status").stderr)
+    wait_for("the house to report", lambda: "it keeps off the name" in house.command("status").stderr)
+    wait_for(
+        "the new node to report", lambda: "this one keeps off the name" in fresh.command("status").stderr
+    )
     assert not new_link(fresh).startswith(ORIGIN)
     print("kept off")
 

@@ -140,7 +140,8 @@ def settle(fleet: Fleet) -> int:
 
 def _problems_of(node: Node) -> list[str]:
     said = wait_for("a status", lambda: node.status(timeout_s=5), timeout_s=PATIENCE_S).alarms
-    return [text for text in said if not text.startswith("insecure:")]
+    # Both are true of the fleet: its nodes speak plaintext, and their disks are small tmpfs mounts.
+    return [text for text in said if not text.startswith(("insecure:", "the data directory is in memory"))]
 
 
 def _write_the_end(fleet: Fleet, recorder: Recorder) -> None:
