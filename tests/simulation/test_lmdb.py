@@ -16,9 +16,8 @@ from tests.simulation.lmdb_disk import Cards, LmdbDisk, spoil_entry
 from tests.simulation.swarm import run_seed
 from tests.simulation.world import LMDB_EVERY, Plan, World
 
-SEEDS = (3, 5)
-"""Each of these events happens in at least one of the seeds: a crash within a commit, an installed snapshot, a
-restart."""
+SEEDS = range(3, 23)
+"""A seed's course changes with the code, so these are tried until a commit was torn and a snapshot installed."""
 
 
 @pytest.fixture
@@ -38,6 +37,8 @@ def test_a_seed_has_the_same_course_on_lmdb_as_in_memory() -> None:
         in_memory, on_lmdb = (run_seed(Plan(seed, is_on_lmdb=is_on_lmdb)) for is_on_lmdb in (False, True))
         assert (on_lmdb.failure, on_lmdb.trace_digest) == (None, in_memory.trace_digest)
         counts += on_lmdb.counts
+        if counts["lmdb_torn"] and counts["event_installed"]:
+            break
     assert counts["lmdb_torn"] > 0
     assert counts["event_installed"] > 0
 
