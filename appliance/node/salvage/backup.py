@@ -38,7 +38,7 @@ from raftberry.internal.v1 import backup_pb2
 
 @dataclass(slots=True)
 class Losses:
-    """What a salvaged backup may lack."""
+    """The readings and settings that a salvaged backup may lack."""
 
     gaps: list[Gap] = field(default_factory=list)
     series: list[SeriesLoss] = field(default_factory=list)

@@ -68,7 +68,7 @@ class SeriesLoss(NamedTuple):
 
 @dataclass(slots=True)
 class _Placed:
-    """Where the records that are left have readings of a series."""
+    """The places at which the remaining records have readings of a series."""
 
     span_max: int = 0
     segment_count: int = 0
