@@ -27,7 +27,6 @@ settings.load_profile("checks")
 def pytest_configure(config: pytest.Config) -> None:
     """Restore SIGINT. A shell's background jobs ignore it, and processes that tests interrupt would inherit that."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    config.addinivalue_line("markers", "slow: takes half a second or more; script/test --quick leaves it out")
 
 
 @pytest.hookimpl(wrapper=True)
