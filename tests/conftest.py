@@ -24,6 +24,10 @@ settings.register_profile(
 settings.load_profile("checks")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--rewrite", action="store_true", help="write the output of scenarios into their files")
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """Restore SIGINT. A shell's background jobs ignore it, and processes that tests interrupt would inherit that."""
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -1,0 +1,42 @@
+"""Makes a test of each scenario in the text files below this folder."""
+
+import pytest
+
+from tests.scenarios.runner.playing import play
+from tests.scenarios.runner.script import differences, parse, rewrite
+
+
+def pytest_collect_file(parent, file_path):
+    return ScenarioFile.from_parent(parent, path=file_path) if file_path.suffix == ".txt" else None
+
+
+class ScenarioFile(pytest.File):
+    def collect(self):
+        try:
+            scenarios = parse(self.path.read_text("utf-8"))
+        except ValueError as error:
+            raise self.CollectError(f"{self.path}: {error}") from error
+        common = scenarios.pop("")
+        for name, steps in scenarios.items():
+            scenario = Scenario.from_parent(self, name=name, steps=common + steps)
+            if name.endswith("(slow)"):
+                scenario.add_marker(pytest.mark.slow)
+            yield scenario
+
+
+class Scenario(pytest.Item):
+    def __init__(self, *, steps, **options):
+        super().__init__(**options)
+        self._steps = steps
+
+    def reportinfo(self):
+        return self.path, self._steps[-1].line_number - 1, self.name
+
+    def runtest(self):
+        outputs, faults = play(self._steps)
+        if self.config.getoption("rewrite"):
+            rewrite(self.path, self.name, outputs)
+        else:
+            faults = [*differences(self._steps, outputs), *faults]
+        if faults:
+            pytest.fail("\n".join([str(self.path), *faults]), pytrace=False)
