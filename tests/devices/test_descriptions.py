@@ -10,7 +10,6 @@ from appliance.devices.descriptions import SLICE_SERIES, TEXTS_READ_EVERY_NS, De
 from appliance.devices.discovered import discovery_operations, storable
 from appliance.state.operations import set_series
 from tests.state.descriptions.changes import discover, own, own_device
-from tests.state.descriptions.test_table import done
 from tests.state.fakes import Cluster, write
 from tests.tsdb.index.test_search import Store
 
@@ -33,7 +32,7 @@ def test_each_layer_wins_field_by_field() -> None:
         set_series(*TEMPERATURE, unit="Cel", labels={}),
         own([TEMPERATURE], Layer(unit="K", diagnostic=False), replace=True),
     ):
-        done(node, change)
+        node.commit(change)
         one = describe(node)
         seen.append((one.device_name, one.name, one.unit, one.diagnostic))
     assert seen == [("Hall", "Air", "°F", True), ("Hall", "Air", "Cel", True), ("Hall", "Air", "K", False)]
@@ -43,10 +42,10 @@ def test_each_layer_wins_field_by_field() -> None:
 def test_name_room_and_hiding_of_a_device_reach_all_its_series() -> None:
     node = Cluster()
     device = describe(node).device
-    done(node, discover("t", {TEMPERATURE: Layer(device=device, device_name="Aqara", room="Hall")}))
+    node.commit(discover("t", {TEMPERATURE: Layer(device=device, device_name="Aqara", room="Hall")}))
     other = describe(node, CONTACT)
     assert (other.device_name, other.room, other.hidden) == ("Aqara", "Hall", False)
-    done(node, own_device(device, Layer(device_name="Door", room="", hidden=True)))
+    node.commit(own_device(device, Layer(device_name="Door", room="", hidden=True)))
     other = describe(node, CONTACT)
     assert (other.device, other.device_name, other.room, other.hidden) == (device, "Door", "", True)
 
@@ -62,14 +61,14 @@ def test_name_room_and_hiding_of_a_device_reach_all_its_series() -> None:
 def test_a_sensor_that_the_owner_has_described_as_a_device_stays_one(names, joined: str) -> None:
     node = Cluster()
     assert describe(node, names).device == joined
-    done(node, own_device(names[0], Layer(device_name="Mine", room="Cellar", hidden=True)))
+    node.commit(own_device(names[0], Layer(device_name="Mine", room="Cellar", hidden=True)))
     one = describe(node, names)
     assert (one.device, one.device_name, one.room, one.hidden) == (names[0], "Mine", "Cellar", True)
 
 
 def test_a_moved_series_leaves_the_name_and_room_of_its_device_behind() -> None:
     node = Cluster()
-    done(node, discover("t", {TEMPERATURE: Layer(room="Hall")}), own([TEMPERATURE], Layer(device="Probe")))
+    node.commit(discover("t", {TEMPERATURE: Layer(room="Hall")}), own([TEMPERATURE], Layer(device="Probe")))
     moved = describe(node)
     assert (moved.device, moved.device_name, moved.room, moved.name) == ("Probe", "Probe", "", "Temperature")
 
@@ -77,7 +76,7 @@ def test_a_moved_series_leaves_the_name_and_room_of_its_device_behind() -> None:
 def test_a_state_that_becomes_a_measurement_loses_its_words() -> None:
     node = Cluster()
     assert describe(node, CONTACT).words
-    done(node, own([CONTACT], Layer(kind=Kind.MEASUREMENT)))
+    node.commit(own([CONTACT], Layer(kind=Kind.MEASUREMENT)))
     assert describe(node, CONTACT).words is None
 
 
@@ -98,7 +97,7 @@ def test_text_is_a_state_unless_its_name_has_numbers_too() -> None:
 )
 def test_a_roll_up_has_the_description_of_its_source(ending: str, name: str, unit: str, kind: Kind) -> None:
     node = Cluster()
-    done(node, own([CONTACT], Layer(name="Door", unit="V", pinned=True)))
+    node.commit(own([CONTACT], Layer(name="Door", unit="V", pinned=True)))
     one = describe(node, (SENSOR, f"contact@{ending}"))
     assert (one.metric, one.device_name, one.pinned) == (f"contact@{ending}", "Hall", False)
     assert (one.name, one.unit, one.kind) == (name, unit, kind)
@@ -141,7 +140,7 @@ def test_only_changed_topics_make_operations_and_each_is_within_the_limit() -> N
     ]
     operations = list(discovery_operations(table, topics))
     assert [len(one.set_discovery.topics) for one in operations] == [limits.DESCRIBED_PER_OPERATION_MAX, 1]
-    done(node, *operations)
+    node.commit(*operations)
     assert list(discovery_operations(table, [*topics, ("never stored", {})])) == []
 
 
@@ -150,7 +149,7 @@ def test_any_text_of_a_discovery_message_is_stored_once(text: str) -> None:
     node = Cluster()
     layer = Layer(device=text, name=text, unit=text, room=text, words=(text, text), rank=1_000)
     topics = [("t", storable("t", [(*TEMPERATURE, layer)]))]
-    done(node, *discovery_operations(node.state.descriptions, topics))
+    node.commit(*discovery_operations(node.state.descriptions, topics))
     assert describe(node).rank == 100
     assert list(discovery_operations(node.state.descriptions, topics)) == []
 

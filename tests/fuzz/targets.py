@@ -128,7 +128,7 @@ from tests.ingest.spool.memory import MemorySpoolFile
 from tests.simulation.ring_disk import RingDisk
 from tests.state.broker.changes import one_of_each
 from tests.state.descriptions import changes as description_changes
-from tests.state.fakes import Cluster, FakeReader, FakeStore
+from tests.state.fakes import Cluster, FakeReader
 
 MEMBERS: Final = (Member(MemberId(1), "n1", 1, "n1:7441"), Member(MemberId(2), "n2", 2, "n2:7441"))
 DAMAGED: Final = (CorruptData, DataDirectoryRefused)
@@ -215,18 +215,12 @@ def _command(data: bytes) -> None:
 
     Apply must accept whatever decodes, and its results must be encodable for a client.
     """
-    machine = StateMachine(StateOptions())
-    applied = machine.apply(2, 1, data)
-    for result in applied.results:
+    # A few commands meet the first level, whose checkpoints have another form.
+    node = Cluster(level=features.LEVEL if len(data) % 4 else features.FIRST)
+    for result in node.state.apply(node.state.position.index + 1, 1, data).results:
         if result.error is not None:
             status_of(result.error)
-    work = machine.capture_checkpoint()
-    store = FakeStore()
-    for batch in work.batches(store.reader):
-        store.commit(batch)
-    again = StateMachine.restore(store.reader(), StateOptions())
-    machine.checkpoint_done(work)
-    assert again.hash(store.reader()) == machine.hash(store.reader())
+    node.reopen()
 
 
 def _deflated(data: bytes) -> None:
@@ -296,7 +290,7 @@ def _image(records: Sequence[Record]) -> None:
 
 def image_records() -> list[Record]:
     """Return the records of a small state that has something in every table and was saved in two checkpoints."""
-    made = Cluster(StateOptions())
+    made = Cluster(level=3)
     made.apply(
         command_pb2.Operation(found=command_pb2.FoundCluster(members=[_wire_member(m) for m in MEMBERS]))
     )

@@ -64,7 +64,8 @@ class FakeNode:
 
     def apply(self, operation: command_pb2.Operation) -> OperationResult:
         position = self.state.position
-        command = command_pb2.Command(format=COMMAND_FORMAT, time_unix_nano=NOW_NS, operations=[operation])
+        proposed = self.state.with_refs(operation)
+        command = command_pb2.Command(format=COMMAND_FORMAT, time_unix_nano=NOW_NS, operations=[proposed])
         applied = self.state.apply(position.index + 1, max(position.term, 1), command.SerializeToString())
         table = self.state._tables.series
         for key, row in islice(reversed(table.rows.items()), max(0, table.next_ref - 1 - len(self._keys))):

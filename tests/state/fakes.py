@@ -1,22 +1,32 @@
-"""A store in a dictionary, and shorthands for the tests' operations."""
+"""A state machine on a store in a dictionary, and shorthands for the tests' operations."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 import numpy as np
 
-from appliance.model import Position, ValueType
-from appliance.state import Applied, StateMachine, StateOptions
-from appliance.state.operations import encode_columns, encode_command, write_readings
-from appliance.storage.store import TABLES, Record, StoreBatch
+from appliance import features
+from appliance.errors import NotApplied
+from appliance.model import Position, ValueType, Verdict
+from appliance.state import Applied, CheckpointWork, OperationResult, StateMachine, StateOptions
+from appliance.state.operations import encode_columns, encode_command, raise_feature_level, write_readings
+from appliance.storage.store import TABLES, Record, Store, StoreBatch
+from appliance.times.nanoseconds import TIME_MAX
+from appliance.tsdb.compaction.compact import CompactionBatch
 from appliance.tsdb.encoding.columns import value_dtype
+from appliance.tsdb.options import SegmentSizes
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.tsdb.series.row import Series
 from raftberry.internal.v1 import command_pb2
 
 Tables = dict[tuple[str, bytes], bytes]
+
+NOW = 1_800_000_000 * 10**9
+RELEASED_LEVELS = (3, 7, 11, 13)
+"""The feature levels of the releases. Each cluster also began at features.FIRST."""
 
 
 class FakeReader:
@@ -78,42 +88,139 @@ class FakeStore:
             self.tables[table, name] = value
         self.position = batch.position
 
-    def reader(self) -> FakeReader:
+    def snapshot(self) -> FakeReader:
         return FakeReader(self.position, self.tables)
+
+    reader = snapshot
 
     def count(self, table: str) -> int:
         return sum(name == table for name, _ in self.tables)
 
 
 class Cluster:
-    """One state machine with its store: entries are numbered by themselves."""
+    """A state machine with its store and its log, at the newest feature level unless a test names another.
 
-    def __init__(self, options: StateOptions | None = None) -> None:
+    The first entry raises the level, as in a new cluster. Entries carry the time `unix_ns`.
+    """
+
+    def __init__(
+        self, options: StateOptions | None = None, *, level: int = features.LEVEL, store: Store | None = None
+    ) -> None:
         self.options = options or StateOptions()
-        self.store = FakeStore()
+        self.store: Any = store or FakeStore()
         self.state = StateMachine(self.options)
         self.commands: dict[int, bytes] = {}
+        self.unix_ns = NOW
+        self.work: CheckpointWork | None = None
+        """The checkpoint that is under way."""
+
+        if level > features.FIRST:
+            self.raise_level(level)
+
+    def raise_level(self, level: int = features.LEVEL) -> None:
+        self.commit(raise_feature_level(level, self.unix_ns))
 
     def apply(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> Applied:
-        command = encode_command(operations, time_unix_nano=0, elapsed_nano=elapsed_ns)
+        """Apply an entry. A write by name takes the form that a node proposes at this level: a batch, by ref."""
+        return self.apply_unchanged(*map(self.state.with_refs, operations), elapsed_ns=elapsed_ns)
+
+    def apply_unchanged(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> Applied:
+        """Apply an entry in which a write by name stays one, as an older release proposes it."""
+        self.unix_ns = min(self.unix_ns + elapsed_ns, TIME_MAX)
         index = self.state.position.index + 1
-        self.commands[index] = command
-        return self.state.apply(index, 1, command)
+        self.commands[index] = encode_command(
+            operations, time_unix_nano=self.unix_ns, elapsed_nano=elapsed_ns
+        )
+        return self.state.apply(index, 1, self.commands[index])
+
+    def commit(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> Applied:
+        """Apply an entry whose operations must all take effect."""
+        applied = self.apply(*operations, elapsed_ns=elapsed_ns)
+        assert all(one.verdict is Verdict.APPLIED for one in applied.results), applied.results
+        return applied
+
+    def result(self, operation: command_pb2.Operation, elapsed_ns: int = 0) -> OperationResult:
+        return self.apply(operation, elapsed_ns=elapsed_ns).results[0]
+
+    def refusal(self, operation: command_pb2.Operation) -> NotApplied:
+        """Return the error of an operation that must be refused and change nothing."""
+        before = self.hash()
+        result = self.result(operation)
+        assert (result.verdict, self.hash()) == (Verdict.REFUSED, before)
+        assert result.error is not None
+        return result.error
+
+    def begin_checkpoint(self) -> None:
+        """Begin a checkpoint, unless one is under way. Its series are not captured yet."""
+        self.work = self.work or self.state.begin_checkpoint()
+
+    def capture_checkpoint(self) -> None:
+        """Begin a checkpoint, unless one is under way, and capture all of it."""
+        self.begin_checkpoint()
+        while self.work and not self.work.capture_some():
+            pass
+
+    def end_checkpoint(self) -> None:
+        """Store and release the checkpoint that is under way, if there is one."""
+        if self.work is not None:
+            self.capture_checkpoint()
+            for batch in self.work.batches(self.store.snapshot):
+                self.store.commit(batch)
+            self.state.checkpoint_done(self.work)
+            self.work = None
 
     def checkpoint(self) -> None:
-        work = self.state.capture_checkpoint()
-        for batch in work.batches(self.store.reader):
-            self.store.commit(batch)
-        self.state.checkpoint_done(work)
+        self.end_checkpoint()
+        self.begin_checkpoint()
+        self.end_checkpoint()
+
+    def compact_some(self, bytes_max: int | None = None) -> CompactionBatch | None:
+        """Store and return the next part of a compaction, if one is due."""
+        batch = None if self.work else self.state.compact_some(self.store.snapshot, bytes_max=bytes_max)
+        if batch is not None:
+            self.store.commit(batch.changes)
+            self.state.moved(batch)
+        return batch
+
+    def restored(self) -> StateMachine:
+        """Return the state of the last checkpoint."""
+        with self.store.snapshot() as reader:
+            return StateMachine.restore(reader, self.options)
 
     def restart(self) -> None:
-        """Restart as after a crash: restore the checkpoint, then apply the log again."""
-        self.state = StateMachine.restore(self.store.reader(), self.options)
+        """Restart as after a crash: restore the checkpoint, then apply the log again. The hash must stay."""
+        before = self.hash()
+        self.state, self.work = self.restored(), None
         for index, command in self.commands.items():
             self.state.apply(index, 1, command)
+        assert self.hash() == before
+
+    def reopen(self) -> None:
+        """Restart from a new checkpoint, so that all of the state comes from the store. The hash must stay."""
+        before = self.hash()
+        self.checkpoint()
+        assert self.hash() == before
+        self.restart()
 
     def hash(self) -> bytes:
-        return self.state.hash(self.store.reader())
+        return self.state.hash(self.store.snapshot())
+
+    def hash_of_the_log(self) -> bytes:
+        """Return the hash of a node that has applied the same entries without a checkpoint."""
+        other = Cluster(self.options, level=features.FIRST)
+        for index, command in self.commands.items():
+            other.state.apply(index, 1, command)
+        return other.hash()
+
+    def query(self, spec: QuerySpec) -> list[QueryChunk]:
+        return list(self.state.prepare_query(spec, self.store.snapshot()).run())
+
+    def readings(self, sensor: str = "s", metric: str = "m") -> dict[int, float]:
+        """Return the values of a series by time, which must ascend."""
+        chunks = self.query(QuerySpec(sensor, metric))
+        times = [time for chunk in chunks for time in chunk.times.tolist()]
+        assert times == sorted(set(times))
+        return dict(zip(times, (value for chunk in chunks for value in chunk.values.tolist()), strict=True))
 
     def the_series(self) -> Series:
         """Return the only series."""
@@ -121,6 +228,11 @@ class Cluster:
         series = self.state.find_series(*name)
         assert series is not None
         return series
+
+
+def small_blocks(page_bytes: int, **options: int) -> StateOptions:
+    """Return options with which a few readings fill blocks. By default, a short series goes into segments."""
+    return StateOptions(page_bytes=page_bytes, segments=SegmentSizes(own_tail_readings_min=1), **options)
 
 
 def columns(
@@ -150,6 +262,7 @@ def write(
     producer_id: str = "",
     sequence: int = 0,
 ) -> command_pb2.Operation:
+    """Return a write by name. `Cluster.apply` and a node turn it into the operation of their feature level."""
     return write_readings(
         [columns(times, values, sensor, metric, value_type=value_type)],
         producer_id=producer_id,

@@ -6,7 +6,6 @@ import pytest
 
 from appliance import errors, limits
 from appliance.model import MemberId, Verdict
-from appliance.state import OperationResult, StateMachine
 from appliance.state.access import AccessTable, InviteRecord, TokenRecord, token_message
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster
@@ -49,41 +48,24 @@ def consume(member: int, request: bytes = b"r" * 32, key: bytes = KEY) -> comman
     )
 
 
-def only(node: Cluster, operation: command_pb2.Operation, elapsed_ns: int = 0) -> OperationResult:
-    return node.apply(operation, elapsed_ns=elapsed_ns).results[0]
-
-
-def refusal(node: Cluster, operation: command_pb2.Operation, elapsed_ns: int = 0) -> errors.NotApplied:
-    result = only(node, operation, elapsed_ns)
-    assert result.verdict is Verdict.REFUSED
-    assert result.error is not None
-    return result.error
-
-
-def access_of(node: Cluster) -> AccessTable:
-    return node.state.access
-
-
 def test_a_token_is_found_by_its_name_and_by_its_hash_until_it_is_revoked() -> None:
     node = Cluster()
-    only(node, create())
-    assert access_of(node).tokens == {"greenhouse": RECORD}
-    assert access_of(node).by_hash == {RECORD.hash: RECORD}
-    only(node, revoke("greenhouse"))
-    assert not access_of(node).tokens
-    assert not access_of(node).by_hash
+    node.commit(create())
+    assert node.state.access.tokens == {"greenhouse": RECORD}
+    assert node.state.access.by_hash == {RECORD.hash: RECORD}
+    node.commit(revoke("greenhouse"))
+    assert not node.state.access.tokens
+    assert not node.state.access.by_hash
 
 
 def test_a_name_is_taken_once() -> None:
     node = Cluster()
-    only(node, create())
-    before = node.hash()
-    assert isinstance(refusal(node, create()), errors.ConditionFailed)
-    assert node.hash() == before
+    node.commit(create())
+    assert isinstance(node.refusal(create()), errors.ConditionFailed)
 
 
 def test_an_unknown_name_is_not_revoked() -> None:
-    assert isinstance(refusal(Cluster(), revoke("nobody")), errors.NotFound)
+    assert isinstance(Cluster().refusal(revoke("nobody")), errors.NotFound)
 
 
 @pytest.mark.parametrize(
@@ -96,7 +78,7 @@ def test_an_unknown_name_is_not_revoked() -> None:
     ],
 )
 def test_a_token_that_makes_no_sense_is_refused(record: TokenRecord) -> None:
-    assert isinstance(refusal(Cluster(), create(record)), errors.InvalidArgument)
+    assert isinstance(Cluster().refusal(create(record)), errors.InvalidArgument)
 
 
 def test_tokens_are_bounded() -> None:
@@ -109,65 +91,65 @@ def test_tokens_are_bounded() -> None:
 
 def test_an_invite_is_used_up_by_the_member_that_joins_with_it() -> None:
     node = Cluster()
-    only(node, invite())
-    only(node, consume(5))
-    assert access_of(node).invites[KEY].uses_left == 0
-    assert isinstance(refusal(node, consume(6)), errors.ConditionFailed)
+    node.commit(invite())
+    node.commit(consume(5))
+    assert node.state.access.invites[KEY].uses_left == 0
+    assert isinstance(node.refusal(consume(6)), errors.ConditionFailed)
 
 
 def test_the_same_member_with_the_same_key_may_ask_again() -> None:
     node = Cluster()
-    only(node, invite(uses=2))
-    only(node, consume(5))
-    only(node, consume(5))
-    assert access_of(node).invites[KEY].uses_left == 1
-    only(node, consume(5, b"o" * 32))
-    assert access_of(node).invites[KEY].uses_left == 0
-    only(node, consume(5))
-    assert isinstance(refusal(node, consume(5, b"p" * 32)), errors.ConditionFailed)
+    node.commit(invite(uses=2))
+    node.commit(consume(5))
+    node.commit(consume(5))
+    assert node.state.access.invites[KEY].uses_left == 1
+    node.commit(consume(5, b"o" * 32))
+    assert node.state.access.invites[KEY].uses_left == 0
+    node.commit(consume(5))
+    assert isinstance(node.refusal(consume(5, b"p" * 32)), errors.ConditionFailed)
 
 
 def test_an_invite_ends_when_its_time_has_elapsed() -> None:
     node = Cluster()
-    only(node, invite(ttl_s=60))
-    only(node, consume(5), elapsed_ns=60 * SECOND - 1)
-    assert isinstance(refusal(node, consume(5), elapsed_ns=1), errors.ConditionFailed)
+    node.commit(invite(ttl_s=60))
+    node.commit(consume(5), elapsed_ns=60 * SECOND - 1)
+    assert isinstance(node.result(consume(5), elapsed_ns=1).error, errors.ConditionFailed)
 
 
 def test_an_unknown_or_revoked_invite_is_refused() -> None:
     node = Cluster()
-    assert isinstance(refusal(node, consume(5)), errors.ConditionFailed)
-    only(node, invite())
-    only(node, command_pb2.Operation(revoke_invite=command_pb2.RevokeInvite(public_key=KEY)))
-    assert isinstance(refusal(node, consume(5)), errors.ConditionFailed)
+    assert isinstance(node.refusal(consume(5)), errors.ConditionFailed)
+    node.commit(invite())
+    node.commit(command_pb2.Operation(revoke_invite=command_pb2.RevokeInvite(public_key=KEY)))
+    assert isinstance(node.refusal(consume(5)), errors.ConditionFailed)
 
 
 @pytest.mark.parametrize(
     "operation", [invite(uses=0), invite(uses=limits.INVITE_USES_MAX + 1), invite(key=b"k")]
 )
 def test_an_invite_that_makes_no_sense_is_refused(operation: command_pb2.Operation) -> None:
-    assert isinstance(refusal(Cluster(), operation), errors.InvalidArgument)
+    assert isinstance(Cluster().refusal(operation), errors.InvalidArgument)
 
 
 def test_ended_invites_free_capacity_for_new_ones() -> None:
     node = Cluster()
     for number in range(limits.INVITES_MAX):
-        only(node, invite(key=number.to_bytes(32, "big")))
-    assert isinstance(refusal(node, invite()), errors.Overloaded)
-    assert only(node, invite(), elapsed_ns=60 * SECOND).verdict is Verdict.APPLIED
-    assert list(access_of(node).invites) == [KEY]
+        node.commit(invite(key=number.to_bytes(32, "big")))
+    assert isinstance(node.refusal(invite()), errors.Overloaded)
+    assert node.result(invite(), elapsed_ns=60 * SECOND).verdict is Verdict.APPLIED
+    assert list(node.state.access.invites) == [KEY]
 
 
 def test_a_checkpoint_holds_tokens_and_invites_but_not_revoked_ones() -> None:
     node = Cluster()
-    only(node, create())
-    only(node, create(TokenRecord("gone", b"\x02" * 32)))
-    only(node, invite())
+    node.commit(create())
+    node.commit(create(TokenRecord("gone", b"\x02" * 32)))
+    node.commit(invite())
     node.checkpoint()
-    only(node, revoke("gone"))
-    only(node, consume(5))
+    node.commit(revoke("gone"))
+    node.commit(consume(5))
     node.checkpoint()
-    restored = StateMachine.restore(node.store.reader())
+    restored = node.restored()
     assert restored.access.tokens == {"greenhouse": RECORD}
     assert restored.access.invites == {KEY: InviteRecord(KEY, 60 * SECOND, 9, 0, ((MemberId(5), b"r" * 32),))}
     assert restored.hash(node.store.reader()) == node.hash()
@@ -199,9 +181,9 @@ def test_the_record_of_an_invite_keeps_what_it_makes_of_a_machine() -> None:
     operation = invite()
     operation.create_invite.copy = True
     operation.create_invite.replaces = "pi-2"
-    only(node, operation)
-    only(node, consume(5))
+    node.commit(operation)
+    node.commit(consume(5))
     loaded = AccessTable()
-    for key, value in access_of(node).records():
+    for key, value in node.state.access.records():
         loaded.load(key, value)
     assert (loaded.invites[KEY].is_copy, loaded.invites[KEY].replaces) == (True, "pi-2")

@@ -9,28 +9,28 @@ from __future__ import annotations
 import math
 import random
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.model import Verdict
 from appliance.names.origins import FieldType, Origin
-from appliance.state import StateMachine, StateOptions
+from appliance.state import Applied
 from appliance.state.alarms.operations import mute_alarm, set_alarm, set_alarm_target, turn_alarms
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.operations import delete_series, encode_command, raise_feature_level
+from appliance.state.operations import delete_series
 from appliance.storage.lmdb_store import LmdbStore
-from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.store import Store
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.head import CHUNK_READINGS_MIN
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.batches import Reading, write_batch
-from tests.state.alarms.home import LEADER, MINUTE, NOW, PHONE, SECOND, YEAR_2036
+from tests.state.alarms.home import LEADER, MINUTE, PHONE, SECOND, YEAR_2036
+from tests.state.fakes import NOW, Cluster
 
 SEEDS = range(12)
 STEPS = 40
@@ -54,55 +54,21 @@ RULES = (
 )
 
 
-class Node:
-    def __init__(self, store: Store) -> None:
-        self.store = store
-        self.state = StateMachine()
-        self.commands: list[tuple[int, bytes]] = []
-
-    def apply(self, operations: list[command_pb2.Operation], unix_ns: int, elapsed_ns: int) -> list[Verdict]:
-        index = self.state.position.index + 1
-        command = encode_command(operations, time_unix_nano=unix_ns, elapsed_nano=elapsed_ns)
-        self.commands.append((index, command))
-        return [result.verdict for result in self.state.apply(index, 1, command).results]
-
-    def checkpoint(self) -> None:
-        work = self.state.capture_checkpoint()
-        for batch in work.batches(self.store.snapshot):
-            self.store.commit(batch)
-        self.state.checkpoint_done(work)
-        self.state.forget_some()
-        self.commands.clear()
-
-    def restart(self) -> None:
-        with self.store.snapshot() as reader:
-            self.state = StateMachine.restore(reader, StateOptions())
-        for index, command in self.commands:
-            self.state.apply(index, 1, command)
-
-    def due(self) -> list[command_pb2.Operation]:
-        due = self.state.alarms.schedule.review(self.state.elapsed_ns, silences_from_ns=0).due
-        return [turn_alarms(due, LEADER)] if due else []
-
-    def hash(self) -> bytes:
-        return self.state.hash(self.store.snapshot())
-
-
 class Trial:
     def __init__(self, seed: int, store: Store) -> None:
         self._rng = random.Random(seed)
         self._unix_ns = NOW
         self._sensors = ["a", "b"]
         self._sent = 0
-        self.batched = Node(store)
-        self.single = Node(MemoryStore(MemoryDisk()))
+        self.batched = Cluster(store=store)
+        self.single = Cluster()
         self.kinds: Counter[str] = Counter()
         rules = self._rng.sample(RULES, self._rng.randint(1, len(RULES)))
-        self._both(raise_feature_level(features.LEVEL), set_alarm_target(PHONE), *map(set_alarm, rules))
+        self._both(set_alarm_target(PHONE), *map(set_alarm, rules))
 
     def step(self) -> None:
         rng = self._rng
-        steps = (self._write, self._wait, self._change, self.batched.checkpoint, self.batched.restart)
+        steps = (self._write, self._wait, self._change, self._checkpoint, self.batched.restart)
         rng.choices(steps, (10, 4, 3, 2, 1))[0]()
         if rng.random() < 0.3:
             self.batched.state.alarms.search_some()
@@ -114,7 +80,15 @@ class Trial:
 
     def _both(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> None:
         for node in (self.batched, self.single):
-            node.apply(list(operations), self._unix_ns, elapsed_ns)
+            self._apply(node, operations, elapsed_ns)
+
+    def _apply(self, node: Cluster, operations: Iterable[command_pb2.Operation], elapsed_ns: int) -> Applied:
+        node.unix_ns = self._unix_ns - elapsed_ns
+        return node.apply(*operations, elapsed_ns=elapsed_ns)
+
+    def _checkpoint(self) -> None:
+        self.batched.checkpoint()
+        self.batched.state.forget_some()
 
     def _wait(self) -> None:
         elapsed_ns = self._rng.choice((SECOND, MINUTE, 10 * MINUTE))
@@ -124,7 +98,8 @@ class Trial:
         )[0]
         self._both(elapsed_ns=elapsed_ns)
         for node in (self.batched, self.single):
-            node.apply(node.due(), self._unix_ns, 0)
+            due = node.state.alarms.schedule.review(node.state.elapsed_ns, silences_from_ns=0).due
+            self._apply(node, [turn_alarms(due, LEADER)] if due else [], 0)
 
     def _change(self) -> None:
         rng = self._rng
@@ -148,7 +123,9 @@ class Trial:
         singles = [write_batch(self.single.state, [one]) for one in readings]
         elapsed_ns = rng.choice((0, SECOND))
         for node, operations in ((self.batched, batches), (self.single, singles)):
-            assert set(node.apply(operations, self._unix_ns, elapsed_ns)) == {Verdict.APPLIED}
+            assert {one.verdict for one in self._apply(node, operations, elapsed_ns).results} == {
+                Verdict.APPLIED
+            }
             self.kinds.update(str(operation.WhichOneof("kind")) for operation in operations)
         self.kinds["run"] += sum(len(operation.write_batch.runs) for operation in batches)
 

@@ -7,14 +7,14 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from appliance import limits
+from appliance import features, limits
 from appliance.errors import CorruptData
 from appliance.model import Position
 from appliance.state import StateMachine, StateOptions
 from appliance.state.operations import delete_series, put_key
 from appliance.state.retention.policies import drop_readings
 from appliance.tsdb.format.blocks import Block, decode_block
-from tests.state.fakes import Cluster, FakeReader, columns, write
+from tests.state.fakes import Cluster, FakeReader, columns, small_blocks, write
 
 
 def test_a_batch_holds_its_position_whatever_is_applied_before_it_is_encoded() -> None:
@@ -25,8 +25,8 @@ def test_a_batch_holds_its_position_whatever_is_applied_before_it_is_encoded() -
     node.apply(write([2, 3], [9.0, 9.0], producer_id="p", sequence=2), put_key("k", b"2"), put_key("l", b""))
     for batch in work.batches(node.store.reader):
         node.store.commit(batch)
-    restored = StateMachine.restore(node.store.reader())
-    assert restored.position == work.position == Position(2, 1)
+    restored = node.restored()
+    assert restored.position == work.position == Position(3, 1)
     assert restored.hash(node.store.reader()) == still.hash()
     live = node.hash()
     node.state.checkpoint_done(work)
@@ -41,7 +41,7 @@ def test_an_unchanged_state_writes_only_its_position() -> None:
     node.checkpoint()
     assert node.state.checkpoint_cost() == 0
     (batch,) = node.state.capture_checkpoint().batches(node.store.reader)
-    assert [put[0] for put in batch.puts] == ["meta"]
+    assert {put[0] for put in batch.puts} == {"meta"}
     assert not list(batch.deletes)
 
 
@@ -118,16 +118,14 @@ def test_blocks_are_bounded_where_readings_compress_to_nothing() -> None:
 
 
 def test_single_readings_fill_blocks_and_the_rest_stays_tail() -> None:
-    node = Cluster(StateOptions(page_bytes=1024))
+    node = Cluster(small_blocks(1024))
     total = 3_005
     for begin in range(0, total, 50):
         node.apply(*(write([time], [float(time)]) for time in range(begin, min(begin + 50, total))))
     node.checkpoint()
     assert sum(chunk.count for block in blocks_of(node) for chunk in block.chunks) < total
     assert len(next(value for (table, _), value in node.store.tables.items() if table == "heads")) < 2_100
-    before = node.hash()
     node.restart()
-    assert node.hash() == before
 
 
 HOUR = 3_600 * 10**9
@@ -135,7 +133,7 @@ HOUR = 3_600 * 10**9
 
 def test_a_backfill_beside_live_readings_rewrites_no_block_and_leaves_them_narrow() -> None:
     """A year of hours is filled in while a reading a second comes in: each block is written once."""
-    node = Cluster(StateOptions(page_bytes=512))
+    node = Cluster(small_blocks(512))
     live, filled = 9_000 * HOUR, 0
     written: dict[bytes, int] = {}
     for _ in range(12):
@@ -153,14 +151,12 @@ def test_a_backfill_beside_live_readings_rewrites_no_block_and_leaves_them_narro
     spans = [block.max_time - block.min_time for block in blocks_of(node)]
     assert len(spans) > 15
     assert max(spans) < 1_000 * HOUR
-    before = node.hash()
     node.restart()
-    assert node.hash() == before
 
 
 def test_scattered_late_readings_do_not_widen_the_blocks_of_the_others() -> None:
     """Readings with the time of a clock that was not set lie years apart from the rest."""
-    node = Cluster(StateOptions(page_bytes=512))
+    node = Cluster(small_blocks(512))
     rng = np.random.default_rng(3)
     for turn in range(60):
         now = [(10**6 + turn * 60 + index) * 10**9 for index in range(60)]
@@ -170,13 +166,11 @@ def test_scattered_late_readings_do_not_widen_the_blocks_of_the_others() -> None
             node.checkpoint()
     assert node.store.count("late") > 0
     assert node.the_series().span_max < 3_600 * 10**9
-    before = node.hash()
     node.restart()
-    assert node.hash() == before
 
 
 def test_the_hash_ignores_the_layout_and_covers_every_reading() -> None:
-    one, other, different = Cluster(), Cluster(StateOptions(page_bytes=64)), Cluster()
+    one, other, different = Cluster(), Cluster(small_blocks(64)), Cluster()
     for node in (one, other, different):
         node.apply(write(list(range(40)), [1.0] * 40))
         node.apply(write([3, 4], [2.0, float("nan")]))
@@ -196,8 +190,9 @@ def test_the_cost_of_a_checkpoint_follows_the_amount_of_change() -> None:
     assert full > node.state.checkpoint_cost() * 5 > 0
 
 
-def test_the_cost_estimates_what_a_checkpoint_writes() -> None:
-    node = Cluster(StateOptions(page_bytes=1024))
+@pytest.mark.parametrize("level", [features.LEVEL, 3])
+def test_the_cost_estimates_what_a_checkpoint_writes(level: int) -> None:
+    node = Cluster(StateOptions(page_bytes=1024), level=level)
     rng = np.random.default_rng(5)
     for turn in range(400):
         name = f"s{rng.integers(6)}"
@@ -212,19 +207,23 @@ def test_the_cost_estimates_what_a_checkpoint_writes() -> None:
             cost = node.state.checkpoint_cost()
             work = node.state.capture_checkpoint()
             node.apply(write(times, rng.normal(size=count).tolist(), name))
-            (batch,) = work.batches(node.store.reader)
-            batch = replace(batch, puts=list(batch.puts))
-            size_bytes = sum(len(value) for table, _, value in batch.puts if table != "series")
+            size_bytes = 0
+            for batch in work.batches(node.store.reader):
+                puts = list(batch.puts)
+                size_bytes += sum(len(value) for table, _, value in puts if table != "series")
+                node.store.commit(replace(batch, puts=puts))
             assert size_bytes * 0.4 <= cost <= size_bytes * 2
-            node.store.commit(batch)
             node.state.checkpoint_done(work)
     node.checkpoint()
     assert node.state.checkpoint_cost() == 0
 
 
-@pytest.mark.parametrize(("table", "what"), [("meta", "there is none"), ("heads", "has no head")])
-def test_a_store_with_records_missing_is_refused(table: str, what: str) -> None:
-    node = Cluster()
+@pytest.mark.parametrize(
+    ("level", "table", "what"),
+    [(features.LEVEL, "meta", "there is none"), (features.LEVEL, "facts", "has no head"), (3, "heads", "has no head")],
+)
+def test_a_store_with_records_missing_is_refused(level: int, table: str, what: str) -> None:
+    node = Cluster(level=level)
     node.apply(write([1], [1.0]))
     node.checkpoint()
     tables = {key: value for key, value in node.store.tables.items() if key[0] != table}

@@ -29,9 +29,9 @@ def name_of_write(home: Home) -> tuple[str, str]:
 )
 def test_a_new_series_does_not_fall_to_a_shorter_policy(globs: list[str], kept: str) -> None:
     home = Home()
-    home.done(home.apply(set_policy(Policy("*", "*", MINUTE))))
+    home.commit(set_policy(Policy("*", "*", MINUTE)))
     for glob in globs:
-        home.done(home.apply(set_policy(Policy(glob, "*", 90 * MINUTE))))
+        home.commit(set_policy(Policy(glob, "*", 90 * MINUTE)))
     name = name_of_write(home)
     policy = home.state.retention.policies.find(*name)
     assert policy is not None

@@ -8,12 +8,11 @@ from typing import Any
 
 import pytest
 
-from appliance import errors, features, limits
+from appliance import errors, limits
 from appliance.model import Position
 from appliance.node.access.logins import USE_RETRY_NS, Logins
 from appliance.node.access.tokens import hash_token
 from appliance.state import StateMachine
-from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1 import command_pb2, login_pb2
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster
@@ -27,7 +26,6 @@ class Desk:
 
     def __init__(self) -> None:
         self.cluster = Cluster()
-        self.cluster.apply(raise_feature_level(features.LEVEL))
         self.clock = FakeClock()
         self.logins = Logins(self, self.clock)
         self.entry_count = 0
@@ -169,8 +167,7 @@ async def test_the_store_keeps_logins_links_and_their_ends_and_no_secret() -> No
     before = desk.cluster.hash()
     await desk.logins.end(desk.state.access.logins.by_hash[hash_token(ended)].id)
     after = desk.cluster.hash()
-    desk.cluster.checkpoint()
-    desk.cluster.restart()
+    desk.cluster.reopen()
     assert desk.cluster.hash() == after != before
     assert desk.logins.use(kept) is not None
     assert desk.logins.use(ended) is None

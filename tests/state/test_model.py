@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from appliance import limits
+from appliance import features, limits
+from appliance.errors import SeriesGone
 from appliance.model import ValueType, Verdict
 from appliance.state import CheckpointWork, OperationResult, PreparedHash, StateMachine, StateOptions
 from appliance.state.operations import (
@@ -20,11 +21,18 @@ from appliance.state.operations import (
 )
 from appliance.state.retention.policies import drop_readings
 from appliance.tsdb.encoding.columns import value_type_of
+from appliance.tsdb.options import SegmentSizes
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import Cluster, columns
+from tests.state.fakes import RELEASED_LEVELS, Cluster, columns
 
-OPTIONS = StateOptions(series_max=4, keys_max=3, producers_max=2, page_bytes=96)
+OPTIONS = StateOptions(
+    series_max=4,
+    keys_max=3,
+    producers_max=2,
+    page_bytes=96,
+    segments=SegmentSizes(own_tail_readings_min=64, segments_per_compaction=2),
+)
 
 Name = tuple[str, str]
 
@@ -267,12 +275,12 @@ class Slices:
 
 
 @settings(max_examples=120, deadline=None)
-@given(steps)
+@given(steps, st.sampled_from([features.LEVEL] * 4 + [features.FIRST, *RELEASED_LEVELS]))
 def test_state_follows_the_model_through_checkpoints_and_crashes(
-    script: list[list[command_pb2.Operation] | str],
+    script: list[list[command_pb2.Operation] | str], level: int
 ) -> None:
     model = Model()
-    node, twin = Cluster(OPTIONS), Cluster(OPTIONS)
+    node, twin = Cluster(OPTIONS, level=level), Cluster(OPTIONS, level=level)
     slices = Slices(node, twin)
     for step in script:
         slices.step()
@@ -283,6 +291,7 @@ def test_state_follows_the_model_through_checkpoints_and_crashes(
             slices.end_checkpoint()
             if step == "checkpoint":
                 node.checkpoint()
+                node.compact_some()
             elif step == "restart":
                 node.restart()
             else:
@@ -291,7 +300,9 @@ def test_state_follows_the_model_through_checkpoints_and_crashes(
         applied = node.apply(*step)
         assert verdicts(twin.apply(*step).results) == verdicts(applied.results)
         for operation, result in zip(step, applied.results, strict=True):
-            assert expected_agrees(result, model.apply(operation)), (operation, result)
+            # A series that the same entry has deleted has no ref any more. A node then writes again, by name.
+            if not isinstance(result.error, SeriesGone):
+                assert expected_agrees(result, model.apply(operation)), (operation, result)
     slices.end_look()
     check(node.state, node, model)
     assert node.hash() == twin.hash()

@@ -31,24 +31,17 @@ from appliance.state.operations import (
     write_readings,
 )
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import Cluster, columns, write
+from tests.state.fakes import Cluster, columns, small_blocks, write
 
 SECOND = 10**9
-
-
-def only(node: Cluster, operation: command_pb2.Operation, elapsed_ns: int = 0) -> OperationResult:
-    return node.apply(operation, elapsed_ns=elapsed_ns).results[0]
 
 
 def refused(
     node: Cluster, operation: command_pb2.Operation, error: type[errors.NotApplied], text: str
 ) -> None:
-    before = node.hash()
-    result = only(node, operation)
-    assert result.verdict is Verdict.REFUSED
-    assert type(result.error) is error
-    assert text in str(result.error)
-    assert node.hash() == before
+    found = node.refusal(operation)
+    assert type(found) is error
+    assert text in str(found)
 
 
 # Entries
@@ -65,8 +58,8 @@ def test_an_entry_the_checkpoint_holds_is_passed_over() -> None:
     node = Cluster()
     node.apply(put_key("k", b"1"))
     node.checkpoint()
-    state = StateMachine.restore(node.store.reader())
-    assert state.apply(2, 1, node.commands[2]).results == ()
+    state = node.restored()
+    assert state.apply(3, 1, node.commands[3]).results == ()
     assert state.revision == 1
 
 
@@ -110,9 +103,9 @@ def test_series_are_bounded() -> None:
         errors.SeriesLimitReached,
         "there are 2 series (limit 2)",
     )
-    assert only(node, write([2], [2.0], "a")).verdict is Verdict.APPLIED
-    assert only(node, delete_series("a", "*")).series_count == 1
-    assert only(node, write([1], [1.0], "c")).verdict is Verdict.APPLIED
+    assert node.result(write([2], [2.0], "a")).verdict is Verdict.APPLIED
+    assert node.result(delete_series("a", "*")).series_count == 1
+    assert node.result(write([1], [1.0], "c")).verdict is Verdict.APPLIED
 
 
 def test_columns_that_do_not_decode_are_refused() -> None:
@@ -139,8 +132,8 @@ def test_the_latest_reading_is_chosen_by_time_and_then_by_write_order() -> None:
 def test_unit_and_labels_are_set_once() -> None:
     node = Cluster()
     first = set_series("s", "m", unit="C", labels={"b": "2", "a": "1"})
-    assert only(node, first).verdict is Verdict.APPLIED
-    assert only(node, first).verdict is Verdict.APPLIED
+    assert node.result(first).verdict is Verdict.APPLIED
+    assert node.result(first).verdict is Verdict.APPLIED
     other = set_series("s", "m", unit="F", labels={"a": "1", "b": "2"})
     refused(node, other, errors.ConditionFailed, "s/m are set already (unit 'C')")
     info = next(node.state.series("s", "m"))
@@ -156,18 +149,16 @@ def test_unit_and_labels_are_set_once() -> None:
 
 
 def test_deleted_series_leave_nothing_and_come_back_empty() -> None:
-    node = Cluster(StateOptions(page_bytes=64))
+    node = Cluster(small_blocks(64))
     node.apply(write(list(range(50)), [1.0] * 50), write([1], [1.0], "other"))
     node.checkpoint()
     assert node.store.count("blocks") > 0
-    assert only(node, delete_series("s", "[mn]")).series_count == 1
+    assert node.result(delete_series("s", "[mn]")).series_count == 1
     node.apply(write([7], [7], value_type=ValueType.INTEGER))
     node.checkpoint()
     assert node.store.count("blocks") == 0
     assert node.state.reading_count == 2
-    before = node.hash()
     node.restart()
-    assert node.hash() == before
     assert next(node.state.series("s", "")).reading_count == 1
 
 
@@ -190,8 +181,8 @@ def test_an_entry_counts_the_readings_that_it_wrote() -> None:
 
 def test_a_sequence_takes_effect_once() -> None:
     node = Cluster()
-    first = only(node, write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
-    again = only(node, write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
+    first = node.result(write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
+    again = node.result(write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
     assert (first.verdict, again.verdict, again.index) == (Verdict.APPLIED, Verdict.DUPLICATE, first.index)
     assert node.state.reading_count == 2
     assert node.state.producer_highest("p") == 5
@@ -201,7 +192,7 @@ def test_a_sequence_takes_effect_once() -> None:
 def test_a_single_reading_is_the_same_content_whatever_time_its_node_gave_it() -> None:
     node = Cluster()
     node.apply(write([1], [1.0], producer_id="p", sequence=1))
-    assert only(node, write([9], [1.0], producer_id="p", sequence=1)).verdict is Verdict.DUPLICATE
+    assert node.result(write([9], [1.0], producer_id="p", sequence=1)).verdict is Verdict.DUPLICATE
 
 
 def test_a_sequence_reused_for_other_content_is_refused() -> None:
@@ -213,30 +204,30 @@ def test_a_sequence_reused_for_other_content_is_refused() -> None:
         write([1, 2], [1.0, 2.0], "t", producer_id="p", sequence=1),
         put_key("k", b"", producer_id="p", sequence=1),
     ):
-        refused(node, other, errors.SequenceReused, "applied before with other content (index 2)")
+        refused(node, other, errors.SequenceReused, "applied before with other content (index 3)")
 
 
 def test_a_duplicate_tells_the_result_of_the_first_time() -> None:
     node = Cluster()
     put = put_key("k", b"1", producer_id="p", sequence=1)
-    revision = only(node, put).mod_revision
+    revision = node.result(put).mod_revision
     node.apply(put_key("k", b"2"))
-    assert only(node, put) == OperationResult(Verdict.DUPLICATE, 2, term=1, mod_revision=revision)
+    assert node.result(put) == OperationResult(Verdict.DUPLICATE, 3, term=1, mod_revision=revision)
     delete = delete_key("k", producer_id="p", sequence=2)
-    assert only(node, delete).deleted
-    assert only(node, delete).deleted
+    assert node.result(delete).deleted
+    assert node.result(delete).deleted
     node.apply(write([1], [1.0]))
     drop = delete_series("*", "*", producer_id="p", sequence=3)
-    assert only(node, drop).series_count == only(node, drop).series_count == 1
+    assert node.result(drop).series_count == node.result(drop).series_count == 1
 
 
 def test_a_refused_operation_is_judged_anew() -> None:
     node = Cluster()
     put = put_key("k", b"1", if_mod_revision=1, producer_id="p", sequence=1)
-    assert only(node, put).verdict is Verdict.REFUSED
+    assert node.result(put).verdict is Verdict.REFUSED
     assert node.state.producer_highest("p") == 0
     node.apply(put_key("k", b"0"))
-    assert only(node, put).verdict is Verdict.APPLIED
+    assert node.result(put).verdict is Verdict.APPLIED
 
 
 def test_the_window_ends_1024_below_the_highest() -> None:
@@ -244,8 +235,8 @@ def test_the_window_ends_1024_below_the_highest() -> None:
     highest = 5000
     node.apply(write([1], [1.0], producer_id="p", sequence=highest))
     edge = highest - limits.PRODUCER_WINDOW
-    assert only(node, write([2], [1.0], producer_id="p", sequence=edge)).verdict is Verdict.APPLIED
-    assert only(node, write([2], [1.0], producer_id="p", sequence=edge)) == OperationResult(
+    assert node.result(write([2], [1.0], producer_id="p", sequence=edge)).verdict is Verdict.APPLIED
+    assert node.result(write([2], [1.0], producer_id="p", sequence=edge)) == OperationResult(
         Verdict.DUPLICATE, 0, term=1
     )
     too_old = write([3], [1.0], producer_id="p", sequence=edge - 1)
@@ -259,9 +250,9 @@ def test_the_original_index_is_known_for_all_writes_that_a_stream_has_in_flight(
     for sequence in range(1, 1001):
         node.apply(write([sequence], [1.0], producer_id="p", sequence=sequence))
     for back in (0, 100, limits.STREAM_IN_FLIGHT_MAX - 1):
-        again = only(node, write([1000 - back], [1.0], producer_id="p", sequence=1000 - back))
-        assert (again.verdict, again.index) == (Verdict.DUPLICATE, 1001 - back)
-    assert only(node, write([1], [1.0], producer_id="p", sequence=1)).index == 0
+        again = node.result(write([1000 - back], [1.0], producer_id="p", sequence=1000 - back))
+        assert (again.verdict, again.index) == (Verdict.DUPLICATE, 1002 - back)
+    assert node.result(write([1], [1.0], producer_id="p", sequence=1)).index == 0
 
 
 def test_the_producer_that_was_silent_longest_is_forgotten() -> None:
@@ -270,8 +261,7 @@ def test_the_producer_that_was_silent_longest_is_forgotten() -> None:
         sequence = node.state.producer_highest(producer) + 1
         node.apply(write([1], [1.0], producer_id=producer, sequence=sequence))
     assert [node.state.producer_highest(producer) for producer in "abc"] == [2, 0, 1]
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     node.apply(write([1], [1.0], producer_id="d", sequence=1))
     assert [node.state.producer_highest(producer) for producer in "abcd"] == [0, 0, 1, 1]
     node.checkpoint()
@@ -282,7 +272,7 @@ def test_a_sequence_needs_a_producer_and_a_producer_alone_prevents_no_duplicates
     node = Cluster()
     refused(node, write([1], [1.0], sequence=3), errors.InvalidArgument, "producer_id")
     for _ in range(2):
-        assert only(node, write([1], [1.0], producer_id="p")).verdict is Verdict.APPLIED
+        assert node.result(write([1], [1.0], producer_id="p")).verdict is Verdict.APPLIED
 
 
 # Keys
@@ -300,13 +290,13 @@ def test_every_change_takes_the_next_revision() -> None:
 
 def test_conditions_hold_or_nothing_changes() -> None:
     node = Cluster()
-    assert only(node, put_key("a", b"1", if_mod_revision=0)).mod_revision == 1
+    assert node.result(put_key("a", b"1", if_mod_revision=0)).mod_revision == 1
     refused(node, put_key("a", b"2", if_mod_revision=0), errors.ConditionFailed, "key a has mod_revision 1")
     refused(node, put_key("b", b"2", if_mod_revision=1), errors.ConditionFailed, "key b does not exist")
     refused(
         node, delete_key("a", if_mod_revision=9), errors.ConditionFailed, "the condition wants mod_revision 9"
     )
-    assert only(node, delete_key("a", if_mod_revision=1)).deleted
+    assert node.result(delete_key("a", if_mod_revision=1)).deleted
 
 
 def test_keys_and_their_bytes_are_bounded() -> None:
@@ -314,7 +304,7 @@ def test_keys_and_their_bytes_are_bounded() -> None:
     node.apply(put_key("a", b"1234"), put_key("b", b""))
     refused(node, put_key("c", b""), errors.Overloaded, "there are 2 keys")
     refused(node, put_key("b", b"12345"), errors.Overloaded, "would have 11 bytes (limit 10)")
-    assert only(node, put_key("b", b"1234")).verdict is Verdict.APPLIED
+    assert node.result(put_key("b", b"1234")).verdict is Verdict.APPLIED
     too_large = put_key("a", b"x" * (limits.VALUE_BYTES_MAX + 1))
     refused(node, too_large, errors.InvalidArgument, "a value has at most")
 
@@ -374,8 +364,7 @@ def test_ttl_counts_the_time_that_commands_say_has_elapsed() -> None:
     node.apply(elapsed_ns=6 * SECOND)
     assert node.state.due_expirations() == [("a", 1)]
     assert node.state.due_expirations() == [("a", 1)]
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     due = node.state.due_expirations()
     node.apply(expire_keys([*due, ("b", 2), ("gone", 1)]))
     assert node.state.key("a") is None
@@ -388,8 +377,7 @@ def test_ttl_counts_the_time_that_commands_say_has_elapsed() -> None:
 def test_a_ttl_beyond_all_time_does_not_overflow() -> None:
     node = Cluster()
     node.apply(put_key("a", b"", ttl_seconds=(1 << 64) - 1), elapsed_ns=(1 << 64) - 1)
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert node.state.key("a") is not None
 
 
@@ -402,11 +390,10 @@ def test_a_cluster_is_founded_once() -> None:
         Member(MemberId(9), "node-2", 2, "pi-2.local:7441"),
         Member(MemberId(3), "node-1", 1, "pi-1.local:7441", is_voter=False),
     ]
-    assert only(node, found_cluster(members)).verdict is Verdict.APPLIED
+    assert node.result(found_cluster(members)).verdict is Verdict.APPLIED
     assert node.state.members() == (members[1], members[0])
     refused(node, found_cluster(members), errors.ConditionFailed, "founded already with 2 members")
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert node.state.members() == (members[1], members[0])
 
 
@@ -426,7 +413,7 @@ def test_effects_are_the_same_live_and_from_the_journal() -> None:
         expire_keys([("k", 1), ("old", 1)]),
     )
     assert applied.outcome == EntryOutcome(
-        3, (1, 3), (KeyChange(2, 0, 3, 3, 1), KeyChange(4, 0, 4), KeyChange(6, 1, 5))
+        4, (1, 3), (KeyChange(2, 0, 3, 3, 1), KeyChange(4, 0, 4), KeyChange(6, 1, 5))
     )
     find_keys = partial(node.state.find_keys, reader=node.store.reader())
     live = effects(applied.command, applied.outcome, find_keys)
@@ -437,9 +424,8 @@ def test_effects_are_the_same_live_and_from_the_journal() -> None:
     )
     assert [column.count for column in live.readings] == [1]
     for _ in range(2):
-        assert effects(node.commands[3], node.state.outcome(3, node.store.reader()), find_keys) == live
-        node.checkpoint()
-        node.restart()
+        assert effects(node.commands[4], node.state.outcome(4, node.store.reader()), find_keys) == live
+        node.reopen()
 
 
 def test_outcomes_go_when_the_log_is_trimmed() -> None:
@@ -450,21 +436,19 @@ def test_outcomes_go_when_the_log_is_trimmed() -> None:
     node.checkpoint()
     assert node.store.count("outcomes") == 3
     node.apply(put_key("k", b""))
-    node.state.forget_outcomes_to(3)
+    node.state.forget_outcomes_to(4)
     node.checkpoint()
     assert node.store.count("outcomes") == 2
-    assert node.state.outcome(3, node.store.reader()).is_plain
-    assert node.state.outcome(6, node.store.reader()).key_changes
+    assert node.state.outcome(4, node.store.reader()).is_plain
+    assert node.state.outcome(7, node.store.reader()).key_changes
 
 
 def test_outcomes_forgotten_during_a_checkpoint_go_with_the_next() -> None:
     node = Cluster()
     node.apply(put_key("k", b""))
-    work = node.state.capture_checkpoint()
-    node.state.forget_outcomes_to(2)
-    for batch in work.batches(node.store.reader):
-        node.store.commit(batch)
-    node.state.checkpoint_done(work)
+    node.capture_checkpoint()
+    node.state.forget_outcomes_to(3)
+    node.end_checkpoint()
     assert node.store.count("outcomes") == 1
     node.checkpoint()
     assert node.store.count("outcomes") == 0

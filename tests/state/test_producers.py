@@ -10,7 +10,7 @@ from appliance import features
 from appliance.errors import SequenceReused, SequenceTooOld
 from appliance.model import Verdict
 from appliance.state import OperationResult, StateOptions, layouts, write_operations
-from appliance.state.operations import put_key, raise_feature_level, write_readings
+from appliance.state.operations import put_key, write_readings
 from appliance.state.producers import DETAILS_MAX, Producer
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns
@@ -22,8 +22,7 @@ class Boards(Cluster):
     """A cluster in which all boards call themselves `board`."""
 
     def __init__(self, level: int = features.LEVEL, options: StateOptions | None = None) -> None:
-        super().__init__(options)
-        self.apply(raise_feature_level(level))
+        super().__init__(options, level=level)
         for name, glob in (("freezer", "freezer"), ("new", "freezer"), ("balcony", "balcony"), ("all", "*")):
             token = command_pb2.CreateToken(name=name, hash=name.encode().ljust(32), write=[glob])
             self.apply(command_pb2.Operation(create_token=token))
@@ -33,8 +32,7 @@ class Boards(Cluster):
 
     def send(self, token: str, sequence: int, operation: command_pb2.Operation) -> OperationResult:
         operation.producer_id, operation.sequence, operation.token = "board", sequence, token
-        (result,) = self.apply(self.state.with_refs(operation)).results
-        return result
+        return self.result(operation)
 
     def write(
         self, token: str, sequence: int, value: float = 1.0, sensor: str = "freezer", metrics: str = "t"
@@ -50,8 +48,7 @@ def test_a_token_cannot_stop_the_writes_of_another(other: str, sequence: int) ->
     boards = Boards()
     boards.write("freezer", 1)
     boards.write(other, sequence, sensor="balcony")
-    boards.checkpoint()
-    boards.restart()
+    boards.reopen()
     assert boards.state.producer_highest("board", "freezer") == 1
     assert boards.write("freezer", 2).verdict is Verdict.APPLIED
     assert boards.write("freezer", 2).verdict is Verdict.DUPLICATE
@@ -62,7 +59,7 @@ def test_below_the_level_all_tokens_share_a_producer() -> None:
     boards = Boards(features.PRODUCERS_PER_TOKEN - 1)
     boards.write("balcony", HIGHEST, sensor="balcony")
     assert isinstance(boards.write("freezer", 2).error, SequenceTooOld)
-    boards.apply(raise_feature_level(features.LEVEL))
+    boards.raise_level()
     assert boards.write("freezer", 2).verdict is Verdict.APPLIED
 
 
@@ -90,8 +87,7 @@ def test_a_retry_with_another_token_counts_once(old: str, new: str, metrics: str
     first = boards.write(old, 1, metrics=metrics)
     boards.write(old, 2, sensor="door")
     put = boards.send(old, 3, put_key("k", b"v"))
-    boards.checkpoint()
-    boards.restart()
+    boards.reopen()
     assert boards.write(new, 4).verdict is Verdict.APPLIED
     again = boards.write(new, 1, metrics=metrics)
     assert (again.verdict, again.index) == (Verdict.DUPLICATE, first.index)
@@ -102,7 +98,7 @@ def test_a_retry_with_another_token_counts_once(old: str, new: str, metrics: str
 def test_a_retry_after_the_upgrade_counts_once() -> None:
     boards = Boards(features.PRODUCERS_PER_TOKEN - 1)
     boards.write("freezer", 1)
-    boards.apply(raise_feature_level(features.LEVEL))
+    boards.raise_level()
     assert boards.state.producer_highest("board", "freezer") == 1
     assert boards.write("freezer", 1).verdict is Verdict.DUPLICATE
 
@@ -156,6 +152,5 @@ def test_a_retry_with_another_token_counts_once_after_gaps_in_the_sequences(
     boards = Boards()
     for sequence in sequences:
         boards.write("freezer", sequence)
-    boards.checkpoint()
-    boards.restart()
+    boards.reopen()
     assert boards.write("new", 38).verdict is Verdict.DUPLICATE

@@ -20,8 +20,8 @@ KEY = key_of("new", "m")
 
 def cluster(level=features.LEVEL, **options):
     """Return a cluster with the series old/m of floats."""
-    node = Cluster(StateOptions(**options))
-    node.apply(raise_feature_level(level), write_readings([columns([1], [1.0], "old")]))
+    node = Cluster(StateOptions(**options), level=level)
+    node.apply(write_readings([columns([1], [1.0], "old")]))
     return node
 
 
@@ -51,8 +51,7 @@ def test_a_series_that_has_only_a_unit_takes_the_type_of_its_first_reading():
     node.apply(set_series("new", "m", unit="W", labels={}))
     assert node.state.series_ids([KEY, key_of("old", "m"), key_of("no", "m")]).tolist() == [0, OLD, 0]
     node.apply(operation(node, [NEW], [KEY]))
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     new = node.state.find_series("new", "m")
     assert (new.unit, new.value_type, new.first_time, new.last_time) == ("W", ValueType.INTEGER, 5, 5)
 
@@ -80,9 +79,7 @@ def test_a_series_that_has_only_a_unit_takes_the_type_of_its_first_reading():
 )
 def test_a_refused_batch_changes_nothing(series, names, more, error):
     node = cluster(series_max=2)
-    before = node.hash()
-    assert isinstance(node.apply(operation(node, series, names, **more)).results[0].error, error)
-    assert node.hash() == before
+    assert isinstance(node.refusal(operation(node, series, names, **more)), error)
 
 
 def test_a_batch_for_a_deleted_series_is_written_again_by_name():
@@ -95,14 +92,14 @@ def test_a_batch_for_a_deleted_series_is_written_again_by_name():
 
 
 def test_below_its_level_a_batch_becomes_columns_by_name_and_text_is_refused():
-    node = cluster(features.BATCHES - 1)
+    node = cluster(7)
     made = operation(node, [OLD, NEW, OLD], [KEY], origins=[(OLD, b"")])
     assert [(one.sensor, one.count) for one in made.write.columns] == [("old", 2), ("new", 1)]
     with pytest.raises(errors.ConditionFailed, match="text needs feature level"):
         operation(node, [name_id(0, TEXT_KIND)], [text_key(KEY)], texts=[b"on"])
 
 
-@pytest.mark.parametrize("level", [features.SERIES_REFS - 1, features.BATCHES - 1, features.BATCHES])
+@pytest.mark.parametrize("level", [3, 7, 11])
 @pytest.mark.parametrize("lengths", [[1], [1, 1, 1], [3], [1, 70, 2]])
 def test_a_retry_counts_once_also_after_the_level_has_risen(level, lengths):
     def write(value):
@@ -111,16 +108,14 @@ def test_a_retry_counts_once_also_after_the_level_has_risen(level, lengths):
 
     node = cluster(level)
     assert node.apply(write(1.0)).results[0].verdict is Verdict.APPLIED
-    node.apply(raise_feature_level(features.LEVEL))
+    node.raise_level()
     assert not write(1.0).HasField("write")
     assert node.apply(write(1.0)).results[0].verdict is Verdict.DUPLICATE
     assert isinstance(node.apply(write(2.0)).results[0].error, errors.SequenceReused)
 
 
 @pytest.mark.parametrize("deleted", ["old", "other"])
-@pytest.mark.parametrize(
-    ("first_level", "token"), [(features.SERIES_REFS - 1, ""), (features.LEVEL, "second")]
-)
+@pytest.mark.parametrize(("first_level", "token"), [(3, ""), (features.LEVEL, "second")])
 def test_a_retry_by_ref_of_a_deleted_series_has_one_verdict_with_and_without_a_restart(
     first_level, token, deleted
 ):
@@ -132,12 +127,11 @@ def test_a_retry_by_ref_of_a_deleted_series_has_one_verdict_with_and_without_a_r
             [columns([2], [1.0], "old"), columns([2], [1.0], "other")], producer_id="p", sequence=1
         )
         write.token = token and "first"
-        node.apply(write, raise_feature_level(features.LEVEL))
+        node.apply_unchanged(write, raise_feature_level(features.LEVEL))
         write.token = token
         retry = node.state.with_refs(write)
         node.apply(delete_series(deleted, "m"))
         if is_restarted:
-            node.checkpoint()
-            node.restart()
+            node.reopen()
         verdicts.append(node.apply(retry).results[0].verdict)
     assert verdicts[0] is verdicts[1]

@@ -9,7 +9,7 @@ import lmdb
 import pytest
 
 from appliance.model import ValueType
-from appliance.state import StateMachine, StateOptions
+from appliance.state import StateMachine
 from appliance.state.operations import delete_series, put_key
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.memory import MemoryDisk, MemoryStore
@@ -17,9 +17,9 @@ from appliance.storage.store import Store
 from appliance.tsdb.encoding.columns import Chunk, Columns
 from appliance.tsdb.query import iterator
 from appliance.tsdb.query.spec import QuerySpec
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, small_blocks, write
 
-OPTIONS = StateOptions(page_bytes=256)
+OPTIONS = small_blocks(256)
 
 
 @pytest.fixture(params=["memory", "lmdb"])

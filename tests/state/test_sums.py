@@ -13,7 +13,7 @@ from appliance.model import Verdict
 from appliance.names.origins import FieldType, Origin, encode_origin
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.state import OperationResult, access
-from appliance.state.operations import delete_series, put_key, raise_feature_level, set_series
+from appliance.state.operations import delete_series, put_key, set_series
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets
 from appliance.tsdb.encoding.batch import KIND_BITS, Batch, name_id
@@ -35,16 +35,9 @@ def _small_sums(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(access, "SCOPES_TOTAL_BYTES_MAX", 10)
 
 
-def cluster(level: int = features.BOUNDED_SUMS) -> Cluster:
-    node = Cluster()
-    node.apply(raise_feature_level(level))
-    return node
-
-
 def restart_at_the_newest_level(node: Cluster) -> None:
-    node.apply(raise_feature_level(features.LEVEL))
-    node.checkpoint()
-    node.restart()
+    node.raise_level()
+    node.reopen()
 
 
 def fits(node: Cluster, operation: command_pb2.Operation) -> bool:
@@ -67,7 +60,7 @@ def keeps_origin(node: Cluster, sensor: str, shared_bytes: int) -> bool:
 
 
 def test_long_origins_share_a_pool_and_short_ones_are_always_kept() -> None:
-    node = cluster()
+    node = Cluster()
     assert keeps_origin(node, "a", SHARED_BYTES - 200)
     assert OriginProblems().problems(node.state.origins, 0) == []
     assert not keeps_origin(node, "b", 201)
@@ -81,7 +74,7 @@ def test_long_origins_share_a_pool_and_short_ones_are_always_kept() -> None:
 
 
 def test_origins_above_the_bound_stay_after_an_upgrade() -> None:
-    node = cluster(features.BOUNDED_SUMS - 1)
+    node = Cluster(level=features.BOUNDED_SUMS - 1)
     assert keeps_origin(node, "a", 3 * SHARED_BYTES)
     restart_at_the_newest_level(node)
     assert keeps_origin(node, "a", 3 * SHARED_BYTES)
@@ -97,7 +90,7 @@ def label(sensor: str, shared_bytes: int) -> command_pb2.Operation:
 
 @pytest.mark.parametrize("level", [features.BOUNDED_SUMS - 1, features.BOUNDED_SUMS])
 def test_long_labels_share_a_pool(level: int) -> None:
-    node = cluster(level)
+    node = Cluster(level=level)
     is_unbounded = level < features.BOUNDED_SUMS
     assert fits(node, label("a", SHARED_BYTES))
     assert fits(node, label("b", 1)) == is_unbounded
@@ -122,7 +115,7 @@ def token(name: str, glob: str) -> command_pb2.Operation:
 
 @pytest.mark.parametrize("level", [features.BOUNDED_SUMS - 1, features.BOUNDED_SUMS])
 def test_the_globs_of_tokens_and_the_time_zones_have_a_total(level: int) -> None:
-    node = cluster(level)
+    node = Cluster(level=level)
     zones = [set_zone(ZoneOffsets(name, ((0, 0),))) for name in ("A", "B", "C", "D")]
     is_unbounded = level < features.BOUNDED_SUMS
     assert [fits(node, zone) for zone in zones[:3]] == [True, True, is_unbounded]
@@ -141,7 +134,7 @@ def test_the_globs_of_tokens_and_the_time_zones_have_a_total(level: int) -> None
 def test_short_origins_and_labels_have_a_total_too(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ORIGINS_TOTAL_BYTES", 2 * limits.ORIGINS_OWN_BYTES)
     monkeypatch.setattr(limits, "LABELS_TOTAL_BYTES", 2 * limits.LABELS_OWN_BYTES)
-    node = cluster()
+    node = Cluster()
     for sensor, has_space in (("a", True), ("b", True), ("c", False)):
         restart_at_the_newest_level(node)
         assert keeps_origin(node, sensor, 0) == has_space
@@ -168,7 +161,7 @@ def takes_texts(node: Cluster, **shared_bytes: int) -> bool:
 
 
 def test_long_last_texts_share_a_pool() -> None:
-    node = cluster()
+    node = Cluster()
     assert takes_texts(node, a=500, b=300)
     assert not takes_texts(node, c=100, d=101)
     assert node.state.series_limit.text_count == 2
@@ -182,7 +175,7 @@ def test_long_last_texts_share_a_pool() -> None:
 
 
 def test_last_texts_above_the_bound_stay_and_may_be_replaced_after_an_upgrade() -> None:
-    node = cluster(features.BOUNDED_SUMS - 1)
+    node = Cluster(level=features.BOUNDED_SUMS - 1)
     assert takes_texts(node, a=800, b=800)
     restart_at_the_newest_level(node)
     assert takes_texts(node, a=800, b=799)
@@ -190,7 +183,7 @@ def test_last_texts_above_the_bound_stay_and_may_be_replaced_after_an_upgrade() 
 
 
 def test_an_input_leaves_out_only_the_texts_that_do_not_fit() -> None:
-    node = cluster()
+    node = Cluster()
     assert takes_texts(node, a=600)
     builder = RowBatch(NamedRows())
     batch = builder.build(node.state, [*text_rows(a=600, b=300, c=300, d=100), (("e", "m"), 5, 1.0)])
@@ -201,7 +194,7 @@ def test_an_input_leaves_out_only_the_texts_that_do_not_fit() -> None:
 
 @pytest.mark.parametrize("level", [features.BOUNDED_SUMS - 1, features.BOUNDED_SUMS])
 def test_silent_producers_lose_their_details_but_no_write_counts_twice(level: int) -> None:
-    node = cluster(level)
+    node = Cluster(level=level)
 
     def put(producer: str, sequence: int) -> OperationResult:
         operation = put_key("k", b"")
@@ -210,8 +203,7 @@ def test_silent_producers_lose_their_details_but_no_write_counts_twice(level: in
 
     for producer in "abc":
         indexes = [put(producer, sequence).index for sequence in range(1, 21)]
-        node.checkpoint()
-        node.restart()
+        node.reopen()
     repeated = [put(producer, 1) for producer in "abc"]
     assert {each.verdict for each in repeated} == {Verdict.DUPLICATE}
     assert [bool(each.index) for each in repeated] == [level < features.BOUNDED_SUMS, True, True]

@@ -5,10 +5,10 @@ import random
 import numpy as np
 import pytest
 
-from appliance import errors, features
+from appliance import errors
 from appliance.model import ValueType, Verdict
 from appliance.state import StateOptions
-from appliance.state.operations import delete_series, raise_feature_level, set_series
+from appliance.state.operations import delete_series, set_series
 from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction import text_writer
@@ -25,12 +25,6 @@ from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 
 MINUTE = 60 * 10**9
-
-
-def cluster(**options):
-    node = Cluster(StateOptions(**options))
-    node.apply(raise_feature_level(features.LEVEL))
-    return node
 
 
 def write_texts(node, readings, sensor="s", metric="m"):
@@ -92,15 +86,9 @@ def stored_texts(node):
     return {text.decode() for record in records(node) for text in record.texts}
 
 
-def compact(node):
-    while batch := node.state.compact_some(node.store.reader):
-        node.store.commit(batch.changes)
-        node.state.moved(batch)
-
-
 @pytest.mark.parametrize("text", ["", "\0", "on", "7 bytes", "8 bytes!", "21.5", "grüße ☀", "x" * 1024])
 def test_a_text_comes_through_a_checkpoint_and_a_restart(text):
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(1, text), (2, "another long text"), (3, text)]))
     for step in (node.hash, node.restart, node.checkpoint, node.restart):
         step()
@@ -110,14 +98,14 @@ def test_a_text_comes_through_a_checkpoint_and_a_restart(text):
 
 
 def test_bytes_that_are_not_utf_8_are_refused():
-    node = cluster()
+    node = Cluster()
     (result,) = node.apply(write_texts(node, [(1, "half a \udcc3"), (2, "\udcbc")])).results
     assert isinstance(result.error, errors.InvalidArgument)
 
 
 @pytest.mark.parametrize("sensor", ["s", "*"])
 def test_searches_leave_text_out_unless_they_ask(sensor):
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(2, "unavailable")]), write_texts(node, [(2, "a")], "t"), write([1], [1.5]))
     state = node.state
     assert [one.value for one in state.latest(sensor, "m")] == [1.5]
@@ -130,11 +118,10 @@ def test_searches_leave_text_out_unless_they_ask(sensor):
 
 
 def test_series_of_text_have_a_limit_of_their_own():
-    node = cluster(series_max=2)
+    node = Cluster(StateOptions(series_max=2))
     operations = [write_texts(node, [(1, "a")], sensor) for sensor in "ab"] + [write([1], [1.0], "a")]
     assert all(one.verdict is Verdict.APPLIED for one in node.apply(*operations).results)
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     for metric in ("m", "m@1m.mean"):
         (result,) = node.apply(write_texts(node, [(1, "a")], "c", metric)).results
         assert isinstance(result.error, errors.TextSeriesLimitReached)
@@ -146,7 +133,7 @@ def test_series_of_text_have_a_limit_of_their_own():
 
 
 def test_deleting_a_name_deletes_its_numbers_and_its_text():
-    node = cluster()
+    node = Cluster()
     node.apply(write([1], [1.5]), write_texts(node, [(2, "a stored secret")]))
     node.checkpoint()
     node.apply(write_texts(node, [(3, "a secret in memory")]))
@@ -157,14 +144,14 @@ def test_deleting_a_name_deletes_its_numbers_and_its_text():
 
 
 def test_unit_and_labels_concern_numbers():
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(1, "a")]), set_series("s", "m", unit="W", labels={}))
     found = node.state.series("s", "m", include_text=True)
     assert [(one.value_type, one.unit) for one in found] == [(None, "W"), (ValueType.TEXT, "")]
 
 
 def test_text_does_not_wait_for_the_roll_ups_of_its_name():
-    node = cluster()
+    node = Cluster()
     node.apply(set_policy(Policy("*", "*", MINUTE, (RollUp(MINUTE, 0),))))
     node.apply(write([1, 9], [1.0, 2.0]), write_texts(node, [(1, "the older text"), (9, "the newer text")]))
     node.apply(drop_readings([Drop("s", "m", 5), Drop("s", "m", 5, is_text=True)]))
@@ -175,7 +162,7 @@ def test_text_does_not_wait_for_the_roll_ups_of_its_name():
 
 
 def test_a_text_that_repeats_is_written_once():
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(0, "heating up"), (1, "cooling down")]))
     node.checkpoint()
     node.apply(
@@ -186,14 +173,14 @@ def test_a_text_that_repeats_is_written_once():
 
 
 def test_many_texts_that_repeat_stay_in_one_record():
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(time, f"{time % 200:1000}") for time in range(1_000)]))
     node.checkpoint()
     assert [len(record.texts) for record in records(node)] == [200]
 
 
 def test_texts_make_a_checkpoint_due_and_leave_memory_with_it():
-    node = cluster(segments=SegmentSizes(memory_readings_max=10_000))
+    node = Cluster(StateOptions(segments=SegmentSizes(memory_readings_max=10_000)))
     readings = [(time, f"{time:1000}") for time in range(400)]
     node.apply(write_texts(node, readings[:100]))
     assert not node.state.is_memory_full
@@ -209,7 +196,7 @@ def test_texts_make_a_checkpoint_due_and_leave_memory_with_it():
 
 
 def with_several_records():
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(2 * time, f"{time:1000}") for time in range(100)]))
     node.checkpoint()
     assert len(records(node)) > 2
@@ -238,19 +225,18 @@ def test_a_text_that_became_the_last_by_a_delete_can_be_repeated():
 
 
 def test_the_last_text_stays_when_two_deletes_cross():
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(time, f"the text at {time}") for time in range(4)]))
     node.checkpoint()
     node.apply(delete_span(node, 2, 2), delete_span(node, 3, 3))
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     node.apply(write_texts(node, [(7, "the text at 2")]))
     node.checkpoint()
     assert read(node) == {0: "the text at 0", 1: "the text at 1", 7: "the text at 2"}
 
 
 def test_the_hash_notices_a_stored_text_that_is_not_the_written_one():
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(1, "the first text"), (2, "the last text")]))
     node.checkpoint()
     table, key, value = encode_texts(TextRecord(1, 1, TIME_MAX, [b"the wrong text", b"the last text"]))
@@ -267,7 +253,7 @@ def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_with
     monkeypatch.setattr(text_writer, "PART_BYTES", 64)
     rng = random.Random(seed)
     sizes = SegmentSizes(own_tail_readings_min=30, segments_per_compaction=3)
-    node = cluster(segments=sizes)
+    node = Cluster(StateOptions(segments=sizes))
     model = {"s": {}, "t": {}}
     was_overwritten = False
     running = None
@@ -306,19 +292,16 @@ def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_with
             queries.append((begin_reading(node, sensor), dict(held)))
             node.state.checkpoint_done(running)
             running = None
-            compact(node)
+            while node.compact_some():
+                pass
             if rng.random() < 0.3:
                 node.restart()
         queries.append((begin_reading(node, sensor), dict(model[sensor])))
         latest = {one.sensor: one.value for one in node.state.latest("*", "m", include_text=True)}
         assert latest == {name: held[max(held)] for name, held in model.items() if held}
     assert all(query() == expected for query, expected in queries)
-    plain = Cluster(node.options)
-    plain.commands = node.commands
-    plain.restart()
-    assert node.hash() == plain.hash()
+    assert node.hash() == node.hash_of_the_log()
     node.restart()
-    node.checkpoint()
-    assert node.hash() == plain.hash()
+    node.reopen()
     long_texts = {text for held in model.values() for text in held.values()} - {"on"}
     assert stored_texts(node) >= long_texts if was_overwritten else stored_texts(node) == long_texts

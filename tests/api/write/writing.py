@@ -11,7 +11,6 @@ from appliance.api.write.request import WriteRequests
 from appliance.errors import NotApplied
 from appliance.node.access.access import EVERYONE, Caller
 from appliance.state import Applied, EntryEffects, StateMachine, effects
-from appliance.state.operations import raise_feature_level
 from appliance.tsdb.encoding.series_keys import varint
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
@@ -24,9 +23,7 @@ class WritingNode:
     """A state at a feature level, and the conversion of requests to its operations."""
 
     def __init__(self, level: int = features.LEVEL) -> None:
-        self.cluster = Cluster()
-        if level:
-            self.cluster.apply(raise_feature_level(level))
+        self.cluster = Cluster(level=level)
         self.is_clock_set = True
         self.requests = WriteRequests(self)
 

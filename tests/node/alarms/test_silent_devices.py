@@ -17,7 +17,7 @@ from appliance.state.settings.values import ServingNode
 from raftberry.internal.v1 import broker_pb2, command_pb2
 from tests.memory_node import MemoryNode, memory_node
 from tests.state.alarms.batches import Reading, batch_of, write_batch
-from tests.state.alarms.home import MINUTE, PHONE, SECOND, DatedHome
+from tests.state.alarms.home import MINUTE, PHONE, SECOND, Home
 from tests.state.descriptions.changes import own
 
 DEAD = Rule("dead", "*", "*", Condition.SILENT, for_ns=10 * MINUTE)
@@ -96,7 +96,7 @@ async def test_devices_that_the_owner_puts_on_one_card_ring_each_by_itself() -> 
         assert events(node) == [(freezer[0], True)]
 
 
-def write(home: DatedHome, metric: str, *values: float) -> command_pb2.Operation:
+def write(home: Home, metric: str, *values: float) -> command_pb2.Operation:
     readings = [Reading("board", metric, home.unix_ns + n, one) for n, one in enumerate(values)]
     operation = write_batch(home.state, readings)
     if operation.write_batch.names:
@@ -106,12 +106,12 @@ def write(home: DatedHome, metric: str, *values: float) -> command_pb2.Operation
 
 @pytest.mark.parametrize("count", [1, 20])
 def test_an_alarm_that_names_availability_hears_online_but_not_offline(count: int) -> None:
-    home = DatedHome(replace(DEAD, metric="online"))
-    home.done(home.apply(write(home, "online", 1.0)))
+    home = Home(replace(DEAD, metric="online"))
+    home.commit(write(home, "online", 1.0))
     assert len(home.wait(10 * MINUTE)) == 1
-    home.done(home.apply(write(home, "online", *[0.0] * count)))
+    home.commit(write(home, "online", *[0.0] * count))
     assert home.wait(SECOND) == []
-    home.done(home.apply(write(home, "online", *[1.0] * count)))
+    home.commit(write(home, "online", *[1.0] * count))
     assert len(home.wait(SECOND)) == 1
 
 
@@ -120,12 +120,12 @@ def test_an_alarm_that_names_availability_hears_online_but_not_offline(count: in
     ("topic", "is_heard"), [("board/state", False), ("board", False), ("other/state", True)]
 )
 def test_a_will_at_the_own_broker_is_known_by_its_topic(topic: str, count: int, *, is_heard: bool) -> None:
-    home = DatedHome(DEAD)
-    home.done(home.apply(write(home, "state", 1.0)))
+    home = Home(DEAD)
+    home.commit(write(home, "state", 1.0))
     home.state.settings.serving = ServingNode(epoch=1)
     will = broker_pb2.MqttWill(client_id="board", message={"topic": topic})
     change = command_pb2.ChangeBroker(epoch=1, sequence=1, writer=1, changes=[{"set_will": will}])
-    home.done(home.apply(command_pb2.Operation(change_broker=change)))
+    home.commit(command_pb2.Operation(change_broker=change))
     assert len(home.wait(10 * MINUTE)) == 1
     batch = home.state.write_operation(
         batch_of([Reading("board", "state", home.unix_ns + n, 0.0) for n in range(count)])
@@ -133,7 +133,7 @@ def test_a_will_at_the_own_broker_is_known_by_its_topic(topic: str, count: int, 
     change = command_pb2.ChangeBroker(
         epoch=1, sequence=2, writer=1, changes=[{"delete_will": "board"}], readings=batch.write_batch
     )
-    home.done(home.apply(command_pb2.Operation(change_broker=change)))
+    home.commit(command_pb2.Operation(change_broker=change))
     assert len(home.wait(SECOND)) == is_heard
 
 
@@ -202,19 +202,18 @@ async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_ne
 def test_an_older_series_of_availability_is_a_sign_of_life_until_the_level_rises(
     metric: str, value: float, count: int, *, is_restarted: bool
 ) -> None:
-    home = DatedHome(DEAD, level=features.SILENT_DEVICES - 1)
+    home = Home(DEAD, level=features.SILENT_DEVICES - 1)
 
     def announce() -> list[bool]:
         readings = [Reading("zigbee2mqtt/F", metric, home.unix_ns + n, value) for n in range(count)]
-        home.done(home.apply(write_batch(home.state, readings)))
+        home.commit(write_batch(home.state, readings))
         return [event.ringing for event in home.wait(SECOND) + home.wait(10 * MINUTE)]
 
     assert announce() == [True]
     assert announce() == [False, True]
-    home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
+    home.raise_level(features.SILENT_DEVICES)
     if is_restarted:
-        home.checkpoint()
-        home.restart()
+        home.reopen()
     assert announce() == []
 
 
@@ -288,28 +287,28 @@ async def test_one_reading_that_is_more_than_an_announcement_is_watched(
 def test_a_heartbeat_is_known_by_its_count_and_its_mean_gap(
     count: int, length_ns: int, *, is_heartbeat: bool
 ) -> None:
-    home = DatedHome(DEAD)
+    home = Home(DEAD)
     times = [home.unix_ns - length_ns + n for n in range(count - 1)] + [home.unix_ns]
     operation = write_batch(home.state, [Reading("board", "online", time, 1.0) for time in times])
     operation.write_batch.is_from_mqtt = True
-    home.done(home.apply(operation))
+    home.commit(operation)
     series = home.state.find_series("board", "online")
     assert series is not None
     assert home.state.alarms.availability.is_announcement(series, DEAD.for_ns) is not is_heartbeat
 
 
 def test_an_upgrade_keeps_a_heartbeat_and_ends_the_false_alarm_of_an_announcement() -> None:
-    home = DatedHome(DEAD, level=features.SILENT_DEVICES - 1)
+    home = Home(DEAD, level=features.SILENT_DEVICES - 1)
     home.read(1.0, "tele/plug", "LWT")
     beats = [Reading("router", "connected", home.unix_ns - n * MINUTE, 1.0) for n in range(20)]
-    home.done(home.apply(write_batch(home.state, beats)))
+    home.commit(write_batch(home.state, beats))
     assert {event.sensor for event in home.wait(10 * MINUTE)} == {"tele/plug", "router"}
-    home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
+    home.raise_level(features.SILENT_DEVICES)
     devices = SilentDevices()
     ringing = list(home.state.alarms.instances.values())
     assert devices.knows(home.state, ringing, 0)
     assert [one.key[1] for one in devices.revived(home.state, ringing, 0)] == ["tele/plug"]
-    home.done(home.apply(write_batch(home.state, [Reading("router", "connected", home.unix_ns, 1.0)])))
+    home.commit(write_batch(home.state, [Reading("router", "connected", home.unix_ns, 1.0)]))
     assert [(event.sensor, event.ringing) for event in home.wait(SECOND)] == [("router", False)]
 
 
@@ -324,19 +323,18 @@ def test_an_upgrade_keeps_a_heartbeat_and_ends_the_false_alarm_of_an_announcemen
     ],
 )
 def test_exit_codes_and_heartbeats_are_signs_of_life(globs, names, value: float, count: int) -> None:
-    home = DatedHome(replace(DEAD, sensor=globs[0], metric=globs[1]))
+    home = Home(replace(DEAD, sensor=globs[0], metric=globs[1]))
     for _ in range(4):
         readings = [Reading(*names, home.unix_ns + n, value) for n in range(count)]
-        home.done(home.apply(write_batch(home.state, readings)))
+        home.commit(write_batch(home.state, readings))
         assert home.wait(6 * MINUTE) == []
     assert [event.sensor for event in home.wait(4 * MINUTE)] == [names[0]]
 
 
 def test_a_search_for_devices_begins_anew_in_a_state_that_replaces_its_own() -> None:
-    home = DatedHome(DEAD)
+    home = Home(DEAD)
     home.read(20.0)
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     devices = SilentDevices()
     assert not devices.knows(home.state, list(home.state.alarms.instances.values()), 0)
     home.restart()

@@ -174,15 +174,13 @@ def scrub_all(store: LmdbStore, journal: NodeJournal) -> int:
 
 
 def test_a_flipped_byte_in_a_real_store_is_found(tmp_path: Path) -> None:
-    state, rng = State(), np.random.default_rng(5)
+    store = LmdbStore.create(tmp_path, map_bytes=1 << 26)
+    state, rng = State(store=store), np.random.default_rng(5)
     for begin in range(0, 40_000, 1_000):
         times = list(range(begin, begin + 1_000))
         state.apply(write(times, rng.normal(size=1_000).tolist()))
-    work = state.state.capture_checkpoint()
-    store = LmdbStore.create(tmp_path, map_bytes=1 << 26)
-    (batch,) = work.batches(store.snapshot)
-    store.commit(batch)
-    store.commit(StoreBatch(position=batch.position))
+    state.checkpoint()
+    store.commit(StoreBatch(position=state.state.position))
     journal = new_journal(tmp_path)
     assert scrub_all(store, journal) > 50_000
     store.close()

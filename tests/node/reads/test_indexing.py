@@ -6,9 +6,7 @@ import asyncio
 
 import pytest
 
-from appliance import features
 from appliance.node.reads.indexing import keep_index
-from appliance.state.operations import raise_feature_level
 from tests.state.fakes import Cluster, write
 from tests.tsdb.index.lines import write_lines
 
@@ -20,7 +18,6 @@ async def test_only_an_idle_node_with_origins_builds_the_index(
     has_origins: bool, is_busy: bool, is_built: bool
 ) -> None:
     node = Cluster()
-    node.apply(raise_feature_level(features.LEVEL))
     node.apply(
         write_lines(node.state, *(f"m,k={number} f=1" for number in range(1_000)), has_origins=has_origins)
     )

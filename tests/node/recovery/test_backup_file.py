@@ -60,7 +60,7 @@ def a_state() -> tuple[StateMachine, MemoryStore]:
 def an_alarmed_state() -> MemoryStore:
     """Return the checkpoint of a home whose freezer is too warm, with a message that is not sent yet."""
     home = Home(Rule("freezer", "freezer", "temperature", Condition.ABOVE, -10.0, -10.0))
-    home.done(home.apply(operations.found_cluster([OLD])))
+    home.commit(operations.found_cluster([OLD]))
     home.read(-5.0)
     home.wait(SECOND)
     assert home.state.alarms.events.open_count == 1

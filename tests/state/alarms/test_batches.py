@@ -20,27 +20,27 @@ from appliance.state.alarms.texts import sentence
 from appliance.state.operations import delete_series, write_readings
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.batches import Reading, as_listed, write_batch
-from tests.state.alarms.home import MINUTE, NOW, SECOND, YEAR_2036, DatedHome
-from tests.state.fakes import columns, write
+from tests.state.alarms.home import MINUTE, SECOND, YEAR_2036, Home
+from tests.state.fakes import NOW, columns, write
 
 LOW = Rule("low", "*", "volts", Condition.BELOW, 200.0, 210.0)
 SILENT = Rule("silent", "*", "*", Condition.SILENT, for_ns=MINUTE)
 
 
-def send(home: DatedHome, readings: Sequence[Reading]) -> None:
-    home.done(home.apply(write_batch(home.state, readings)))
+def send(home: Home, readings: Sequence[Reading]) -> None:
+    home.commit(write_batch(home.state, readings))
 
 
 def volts(*values: float, sensor: str = "mains", first: int = NOW) -> list[Reading]:
     return [Reading(sensor, "volts", first + number, float(value)) for number, value in enumerate(values)]
 
 
-def history(home: DatedHome) -> list[str]:
+def history(home: Home) -> list[str]:
     return [sentence(event) for event in home.state.alarms.events.by_id.values()]
 
 
 def test_a_bad_value_amid_good_ones_rings_with_that_value_and_ends_after_a_good_minute() -> None:
-    home = DatedHome(LOW)
+    home = Home(LOW)
     send(home, volts(230, 0, 231, 5, 232))
     assert history(home) == ["mains volts is 0, below 200"]
     assert home.state.alarms.events.waiting_counts() == {"phone": 1}
@@ -52,16 +52,14 @@ def test_a_bad_value_amid_good_ones_rings_with_that_value_and_ends_after_a_good_
 def test_a_short_dip_in_writes_of_their_own_rings_from_the_level_of_batches_on(
     level: int, count: int
 ) -> None:
-    home = DatedHome(LOW, level=level)
-    home.done(
-        home.apply(*(write([one.time], [float(one.value)], "mains", "volts") for one in volts(230, 0, 231)))
-    )
+    home = Home(LOW, level=level)
+    home.commit(*(write([one.time], [float(one.value)], "mains", "volts") for one in volts(230, 0, 231)))
     home.wait(SECOND)
     assert len(history(home)) == count
 
 
 def test_alarms_begin_in_the_order_of_their_readings_and_then_of_their_names() -> None:
-    home = DatedHome(LOW, replace(LOW, name="dead", limit=1.0, until=1.0))
+    home = Home(LOW, replace(LOW, name="dead", limit=1.0, until=1.0))
     send(home, volts(230, sensor="a") + volts(100, sensor="b") + volts(0, sensor="a", first=NOW + 1))
     events = home.state.alarms.events.by_id.values()
     assert [(event.rule.name, event.sensor) for event in events] == [
@@ -72,7 +70,7 @@ def test_alarms_begin_in_the_order_of_their_readings_and_then_of_their_names() -
 
 
 def test_a_good_value_amid_bad_ones_starts_the_delay_anew() -> None:
-    home = DatedHome(replace(LOW, for_ns=MINUTE))
+    home = Home(replace(LOW, for_ns=MINUTE))
     send(home, volts(0, 0))
     home.wait(MINUTE - SECOND)
     send(home, volts(0, 230, 0, first=NOW + 2))
@@ -81,7 +79,7 @@ def test_a_good_value_amid_bad_ones_starts_the_delay_anew() -> None:
 
 
 def test_late_and_future_readings_and_nan_of_a_batch_ring_nothing() -> None:
-    home = DatedHome(LOW)
+    home = Home(LOW)
     send(home, volts(230, math.nan) + volts(0, first=NOW) + volts(0, first=YEAR_2036))
     assert history(home) == []
     assert home.state.alarms.ahead == {"low": ("mains", "volts")}
@@ -90,7 +88,7 @@ def test_late_and_future_readings_and_nan_of_a_batch_ring_nothing() -> None:
 
 
 def test_a_value_behind_a_newer_nan_is_late_and_no_sign_of_life() -> None:
-    home = DatedHome(SILENT)
+    home = Home(SILENT)
     send(home, volts(230, 230))
     home.wait(MINUTE - SECOND)
     send(home, volts(math.nan, first=NOW + 9) + volts(230, first=NOW + 5))
@@ -99,7 +97,7 @@ def test_a_value_behind_a_newer_nan_is_late_and_no_sign_of_life() -> None:
 
 def test_more_alarms_at_once_than_the_history_holds_all_ring(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ALARM_EVENTS_MAX", 2)
-    home = DatedHome(LOW)
+    home = Home(LOW)
     send(home, [one for sensor in "abcde" for one in volts(0, sensor=sensor)])
     events = home.state.alarms.events
     assert [(event.id, event.sensor) for event in events.by_id.values()] == [(4, "d"), (5, "e")]
@@ -107,7 +105,7 @@ def test_more_alarms_at_once_than_the_history_holds_all_ring(monkeypatch: pytest
 
 
 def test_python_runs_once_for_an_instance_that_flaps_and_never_for_a_steady_one() -> None:
-    home = DatedHome(replace(LOW, for_ns=MINUTE))
+    home = Home(replace(LOW, for_ns=MINUTE))
     send(home, volts(230, sensor="a") + volts(230, sensor="b"))
     with patch.object(InstanceTable, "change", autospec=True) as change:
         send(home, volts(*[0, 230] * 300, sensor="a", first=NOW + 1) + volts(*[205] * 300, sensor="b"))
@@ -116,11 +114,10 @@ def test_python_runs_once_for_an_instance_that_flaps_and_never_for_a_steady_one(
 
 def test_after_a_restart_the_series_are_linked_between_the_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(links, "ROWS_PER_TURN", 2)
-    home = DatedHome(replace(LOW, sensor="a"))
+    home = Home(replace(LOW, sensor="a"))
     readings = [one for sensor in "abcde" for one in volts(230, sensor=sensor)]
     send(home, readings)
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     for _ in range(3):
         home.state.alarms.search_some()
     with patch.object(RuleTable, "watching", side_effect=AssertionError):
@@ -128,10 +125,10 @@ def test_after_a_restart_the_series_are_linked_between_the_writes(monkeypatch: p
 
 
 def test_the_instances_follow_their_series_when_the_table_is_packed() -> None:
-    home = DatedHome(replace(LOW, sensor="kept"))
+    home = Home(replace(LOW, sensor="kept"))
     send(home, [one for number in range(1_100) for one in volts(230, sensor=f"s{number}")])
     send(home, volts(230, 230, sensor="kept"))
-    home.done(home.apply(delete_series("s*", "*")))
+    home.commit(delete_series("s*", "*"))
     send(home, volts(230, 230, sensor="kept"))
     home.checkpoint()
     home.state.forget_some()
@@ -145,7 +142,7 @@ def test_the_instances_follow_their_series_when_the_table_is_packed() -> None:
 @pytest.mark.parametrize("level", [features.PRESENT_READINGS - 1, features.PRESENT_READINGS])
 def test_a_list_of_an_older_level_is_judged_like_its_readings_by_name(level: int) -> None:
     rules = LOW, replace(LOW, name="slow", for_ns=MINUTE), SILENT
-    listed, named = DatedHome(*rules, level=level), DatedHome(*rules, level=level)
+    listed, named = Home(*rules, level=level), Home(*rules, level=level)
     rng = random.Random(level)
     for step in range(200):
         times = (listed.unix_ns, listed.unix_ns, NOW, YEAR_2036 if step > 150 else NOW)
@@ -157,8 +154,8 @@ def test_a_list_of_an_older_level_is_judged_like_its_readings_by_name(level: int
             ]
         )
         other: list[command_pb2.Operation] = [set_alarm(rng.choice(rules))] if rng.random() < 0.1 else []
-        listed.done(listed.apply(as_listed(listed.state, by_name) or by_name, *other))
-        named.done(named.apply(by_name, *other))
+        listed.commit(as_listed(listed.state, by_name) or by_name, *other)
+        named.commit(by_name, *other)
         wait_ns = rng.choice((0, SECOND, MINUTE))
         assert listed.wait(wait_ns) == named.wait(wait_ns)
         assert listed.hash() == named.hash()

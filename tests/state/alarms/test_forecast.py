@@ -12,18 +12,18 @@ from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import ref_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND
 from raftberry.internal.v1 import command_pb2
-from tests.state.alarms.home import MINUTE, SECOND, DatedHome
+from tests.state.alarms.home import MINUTE, SECOND, Home
 
 NAMES = ("s", "m")
 
 
-def operation_of(home: DatedHome, rows: list[Row]) -> command_pb2.Operation:
+def operation_of(home: Home, rows: list[Row]) -> command_pb2.Operation:
     batch = RowBatch(NamedRows()).build(home.state, rows)
     assert batch is not None
     return home.state.write_operation(batch)
 
 
-def bad_count(home: DatedHome) -> int:
+def bad_count(home: Home) -> int:
     return sum(instance.is_bad for instance in home.state.alarms.instances.values())
 
 
@@ -39,7 +39,7 @@ def bad_count(home: DatedHome) -> int:
     ],
 )
 def test_the_forecast_agrees_with_apply(rule: Rule, values: list[Value], changes: list[int]) -> None:
-    home = DatedHome(rule)
+    home = Home(rule)
     forecast = home.state.alarms.forecast
     for number, value in enumerate(values):
         home.wait(SECOND)
@@ -48,14 +48,14 @@ def test_the_forecast_agrees_with_apply(rule: Rule, values: list[Value], changes
         expected = AlarmChange.YES if number in changes else AlarmChange.NO
         assert forecast.change_by(operation) == forecast.change_by_rows(rows) == expected
         before = bad_count(home)
-        home.done(home.apply(operation))
+        home.commit(operation)
         assert (bad_count(home) != before) == (number in changes)
 
 
 def test_only_the_reading_that_ends_a_silence_changes_it() -> None:
-    home = DatedHome(Rule("r", "s", "*", Condition.SILENT, for_ns=MINUTE))
+    home = Home(Rule("r", "s", "*", Condition.SILENT, for_ns=MINUTE))
     rows: list[Row] = [(NAMES, home.unix_ns, 1.0)]
-    home.done(home.apply(operation_of(home, rows)))
+    home.commit(operation_of(home, rows))
     assert home.state.alarms.forecast.change_by_rows(rows) is AlarmChange.NO
     assert home.wait(2 * MINUTE)
     assert home.state.alarms.forecast.change_by_rows(rows) is AlarmChange.YES
@@ -64,7 +64,7 @@ def test_only_the_reading_that_ends_a_silence_changes_it() -> None:
 @pytest.mark.parametrize("count", [READINGS_MAX - 1, READINGS_MAX, READINGS_MAX + 1])
 @pytest.mark.parametrize("run_length", [1, 200])
 def test_a_large_write_is_not_judged(count: int, run_length: int) -> None:
-    home = DatedHome(Rule("r", "other", "m", Condition.ABOVE, 10, 8))
+    home = Home(Rule("r", "other", "m", Condition.ABOVE, 10, 8))
     rows: list[Row] = [
         ((f"s{number // run_length}", "m"), home.unix_ns + number, 1.0) for number in range(count)
     ]
@@ -75,7 +75,7 @@ def test_a_large_write_is_not_judged(count: int, run_length: int) -> None:
 
 
 def test_a_write_to_an_unknown_series_counts_as_a_change() -> None:
-    home = DatedHome(Rule("r", "s", "m", Condition.ABOVE, 10, 8))
+    home = Home(Rule("r", "s", "m", Condition.ABOVE, 10, 8))
     assert (
         home.state.alarms.forecast.change_by(one_operation(ref_id(99, FLOAT_KIND), 1, 0)) is AlarmChange.YES
     )

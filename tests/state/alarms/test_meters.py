@@ -19,14 +19,14 @@ from appliance.state.alarms.texts import sentence
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.query.increase import increments
 from tests.state.alarms.batches import Reading, write_batch
-from tests.state.alarms.home import LEADER, MINUTE, NOW, SECOND, YEAR_2036, DatedHome
-from tests.state.fakes import write
+from tests.state.alarms.home import LEADER, MINUTE, SECOND, YEAR_2036, Home
+from tests.state.fakes import NOW, write
 
 HOUR = 60 * MINUTE
 TAP = Rule("tap", "water*", "total", Condition.COUNTS_ABOVE, 200.0, 200.0, within_ns=HOUR)
 
 
-class Meter(DatedHome):
+class Meter(Home):
     def shows(self, *values: float, every_ns: int = MINUTE) -> None:
         """Write readings that end now, as one batch."""
         self.wait(every_ns)
@@ -34,7 +34,7 @@ class Meter(DatedHome):
         readings = [
             Reading("water", "total", first + n * every_ns, float(one)) for n, one in enumerate(values)
         ]
-        self.done(self.apply(write_batch(self.state, readings)))
+        self.commit(write_batch(self.state, readings))
 
     def history(self) -> list[str]:
         return [sentence(one).removeprefix("water total ") for one in self.state.alarms.events.by_id.values()]
@@ -90,8 +90,7 @@ def test_an_alarm_ends_without_a_reading_when_the_window_has_moved_on() -> None:
     home = Meter(TAP)
     for value in (5000, 5150, 5300):
         home.shows(value)
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     (instance,) = home.state.alarms.instances.values()
     home.wait(59 * MINUTE - SECOND)
     assert instance.is_bad
@@ -111,10 +110,8 @@ def test_late_and_future_readings_count_nothing() -> None:
     home = Meter(TAP)
     home.shows(5000)
     for time in (NOW - HOUR, YEAR_2036):
-        home.done(home.apply(write([time], [5400.0], "water", "total")))
-        home.done(
-            home.apply(write_batch(home.state, [Reading("water", "total", time + n, 5400.0) for n in (1, 2)]))
-        )
+        home.commit(write([time], [5400.0], "water", "total"))
+        home.commit(write_batch(home.state, [Reading("water", "total", time + n, 5400.0) for n in (1, 2)]))
     home.shows(5001)
     assert home.history() == []
 
@@ -122,9 +119,9 @@ def test_late_and_future_readings_count_nothing() -> None:
 def test_a_new_alarm_counts_from_the_present_reading_and_an_edit_keeps_the_count() -> None:
     home = Meter()
     home.shows(4000, 5000)
-    home.done(home.apply(set_alarm(TAP)))
+    home.commit(set_alarm(TAP))
     home.shows(5150)
-    home.done(home.apply(set_alarm(replace(TAP, limit=100.0, until=100.0))))
+    home.commit(set_alarm(replace(TAP, limit=100.0, until=100.0)))
     home.wait(0)
     assert home.history() == ["counted 150 within 1 h, above 100"]
 
@@ -134,7 +131,7 @@ def test_a_turn_for_a_lapse_that_a_reading_put_off_does_not_ring_early() -> None
     home.shows(5000, 5300)
     turn = turn_alarms(home.state.alarms.instances.values(), LEADER)
     home.shows(5600)
-    home.done(home.apply(turn))
+    home.commit(turn)
     assert home.history() == []
 
 
@@ -145,8 +142,7 @@ def test_a_restart_at_any_reading_gives_the_same_state() -> None:
         values = [rng.choice((0, 100, 105, 108, 300, 310)) for _ in range(rng.randint(1, 3))]
         for home in (steady, restarted):
             home.shows(*values, every_ns=7 * MINUTE)
-        restarted.checkpoint()
-        restarted.restart()
+        restarted.reopen()
         assert steady.hash() == restarted.hash()
     assert steady.history()
 
@@ -174,18 +170,18 @@ def test_the_meters_of_all_alarms_have_a_limit(monkeypatch: pytest.MonkeyPatch) 
     home = Meter(TAP)
     for number in range(3):
         assert home.state.alarms.rules["tap"].left_out is None
-        home.done(home.apply(write([NOW], [1.0], f"water{number}", "total")))
+        home.commit(write([NOW], [1.0], f"water{number}", "total"))
     assert home.state.alarms.rules["tap"].left_out == ("water2", "total")
     assert home.apply(set_alarm(TAP)).results[0].verdict is not Verdict.APPLIED
-    home.done(home.apply(set_alarm(replace(TAP, sensor="water[01]"))))
+    home.commit(set_alarm(replace(TAP, sensor="water[01]")))
 
 
 def test_one_alarm_cannot_take_the_last_meters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ALARM_METERS_MAX", 10)
     home = Meter(TAP)
-    home.done(home.apply(set_alarm(replace(TAP, name="gas", sensor="gas*"))))
+    home.commit(set_alarm(replace(TAP, name="gas", sensor="gas*")))
     for sensor in (*(f"water{number}" for number in range(11)), "gas0", "gas1"):
-        home.done(home.apply(write([NOW], [1.0], sensor, "total")))
+        home.commit(write([NOW], [1.0], sensor, "total"))
     assert home.state.alarms.rules["tap"].left_out == ("water10", "total")
     assert home.state.alarms.rules["gas"].left_out == ("gas1", "total")
 

@@ -50,7 +50,7 @@ def test_the_warning_comes_with_the_series_and_goes_with_it(
     assert commands(home) == [command]
     home.restart()
     assert commands(home) == [command]
-    home.done(home.apply(delete_series(*series)))
+    home.commit(delete_series(*series))
     assert commands(home) == []
 
 
@@ -58,7 +58,7 @@ def test_the_warning_ends_when_the_alarm_is_mended_deleted_or_has_a_series() -> 
     home = Home(*(replace(HOT, name=name) for name in "abc"))
     home.read(35.0, ROOM)
     assert len(commands(home)) == 3
-    home.done(home.apply(set_alarm(replace(HOT, name="a", sensor="zigbee2mqtt/*")), delete_alarm("b")))
+    home.commit(set_alarm(replace(HOT, name="a", sensor="zigbee2mqtt/*")), delete_alarm("b"))
     assert commands(home, 0) == ["c 'zigbee2mqtt/*/*' --above 30"]
     home.read(1.0, "zigbee2mqtt")
     assert commands(home) == []

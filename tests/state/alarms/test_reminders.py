@@ -12,19 +12,20 @@ from appliance.state.alarms.episodes import episodes_of
 from appliance.state.alarms.operations import close_notices, delete_alarm, mute_alarm, set_alarm, turn_alarms
 from appliance.state.alarms.rules import Condition, Rule
 from tests.state.alarms.batches import Reading, write_batch
-from tests.state.alarms.home import LEADER, MINUTE, NOW, SILENT, DatedHome
+from tests.state.alarms.home import LEADER, MINUTE, SILENT, Home
+from tests.state.fakes import NOW
 
 HOUR = 60 * MINUTE
 WARM = Rule("warm", "*", "temperature", Condition.ABOVE, -10.0, -10.0, repeat_ns=HOUR)
 
 
-def ringing_home(rule: Rule = WARM, level: int = features.LEVEL) -> DatedHome:
-    home = DatedHome(rule, level=level)
+def ringing_home(rule: Rule = WARM, level: int = features.LEVEL) -> Home:
+    home = Home(rule, level=level)
     home.read(-5.0)
     return home
 
 
-def reminded(home: DatedHome, duration_ns: int) -> list[str]:
+def reminded(home: Home, duration_ns: int) -> list[str]:
     return [event.sensor for event in home.wait(duration_ns) if event.reminder]
 
 
@@ -32,10 +33,7 @@ def test_a_reminder_comes_once_in_each_interval_also_after_a_restart() -> None:
     home = ringing_home()
     for _ in range(3):
         assert reminded(home, HOUR - 1) == []
-        home.checkpoint()
-        before = home.hash()
-        home.restart()
-        assert home.hash() == before
+        home.reopen()
         assert reminded(home, 1) == ["freezer"]
 
 
@@ -48,19 +46,19 @@ def test_reminders_that_were_missed_do_not_come() -> None:
 def test_a_reminder_that_two_leaders_propose_comes_once() -> None:
     home = ringing_home()
     turn = turn_alarms(home.state.alarms.instances.values(), LEADER)
-    home.done(home.apply(turn, turn, elapsed_ns=HOUR))
+    home.commit(turn, turn, elapsed_ns=HOUR)
     assert home.state.alarms.events.last_id == 2
 
 
 def test_a_muted_alarm_reminds_only_when_its_mute_ends() -> None:
     home = ringing_home()
-    home.done(home.apply(mute_alarm("warm", for_ns=5 * HOUR)))
+    home.commit(mute_alarm("warm", for_ns=5 * HOUR))
     assert reminded(home, 5 * HOUR - 1) == []
     assert reminded(home, 1) == ["freezer"]
     assert reminded(home, HOUR - 1) == []
-    home.done(home.apply(mute_alarm("warm")))
+    home.commit(mute_alarm("warm"))
     assert reminded(home, 100 * HOUR) == []
-    home.done(home.apply(mute_alarm("warm", unmute=True)))
+    home.commit(mute_alarm("warm", unmute=True))
     assert reminded(home, 0) == ["freezer"]
 
 
@@ -74,18 +72,18 @@ def test_an_alarm_that_recovers_does_not_remind() -> None:
 
 
 def test_a_silence_reminds() -> None:
-    home = DatedHome(replace(SILENT, repeat_ns=HOUR))
+    home = Home(replace(SILENT, repeat_ns=HOUR))
     home.wait(SILENT.for_ns)
     assert reminded(home, HOUR) == ["greenhouse"]
 
 
 def test_each_series_of_a_batch_keeps_its_own_time() -> None:
-    home = DatedHome(WARM)
+    home = Home(WARM)
 
     def write(value: float, *sensors: str) -> None:
         home.time += 1
         readings = [Reading(sensor, "temperature", NOW + home.time, value) for sensor in sensors]
-        home.done(home.apply(write_batch(home.state, readings)))
+        home.commit(write_batch(home.state, readings))
 
     write(0.0, "b")
     home.wait(10 * MINUTE)
@@ -101,7 +99,7 @@ def test_each_series_of_a_batch_keeps_its_own_time() -> None:
 def test_reminders_neither_fill_the_history_nor_pile_up() -> None:
     home = ringing_home()
     events = home.state.alarms.events
-    home.done(home.apply(close_notices([(1, "phone")])))
+    home.commit(close_notices([(1, "phone")]))
     for _ in range(5):
         home.wait(HOUR)
         home.checkpoint()
@@ -130,7 +128,7 @@ def test_alarms_that_are_due_stay_due_until_they_have_turned() -> None:
     ],
 )
 def test_the_interval_has_limits(repeat_ns: int, *, is_taken: bool) -> None:
-    (result,) = DatedHome().apply(set_alarm(replace(WARM, repeat_ns=repeat_ns))).results
+    (result,) = Home().apply(set_alarm(replace(WARM, repeat_ns=repeat_ns))).results
     assert (result.verdict is Verdict.APPLIED) is is_taken
 
 
@@ -138,11 +136,10 @@ def test_the_interval_has_limits(repeat_ns: int, *, is_taken: bool) -> None:
 def test_events_are_marked_only_from_their_level_on(level: int) -> None:
     home = ringing_home(replace(WARM, repeat_ns=0), level)
     home.checkpoint()
-    home.done(home.apply(mute_alarm("warm", for_ns=HOUR)))
+    home.commit(mute_alarm("warm", for_ns=HOUR))
     home.read(-5.0, "cellar")
-    home.done(home.apply(delete_alarm("warm")))
-    home.checkpoint()
-    home.restart()
+    home.commit(delete_alarm("warm"))
+    home.reopen()
     marks = [(event.muted, event.withdrawn_unix_nano) for event in home.state.alarms.events.by_id.values()]
     assert marks == [(True, NOW) if level >= features.REMINDERS else (False, 0)] * 2
 

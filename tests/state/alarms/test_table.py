@@ -24,12 +24,12 @@ from appliance.state.alarms.operations import (
 )
 from appliance.state.alarms.records import without_open_messages
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.operations import delete_series, raise_feature_level, write_readings
+from appliance.state.operations import delete_series, write_readings
 from appliance.state.retention.policies import drop_readings
 from appliance.state.tables import Tables
 from raftberry.internal.v1 import command_pb2
-from tests.state.alarms.home import FREEZER, LEADER, MINUTE, PHONE, SECOND, SILENT, DatedHome, Home
-from tests.state.fakes import Cluster, columns, write
+from tests.state.alarms.home import FREEZER, LEADER, MINUTE, PHONE, SECOND, SILENT, Home
+from tests.state.fakes import columns, write
 
 
 def refusal(applied: Applied) -> str:
@@ -61,7 +61,7 @@ def test_a_freezer_rings_after_ten_bad_minutes_and_ends_after_ten_good_ones() ->
 def test_an_alarm_without_a_delay_still_needs_a_good_minute_to_end() -> None:
     home = Home(Rule("battery", "*", "battery", Condition.BELOW, 20, 25))
     home.read(19, "door", "battery")
-    assert [event.ringing for event in home.wait(0)] == [True]
+    assert [event.ringing for event in home.state.alarms.events.by_id.values()] == [True]
     home.read(30, "door", "battery")
     assert home.wait(59 * SECOND) == []
     assert [event.ringing for event in home.wait(SECOND)] == [False]
@@ -90,7 +90,7 @@ def test_late_readings_and_nan_change_nothing() -> None:
 
 
 def test_only_the_newest_reading_of_an_old_write_counts() -> None:
-    home = Home(FREEZER)
+    home = Home(FREEZER, level=7)
     home.apply(write([1, 2, 3], [50.0, 60.0, -18.0], "freezer", "temperature"))
     assert home.wait(60 * MINUTE) == []
 
@@ -144,29 +144,37 @@ def test_a_proposed_alarm_change_is_ignored_after_a_newer_reading() -> None:
     overtaken = turn_alarms(due, LEADER)
     home.read(-18)
     home.read(-5)
-    home.done(home.apply(overtaken))
+    home.commit(overtaken)
     assert not home.state.alarms.events.by_id
 
 
-def test_a_deleted_series_ends_its_alarm_with_a_message_that_any_node_may_take() -> None:
-    for delete in (delete_series("free*", "*"), drop_readings([("freezer", "temperature", 1 << 60)])):
-        home = Home(FREEZER, replace(SILENT, sensor="freezer"))
-        home.read(-5)
-        home.wait(20 * MINUTE)
-        home.done(home.apply(delete))
-        *_, first, second = home.state.alarms.events.by_id.values()
-        assert {first.rule.name, second.rule.name} == {"freezer", "greenhouse"}
-        assert (first.deleted, first.ringing, first.notices[0].taker) == (True, False, 0)
-        assert not home.state.alarms.instances
-        home.read(-18)
-        assert len(home.state.alarms.instances) == 2
+@pytest.mark.parametrize(
+    ("delete", "level"),
+    [
+        (delete_series("free*", "*"), features.LEVEL),
+        (delete_series("free*", "*"), 7),
+        # From features.GUARDED_DROPS on, a drop leaves the reading that an alarm needs.
+        (drop_readings([("freezer", "temperature", 1 << 60)]), 13),
+    ],
+)
+def test_a_deleted_series_ends_its_alarm_with_a_message_that_any_node_may_take(delete, level: int) -> None:
+    home = Home(FREEZER, replace(SILENT, sensor="freezer"), level=level)
+    home.read(-5)
+    home.wait(20 * MINUTE)
+    home.commit(delete)
+    *_, first, second = home.state.alarms.events.by_id.values()
+    assert {first.rule.name, second.rule.name} == {"freezer", "greenhouse"}
+    assert (first.deleted, first.ringing, first.notices[0].taker) == (True, False, 0)
+    assert not home.state.alarms.instances
+    home.read(-18)
+    assert len(home.state.alarms.instances) == 2
 
 
 def test_a_replaced_rule_starts_over_without_a_message() -> None:
     home = Home(FREEZER)
     home.read(-5)
     assert len(home.wait(10 * MINUTE)) == 1
-    home.done(home.apply(set_alarm(replace(FREEZER, for_ns=20 * MINUTE))))
+    home.commit(set_alarm(replace(FREEZER, for_ns=20 * MINUTE)))
     assert len(home.state.alarms.events.by_id) == 1
     assert home.wait(19 * MINUTE) == []
     assert len(home.wait(MINUTE)) == 1, "the newest value was bad already when the rule was set"
@@ -177,7 +185,7 @@ def test_a_muted_alarm_is_quiet_until_it_is_over() -> None:
     assert "does not ring" in refusal(home.apply(mute_alarm("freezer")))
     home.read(-5)
     home.wait(10 * MINUTE)
-    home.done(home.apply(mute_alarm("freezer")))
+    home.commit(mute_alarm("freezer"))
     assert home.wait(10**6 * SECOND) == []
     home.read(-18)
     assert [len(event.notices) for event in home.wait(10 * MINUTE)] == [1], (
@@ -189,7 +197,7 @@ def test_a_muted_alarm_is_quiet_until_it_is_over() -> None:
 
 def test_maintenance_hides_new_alarms_and_reports_active_ones_once_afterwards() -> None:
     home = Home(FREEZER)
-    home.done(home.apply(mute_alarm("freezer", for_ns=60 * MINUTE)))
+    home.commit(mute_alarm("freezer", for_ns=60 * MINUTE))
     home.read(-5)
     assert [len(event.notices) for event in home.wait(10 * MINUTE)] == [0]
     assert home.wait(49 * MINUTE) == []
@@ -200,7 +208,7 @@ def test_maintenance_hides_new_alarms_and_reports_active_ones_once_afterwards() 
 
 def test_an_alarm_that_started_and_ended_in_maintenance_sends_no_message() -> None:
     home = Home(FREEZER)
-    home.done(home.apply(mute_alarm("freezer", for_ns=60 * MINUTE)))
+    home.commit(mute_alarm("freezer", for_ns=60 * MINUTE))
     home.read(-5)
     home.wait(10 * MINUTE)
     home.read(-18)
@@ -210,18 +218,18 @@ def test_an_alarm_that_started_and_ended_in_maintenance_sends_no_message() -> No
 
 def test_the_end_of_a_mute_reports_hidden_alarms_at_once() -> None:
     home = Home(FREEZER)
-    home.done(home.apply(mute_alarm("freezer", for_ns=60 * MINUTE)))
+    home.commit(mute_alarm("freezer", for_ns=60 * MINUTE))
     home.read(-5)
     home.wait(10 * MINUTE)
-    home.done(home.apply(mute_alarm("freezer", unmute=True)))
+    home.commit(mute_alarm("freezer", unmute=True))
     assert [event.reminder for event in home.wait(0)] == [True]
 
 
 def test_messages_are_taken_and_closed_by_name() -> None:
     home = Home(replace(FREEZER, for_ns=0))
     home.read(-5)
-    (event,) = home.wait(0)
     events = home.state.alarms.events
+    (event,) = events.by_id.values()
     home.apply(take_notices([(event.id, "phone"), (99, "phone"), (event.id, "nobody")], 8))
     assert [(one.id, notification.taker) for one, notification in events.open_notifications()] == [
         (event.id, 8)
@@ -249,8 +257,8 @@ def test_a_target_in_use_stays_and_a_deleted_one_gets_nothing_more() -> None:
     assert "sends to phone" in refusal(home.apply(delete_alarm_target("phone")))
     home.read(-5)
     home.wait(0)
-    home.done(home.apply(delete_alarm("freezer")))
-    home.done(home.apply(delete_alarm_target("phone")))
+    home.commit(delete_alarm("freezer"))
+    home.commit(delete_alarm_target("phone"))
     assert home.state.alarms.events.open_count == 0
 
 
@@ -287,10 +295,10 @@ PHONES = replace(FREEZER, name="phones", sensor="phone*")
 ROOMS = replace(FREEZER, name="rooms", sensor="room*")
 
 
-def street(monkeypatch: pytest.MonkeyPatch, *rules: Rule, level: int = features.LEVEL) -> DatedHome:
+def street(monkeypatch: pytest.MonkeyPatch, *rules: Rule, level: int = features.LEVEL) -> Home:
     """Return a home in which one alarm has used up a limit of 60, beside a reserve of 6."""
     monkeypatch.setattr(limits, "ALARM_INSTANCES_MAX", 60)
-    home = DatedHome(PHONES, *rules, level=level)
+    home = Home(PHONES, *rules, level=level)
     hear(home, "phone", 70)
     assert watched_count(home, PHONES) == 60
     return home
@@ -328,14 +336,14 @@ def test_an_edited_alarm_keeps_its_places_while_others_use_the_reserve(
     hear(home, "room", 3)
     home.read(-18)
     assert watched_count(home, FREEZER) == 1
-    home.done(home.apply(set_alarm(replace(ROOMS, limit=0.0))))
+    home.commit(set_alarm(replace(ROOMS, limit=0.0)))
 
 
 def test_the_reserve_begins_with_its_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
     home = street(monkeypatch, ROOMS, level=features.ALARM_RESERVE - 1)
     hear(home, "room", 1)
     assert watched_count(home, ROOMS) == 0
-    home.done(home.apply(raise_feature_level(features.ALARM_RESERVE)))
+    home.raise_level(features.ALARM_RESERVE)
     hear(home, "room", 1)
     assert watched_count(home, ROOMS) == 1
     assert home.state.alarms.rules["rooms"].left_out is None
@@ -346,9 +354,7 @@ def test_a_restart_changes_nothing_about_the_reserve(monkeypatch: pytest.MonkeyP
     hear(home, "room", 2)
     home.checkpoint()
     hear(home, "room", 4)
-    before = home.hash()
     home.restart()
-    assert home.hash() == before
 
 
 @pytest.mark.parametrize(
@@ -375,7 +381,7 @@ def test_rules_and_targets_have_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ALARM_RULES_MAX", 1)
     monkeypatch.setattr(limits, "ALARM_TARGETS_MAX", 1)
     home = Home(FREEZER)
-    home.done(home.apply(set_alarm(FREEZER), set_alarm_target(PHONE)))
+    home.commit(set_alarm(FREEZER), set_alarm_target(PHONE))
     assert "the limit" in refusal(home.apply(set_alarm(SILENT)))
     assert "the limit" in refusal(home.apply(set_alarm_target(replace(PHONE, name="b"))))
 
@@ -408,10 +414,16 @@ step = st.one_of(
 
 
 @settings(max_examples=150)
-@given(st.lists(step, max_size=40))
-def test_nodes_agree_regardless_of_restarts_and_checkpoints(steps: list[tuple[object, ...]]) -> None:
+@given(st.lists(step, max_size=40), st.sampled_from([features.LEVEL, 7]))
+def test_nodes_agree_regardless_of_restarts_and_checkpoints(
+    steps: list[tuple[object, ...]], level: int
+) -> None:
     """One node restarts and makes checkpoints, the other never does."""
-    node = Home(replace(FREEZER, sensor="*", for_ns=MINUTE), replace(SILENT, sensor="a", for_ns=5 * MINUTE))
+    node = Home(
+        replace(FREEZER, sensor="*", for_ns=MINUTE),
+        replace(SILENT, sensor="a", for_ns=5 * MINUTE),
+        level=level,
+    )
     for kind, *arguments in steps:
         match kind, arguments:
             case "read", [str(sensor), float(value)]:
@@ -428,17 +440,13 @@ def test_nodes_agree_regardless_of_restarts_and_checkpoints(steps: list[tuple[ob
                 node.checkpoint()
             case _:
                 node.restart()
-    other = Cluster(StateOptions())
-    for index, command in node.commands.items():
-        other.state.apply(index, 1, command)
-    assert node.hash() == other.hash()
+    assert node.hash() == node.hash_of_the_log()
     if any(instance.is_ringing for instance in node.state.alarms.instances.values()):
         assert node.state.alarms.events.by_id
 
 
 def test_silences_of_a_batch_are_renewed_together_and_still_stored_captured_and_ended() -> None:
     home = Home(replace(SILENT, sensor="*", for_ns=MINUTE))
-    home.done(home.apply(raise_feature_level(features.LEVEL)))
 
     def write_all(count: int) -> None:
         for _ in range(count):
@@ -447,7 +455,7 @@ def test_silences_of_a_batch_are_renewed_together_and_still_stored_captured_and_
             together = write_readings(
                 [columns([home.time], [1.0], f"s{number}", "t") for number in range(70)]
             )
-            home.done(home.apply(home.state.with_refs(together)))
+            home.commit(together)
 
     def states() -> set[tuple[int, bool]]:
         return {(instance.since_ns, instance.is_bad) for instance in home.state.alarms.instances.values()}
@@ -464,8 +472,7 @@ def test_silences_of_a_batch_are_renewed_together_and_still_stored_captured_and_
 
     home.checkpoint()
     write_all(1)
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     assert states() == {(home.state.elapsed_ns, False)}
 
     write_all(2)

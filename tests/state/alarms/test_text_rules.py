@@ -13,19 +13,20 @@ from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.texts import sentence
 from appliance.state.operations import delete_series
 from tests.state.alarms.batches import Reading, write_batch
-from tests.state.alarms.home import MINUTE, NOW, SECOND, YEAR_2036, DatedHome
+from tests.state.alarms.home import MINUTE, SECOND, YEAR_2036, Home
+from tests.state.fakes import NOW
 
 OPEN = Rule("open", "door", "*", Condition.IS, text="open")
 NOT_SHUT = Rule("not-shut", "door", "*", Condition.IS_NOT, text="shut")
 LONG = "jammed, " * 100
 
 
-class Door(DatedHome):
+class Door(Home):
     def says(self, *values: float | str, time: int | None = None) -> None:
         self.time += len(values)
         first = NOW + self.time - len(values) if time is None else time
         readings = [Reading("door", "state", first + number, value) for number, value in enumerate(values)]
-        self.done(self.apply(write_batch(self.state, readings)))
+        self.commit(write_batch(self.state, readings))
 
     def history(self) -> list[str]:
         self.wait(0)
@@ -53,8 +54,7 @@ def test_the_delay_goes_on_through_different_bad_texts_and_a_restart() -> None:
     door.says("ajar")
     door.wait(MINUTE - SECOND)
     door.says(LONG)
-    door.checkpoint()
-    door.restart()
+    door.reopen()
     (event,) = door.wait(SECOND)
     assert event.text_value == LONG
     assert sentence(event) == f'door state is "{LONG[:100]}…", not "shut" for 1 min'
@@ -63,9 +63,9 @@ def test_the_delay_goes_on_through_different_bad_texts_and_a_restart() -> None:
 def test_a_new_rule_judges_the_stored_text_and_reminds_after_a_mute() -> None:
     door = Door()
     door.says("ajar")
-    door.done(door.apply(set_alarm(NOT_SHUT)))
+    door.commit(set_alarm(NOT_SHUT))
     door.wait(0)
-    door.done(door.apply(mute_alarm(NOT_SHUT.name, for_ns=MINUTE)))
+    door.commit(mute_alarm(NOT_SHUT.name, for_ns=MINUTE))
     door.wait(MINUTE)
     assert door.history() == ['is "ajar", not "shut"', 'is "ajar", still not "shut"']
 
@@ -85,7 +85,7 @@ def test_a_newer_number_with_the_same_names_is_another_value(numbers: tuple[floa
 def test_a_rule_on_text_watches_no_series_that_has_only_numbers() -> None:
     door = Door(NOT_SHUT)
     door.says(1.0, 2.0)
-    door.done(door.apply(set_alarm(NOT_SHUT)))
+    door.commit(set_alarm(NOT_SHUT))
     assert not door.state.alarms.instances
     door.says(3.0, "shut", 0.0)
     assert door.history() == ['is 0, not "shut"']
@@ -112,7 +112,7 @@ def test_rules_on_numbers_ignore_text() -> None:
     rules = [Rule(one.name, "*", "*", one) for one in (Condition.ABOVE, Condition.BELOW)]
     door = Door(*rules)
     door.says("12", "-12", "open", "shut")
-    door.done(door.apply(*map(set_alarm, rules)))
+    door.commit(*map(set_alarm, rules))
     assert not door.state.alarms.instances
 
 
@@ -129,7 +129,7 @@ def test_text_is_no_sign_of_life() -> None:
 def test_deleting_the_text_ends_its_alarm() -> None:
     door = Door(OPEN)
     door.says("open")
-    door.done(door.apply(delete_series("door", "state")))
+    door.commit(delete_series("door", "state"))
     assert door.history() == ['is "open"', "was deleted: the alarm is over"]
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from appliance import features
 from appliance.state import StateOptions
 from appliance.state.broker.table import BrokerTable
-from appliance.state.operations import raise_feature_level
 from appliance.state.settings.operations import name_serving, set_broker
 from appliance.state.settings.values import BrokerSwitches, ServingNode
 from raftberry.internal.v1 import broker_pb2 as pb
@@ -13,10 +12,10 @@ from raftberry.internal.v1.broker_pb2 import BrokerChange
 from tests.state.fakes import Cluster
 
 
-def serving_cluster(options: StateOptions | None = None) -> Cluster:
+def serving_cluster(options: StateOptions | None = None, level: int = features.LEVEL) -> Cluster:
     """Return a state whose broker is on, in epoch 1."""
-    node = Cluster(options)
-    node.apply(raise_feature_level(features.BROKER), set_broker(BrokerSwitches(is_on=True)))
+    node = Cluster(options, level=level)
+    node.apply(set_broker(BrokerSwitches(is_on=True)))
     next_epoch(node)
     return node
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import features
 from appliance.model import Verdict
 from appliance.state.broker import stamps
-from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.mqtt.broker.commits.test_committer import Rig
@@ -19,12 +17,6 @@ GOLDEN = {
     "07e3b98a4da31a127d4bde6e43033f66ba274cab0e73": "0100000000000000010000000000000001",
     "090000000000000009": "0100000000000000050000000000000001",
 }
-
-
-def serving() -> Cluster:
-    node = c.serving_cluster()
-    node.apply(raise_feature_level(features.SPOOL))
-    return node
 
 
 def merge(node: Cluster, stamp: tuple[int, int], *changes: BrokerChange, writer: int = 9) -> Verdict:
@@ -39,22 +31,20 @@ def merge(node: Cluster, stamp: tuple[int, int], *changes: BrokerChange, writer:
 def test_a_spool_changes_only_a_topic_whose_last_change_it_knew(
     stored: BrokerChange, stamp: tuple[int, int], is_taken: bool
 ) -> None:
-    node = serving()
+    node = c.serving_cluster()
     apply_next(node, stored)
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     merge(node, stamp, c.retain("t", b"spooled"))
     assert (contents(node) == [c.retain("t", b"spooled")]) == is_taken
     assert node.state.broker.sequence == 1
 
 
 def test_stamps_and_cursors_have_golden_bytes_and_outlive_a_restart() -> None:
-    node = serving()
+    node = c.serving_cluster()
     merge(node, (1, 1), c.clear("t"))
     assert {key.hex(): value.hex() for key, value in node.state.broker.records.values.items()} == GOLDEN
     before = node.hash()
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert (node.hash(), merge(node, (9, 9), c.retain("t", b"1")), contents(node)) == (
         before,
         Verdict.DUPLICATE,
@@ -64,18 +54,17 @@ def test_stamps_and_cursors_have_golden_bytes_and_outlive_a_restart() -> None:
 
 @pytest.mark.parametrize("count", [stamps.TOMBSTONES_MAX, stamps.TOMBSTONES_MAX + 1])
 def test_deleted_topics_are_bounded_and_stay_deleted(count: int) -> None:
-    node = serving()
+    node = c.serving_cluster()
     apply_next(node, *(c.clear(f"t{number}") for number in range(count)))
     kept_count = count if count <= stamps.TOMBSTONES_MAX else 1 + stamps.TOMBSTONES_MAX // 2
     assert len(node.state.broker.records.values) == 1 + kept_count
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     merge(node, (1, 0), *(c.retain(f"t{number}", b"1") for number in range(count)))
     assert contents(node) == []
 
 
 def test_a_trim_does_not_refuse_a_topic_that_the_cluster_never_had() -> None:
-    node = serving()
+    node = c.serving_cluster()
     apply_next(node, *(c.clear(f"t{number}") for number in range(stamps.TOMBSTONES_MAX)))
     apply_next(node, c.clear("later"))
     merge(node, (1, 1), c.retain("new", b"1"), c.retain("later", b"1"))
@@ -84,7 +73,7 @@ def test_a_trim_does_not_refuse_a_topic_that_the_cluster_never_had() -> None:
 
 def test_the_oldest_cursor_gives_way(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stamps, "SPOOL_WRITERS_MAX", 2)
-    node = serving()
+    node = c.serving_cluster()
     for writer in (3, 2, 1):
         merge(node, (0, 0), writer=writer)
     assert [node.state.broker.cursors.of(writer) for writer in (3, 2, 1)] == [0, 1, 1]
@@ -92,7 +81,6 @@ def test_the_oldest_cursor_gives_way(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_an_unchanged_retained_value_is_committed_once_in_each_epoch() -> None:
     rig = Rig()
-    rig.node.apply(raise_feature_level(features.SPOOL))
     counts = []
     for is_moved in (False, False, True, False):
         if is_moved:

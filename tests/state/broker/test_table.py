@@ -10,10 +10,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from appliance import features
 from appliance.errors import ConditionFailed, CorruptData, WrittenByNewer
 from appliance.model import Verdict
 from appliance.node.space import frees_space, needs_space
-from appliance.state import OperationResult, StateMachine, StateOptions, effects
+from appliance.state import OperationResult, StateOptions, effects
 from appliance.state.broker.bounds import PLACE_BYTES, BrokerBounds
 from appliance.state.broker.records import survives_restore
 from appliance.state.broker.table import BrokerTable
@@ -28,6 +29,9 @@ from tests.state.broker import changes as c
 from tests.state.fakes import Cluster, write
 
 KEY = key_of("s", "m")
+
+with_and_without_stamps = pytest.mark.parametrize(("level", "stamps"), [(features.LEVEL, 1), (11, 0)])
+"""From features.SPOOL on, each change of a retained message also stores a stamp for its topic."""
 
 
 def operation(
@@ -66,8 +70,7 @@ def test_the_contents_are_the_changes_that_make_the_state_also_after_a_restart()
     apply_next(node, *c.one_of_each())
     assert contents(node) == c.one_of_each()
     before = node.hash()
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert (contents(node), node.hash()) == (c.one_of_each(), before)
     assert (node.state.broker.next_number, node.state.broker.sequence) == (5, 1)
     assert node.state.broker.sessions.queued_bytes == len("thello") + 2 * PLACE_BYTES
@@ -130,17 +133,19 @@ def test_watches_see_the_readings_once() -> None:
     assert (columns.sensor, columns.metric, columns.values) == ("s", "m", np.array([1.5]).tobytes())
 
 
-def test_a_message_goes_with_its_last_place_and_a_session_takes_all_its_records() -> None:
-    node = c.serving_cluster()
+@with_and_without_stamps
+def test_a_message_goes_with_its_last_place_and_a_session_takes_all_its_records(
+    level: int, stamps: int
+) -> None:
+    node = c.serving_cluster(level=level)
     apply_next(node, *c.one_of_each())
     apply_next(node, c.dequeue(3), c.advance(4, 17, is_released=True))
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     (place,) = contents(node)[4].enqueue.places
     assert (place.number, place.packet_id, place.is_released) == (4, 17, True)
     apply_next(node, c.end(1), c.end(2), c.no_will("c1"), c.clear("a/b"))
     node.checkpoint()
-    assert (node.store.count("broker"), node.state.broker.sessions.queued_bytes) == (1, 0)
+    assert (node.store.count("broker"), node.state.broker.sessions.queued_bytes) == (1 + stamps, 0)
     node.restart()
     assert node.state.broker.next_number == 5
 
@@ -184,8 +189,7 @@ def test_a_change_beyond_a_limit_is_skipped_and_counted(
     node = c.serving_cluster(StateOptions(broker=bounds))
     assert apply_next(node, c.session(1), add(2), add(3), add(4)).skipped_count == 0
     full = sorted(contents(node), key=str)
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert (apply_next(node, add(5)).skipped_count, sorted(contents(node), key=str)) == (1, full)
     assert apply_next(node, remove, add(6)).skipped_count == 0
     assert add(6) in contents(node)
@@ -198,28 +202,27 @@ def test_a_full_queue_does_not_cost_the_other_sessions_their_places() -> None:
     assert c.contents_of(table)[-1] == c.enqueue(b"b", {5: 2})
 
 
-def test_a_checkpoint_writes_only_what_changed() -> None:
-    node = c.serving_cluster()
+@with_and_without_stamps
+def test_a_checkpoint_writes_only_what_changed(level: int, stamps: int) -> None:
+    node = c.serving_cluster(level=level)
     apply_next(node, *c.one_of_each())
     node.checkpoint()
     assert node.state.checkpoint_cost() == 0
     apply_next(node, c.retain("a/b", b"21"), c.enqueue(b"soon", {5: 1}), c.dequeue(5), c.no_will("c1"))
     apply_next(node, c.retain("new", b"1"))
-    assert checkpoint_writes(node) == ([0, 7], [6])
+    assert checkpoint_writes(node) == ([0, 7, *[7, 7] * stamps], [6])
     assert checkpoint_writes(node) == ([], [])
 
 
 def test_a_checkpoint_holds_its_position_whatever_is_applied_meanwhile() -> None:
     node = c.serving_cluster()
     apply_next(node, *c.one_of_each())
-    work = node.state.capture_checkpoint()
+    node.capture_checkpoint()
     apply_next(node, c.end(1), c.end(2), c.no_will("c1"), c.clear("a/b"))
-    for batch in work.batches(node.store.reader):
-        node.store.commit(batch)
-    node.state.checkpoint_done(work)
-    assert c.contents_of(StateMachine.restore(node.store.reader()).broker) == c.one_of_each()
+    node.end_checkpoint()
+    assert c.contents_of(node.restored().broker) == c.one_of_each()
     node.checkpoint()
-    assert node.store.count("broker") == 1
+    assert node.store.count("broker") == 2, "the sequence, and the stamp of the deleted topic"
 
 
 def test_the_hash_covers_each_kind_of_record() -> None:
@@ -236,7 +239,7 @@ def test_topics_longer_than_a_key_are_stored() -> None:
     changes = [c.retain("t" * 65_534 + end, b"1") for end in "ab"]
     apply_next(node, *changes)
     assert contents(node) == changes
-    assert max(map(len, node.state.broker.records.values)) == 21
+    assert max(map(len, node.state.broker.records.values)) == 22, "the key of a stamp"
 
 
 GOLDEN = {
@@ -257,10 +260,12 @@ def golden_records() -> list[tuple[bytes, bytes]]:
     return [(bytes.fromhex(key), bytes.fromhex(value)) for key, value in GOLDEN.items()]
 
 
-def test_the_records_have_their_golden_bytes() -> None:
-    node = c.serving_cluster()
+@with_and_without_stamps
+def test_the_records_have_their_golden_bytes(level: int, stamps: int) -> None:
+    node = c.serving_cluster(level=level)
     apply_next(node, *c.one_of_each())
-    assert list(node.state.broker.capture()) == golden_records()
+    stamp = golden_records()[-1][0] + b"s", bytes.fromhex("01 0000000000000001 0000000000000001")
+    assert list(node.state.broker.capture()) == golden_records() + [stamp] * stamps
     table = BrokerTable()
     table.load(golden_records())
     assert c.contents_of(table) == c.one_of_each()

@@ -12,9 +12,9 @@ from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction, delete_correction
 from appliance.tsdb.corrections import Correction
 from tests.state.alarms.batches import Reading, write_batch
-from tests.state.alarms.home import MINUTE, NOW, DatedHome
+from tests.state.alarms.home import MINUTE, Home
 from tests.state.corrections.changes import continues, convert, new_meter, strike, within
-from tests.state.fakes import write
+from tests.state.fakes import NOW, write
 
 WARM = Rule("warm", "*", "m", Condition.ABOVE, -10.0, -12.0, 10 * MINUTE)
 AT_ONCE = replace(WARM, for_ns=0)
@@ -22,23 +22,23 @@ SILENT = Rule("silent", "s", "*", Condition.SILENT, for_ns=15 * MINUTE)
 TAP = Rule("tap", "s", "m", Condition.COUNTS_ABOVE, 200.0, 200.0, within_ns=60 * MINUTE)
 
 
-class Probe(DatedHome):
+class Probe(Home):
     """A home whose sensor `s` writes each minute: single readings, batches, or writes of older levels."""
 
     def __init__(self, way: str, rule: Rule, first: float, *corrections: Correction) -> None:
         super().__init__(rule)
         self.way = way
         self.sends(first)
-        self.done(self.apply(*map(add_correction, corrections)))
+        self.commit(*map(add_correction, corrections))
 
     def sends(self, *values: float) -> None:
         for value in values:
             self.wait(MINUTE)
             readings = [Reading("s", "m", self.unix_ns, value)]
             if self.way == "named":
-                self.done(self.apply(write([self.unix_ns], [float(value)])))
+                assert not self.apply_unchanged(write([self.unix_ns], [float(value)])).results[0].error
             else:
-                self.done(self.apply(write_batch(self.state, readings, by_ref=self.way == "single")))
+                self.commit(write_batch(self.state, readings, by_ref=self.way == "single"))
 
     def history(self) -> list[tuple[bool, float]]:
         return [
@@ -55,8 +55,7 @@ def test_a_warm_freezer_rings_although_its_probe_sends_nonsense(way: str) -> Non
     plain, corrected = Probe(way, WARM, -18.0), Probe(way, WARM, -18.0, within("s", -40, 60))
     plain.sends(*readings)
     corrected.sends(*readings[:10])
-    corrected.checkpoint()
-    corrected.restart()
+    corrected.reopen()
     corrected.sends(*readings[10:])
     assert (plain.history(), corrected.history()) == ([], [(True, -5)])
 
@@ -81,7 +80,7 @@ def test_an_alarm_judges_the_converted_value(way: str) -> None:
 def test_a_correction_and_its_deletion_are_judged_at_once() -> None:
     home = Probe("single", AT_ONCE, -18.0, convert("s", 1, 10))
     assert home.history() == [(True, -8)]
-    home.done(home.apply(delete_correction(1)))
+    home.commit(delete_correction(1))
     home.wait(MINUTE)
     assert home.history() == [(True, -8), (False, -18)]
 
@@ -98,10 +97,10 @@ def test_the_step_to_a_new_meter_does_not_ring(way: str) -> None:
 def test_a_new_meter_ends_the_alarm_of_its_step_and_an_old_strike_does_not() -> None:
     home = Probe("single", TAP, 100.0)
     home.sends(5000.0)
-    home.done(home.apply(add_correction(strike("s", 0, 1))))
+    home.commit(add_correction(strike("s", 0, 1)))
     home.wait(MINUTE)
     assert home.history() == [(True, 4900)]
-    home.done(home.apply(add_correction(new_meter("s", NOW + 2 * MINUTE))))
+    home.commit(add_correction(new_meter("s", NOW + 2 * MINUTE)))
     home.wait(MINUTE)
     assert home.history() == [(True, 4900), (False, 0)]
 
@@ -110,10 +109,10 @@ def test_a_new_meter_ends_the_alarm_of_its_step_and_an_old_strike_does_not() -> 
 def test_a_batch_is_judged_like_the_readings_that_its_corrections_leave(seed: int) -> None:
     rng = random.Random(seed)
     kinds = {"a": int, "b": float, "c": float, "d": int}
-    corrected, plain = DatedHome(AT_ONCE), DatedHome(AT_ONCE)
+    corrected, plain = Home(AT_ONCE), Home(AT_ONCE)
     first = [Reading(sensor, "m", 0, kind(-20)) for sensor, kind in kinds.items()]
-    corrected.done(corrected.apply(write_batch(corrected.state, first)))
-    plain.done(plain.apply(write_batch(plain.state, [one._replace(value=-20.0) for one in first])))
+    corrected.commit(write_batch(corrected.state, first))
+    plain.commit(write_batch(plain.state, [one._replace(value=-20.0) for one in first]))
     rules = [
         within("a", -25, -5),
         strike("a", 30, 60),
@@ -121,16 +120,16 @@ def test_a_batch_is_judged_like_the_readings_that_its_corrections_leave(seed: in
         convert("b", -1, -25, 20, 90),
     ]
     rules += [within("b", -15, 0, 70), continues("d", "c", 0)]
-    corrected.done(corrected.apply(*map(add_correction, rules)))
+    corrected.commit(*map(add_correction, rules))
     owns = corrected.state.corrections.present
     times = iter(sorted(range(1, 121), key=lambda time: time + rng.randrange(8)))
     for _ in range(4):
         sensors = rng.choices(list(kinds), k=30)
         batch = [Reading(sensor, "m", next(times), kinds[sensor](rng.randint(-30, 0))) for sensor in sensors]
-        corrected.done(corrected.apply(write_batch(corrected.state, batch)))
+        corrected.commit(write_batch(corrected.state, batch))
         shown = [(one, owns.of_series((one.sensor, "m")).shown(one.time, one.value)) for one in batch]
         left = [one._replace(value=float(value)) for one, value in shown if value is not None]
-        plain.done(plain.apply(write_batch(plain.state, left)))
+        plain.commit(write_batch(plain.state, left))
         found = [
             (
                 [(one.sensor, one.ringing, one.value or one.integer_value) for one in home.wait(MINUTE)],

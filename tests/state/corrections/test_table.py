@@ -13,9 +13,8 @@ from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.stats import GROUP_BITS, FrozenStats
 from raftberry.internal.v1.command_pb2 import Operation
-from tests.state.alarms.home import DatedHome
+from tests.state.alarms.home import Home
 from tests.state.corrections.changes import continues, convert, new_meter, strike, within
-from tests.state.descriptions.test_table import done, refusal
 from tests.state.fakes import write
 
 GOLDEN = {
@@ -28,14 +27,14 @@ GOLDEN = {
 }
 
 
-def home(*sensors: str) -> DatedHome:
-    node = DatedHome()
-    done(node, *(write([1, 2], [1.0, 2.0], sensor) for sensor in sensors))
+def home(*sensors: str) -> Home:
+    node = Home()
+    node.commit(*(write([1, 2], [1.0, 2.0], sensor) for sensor in sensors))
     return node
 
 
-def add(node: DatedHome, *corrections: Correction) -> None:
-    done(node, *map(add_correction, corrections))
+def add(node: Home, *corrections: Correction) -> None:
+    node.commit(*map(add_correction, corrections))
 
 
 def test_records_have_their_golden_bytes() -> None:
@@ -76,9 +75,8 @@ def test_a_bad_record_is_noticed(record: bytes, error: type[Exception]) -> None:
 
 def test_an_id_is_not_used_again_after_a_restart() -> None:
     node = home("a")
-    done(node, add_correction(convert("a", 2)), delete_correction(1))
-    node.checkpoint()
-    node.restart()
+    node.commit(add_correction(convert("a", 2)), delete_correction(1))
+    node.reopen()
     assert node.apply(add_correction(convert("a", 2))).results[0].correction_id == 2
 
 
@@ -94,17 +92,17 @@ def test_an_id_is_not_used_again_after_a_restart() -> None:
     ],
 )
 def test_a_malformed_correction_is_refused(correction: Correction) -> None:
-    assert isinstance(refusal(home("a"), add_correction(correction)), errors.InvalidArgument)
+    assert isinstance(home("a").refusal(add_correction(correction)), errors.InvalidArgument)
 
 
 def test_corrections_have_a_limit_for_each_series_and_in_all(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CORRECTIONS_MAX", limits.CORRECTIONS_PER_SERIES_MAX + 1)
     node = home("a", "b")
     add(node, *(strike("a", time, time + 1) for time in range(limits.CORRECTIONS_PER_SERIES_MAX)))
-    assert "series a/m has 200" in str(refusal(node, add_correction(convert("a", 2))))
+    assert "series a/m has 200" in str(node.refusal(add_correction(convert("a", 2))))
     add(node, convert("b", 2))
-    assert "there are 201" in str(refusal(node, add_correction(convert("b", 2))))
-    done(node, delete_correction(1), add_correction(convert("a", 2)))
+    assert "there are 201" in str(node.refusal(add_correction(convert("b", 2))))
+    node.commit(delete_correction(1), add_correction(convert("a", 2)))
 
 
 def test_a_chain_has_a_limit_wherever_it_grows() -> None:
@@ -112,30 +110,30 @@ def test_a_chain_has_a_limit_wherever_it_grows() -> None:
     node = home(*map(str, range(count + 2)))
     add(node, *(continues(str(number + 1), str(number), 5) for number in range(1, count)))
     for new, old in ((count + 1, count), (1, 0)):
-        assert isinstance(refusal(node, add_correction(continues(str(new), str(old), 5))), errors.Overloaded)
+        assert isinstance(node.refusal(add_correction(continues(str(new), str(old), 5))), errors.Overloaded)
     for new, old, said in ((1, count, "circle"), (1, 1, "circle"), (2, 0, "already")):
-        assert said in str(refusal(node, add_correction(continues(str(new), str(old), 5))))
+        assert said in str(node.refusal(add_correction(continues(str(new), str(old), 5))))
 
 
 @pytest.mark.parametrize("delete", [delete_series("old", "*"), delete_listed_series([key_of("old", "m")])])
 def test_deleting_a_series_ends_the_corrections_that_name_it(delete: Operation) -> None:
     node = home("old", "new")
     add(node, convert("old", 2), continues("new", "old", 2), convert("new", 3))
-    done(node, delete)
+    node.commit(delete)
     assert list(node.state.corrections.by_id) == [3]
 
 
 def test_corrections_stay_while_roll_ups_do() -> None:
     node = home("a")
-    done(node, write([0], [1.0], "a", "m@1h.mean"), add_correction(convert("a", 2)), delete_series("a", "m"))
+    node.commit(write([0], [1.0], "a", "m@1h.mean"), add_correction(convert("a", 2)), delete_series("a", "m"))
     add(node, strike("a", 1, 2))
-    done(node, delete_series("a", "m@*"))
+    node.commit(delete_series("a", "m@*"))
     assert not node.state.corrections.by_id
 
 
 def test_corrections_outlast_readings_that_retention_drops() -> None:
     node = home("a", "b")
-    done(node, add_correction(convert("a", 2)), drop_readings([("a", "m", 9)]), delete_series("*", "m"))
+    node.commit(add_correction(convert("a", 2)), drop_readings([("a", "m", 9)]), delete_series("*", "m"))
     assert list(node.state.corrections.by_id) == [1]
 
 
@@ -143,7 +141,7 @@ def test_a_query_keeps_the_corrections_and_the_old_series_of_its_beginning() -> 
     node = home("old", "new")
     add(node, convert("old", 10), continues("new", "old", 2))
     query = node.state.begin_query(QuerySpec("n*", "*"), node.store.reader())
-    done(node, delete_series("old", "m"))
+    node.commit(delete_series("old", "m"))
     query.views.capture_all()
     assert [chunk.values.tolist() for chunk in query.run()] == [[10, 2]]
 
@@ -155,9 +153,8 @@ class Unwalkable(dict):
 
 def test_roll_ups_are_found_without_examining_all_series() -> None:
     node = home(*"abcdef")
-    done(node, write([0], [1.0], "old", "m@1h.mean"), write([0], [1.0], "a", "m@1h.max"))
-    node.checkpoint()
-    node.restart()
+    node.commit(write([0], [1.0], "old", "m@1h.mean"), write([0], [1.0], "a", "m@1h.max"))
+    node.reopen()
     table = node.state.corrections._series
     table.rows = Unwalkable(table.rows)
     add(node, continues("a", "old", 2))
@@ -166,7 +163,7 @@ def test_roll_ups_are_found_without_examining_all_series() -> None:
 
 def test_roll_ups_are_found_among_more_widths_than_are_worth_trying() -> None:
     node = home()
-    done(node, *(write([0], [1.0], f"a@{hours}", f"m@{hours}h.mean") for hours in (1, 2, 3)))
+    node.commit(*(write([0], [1.0], f"a@{hours}", f"m@{hours}h.mean") for hours in (1, 2, 3)))
     found = node.state.corrections.roll_ups_of([("a@1", "m"), ("a@2", "m"), ("a@3", "n")])
     assert {names: [one.names[1] for one in some] for names, some in found.items()} == {
         ("a@1", "m"): ["m@1h.mean"],
@@ -177,7 +174,7 @@ def test_roll_ups_are_found_among_more_widths_than_are_worth_trying() -> None:
 def test_a_pattern_for_a_corrected_series_copies_only_what_it_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     node = home("old")
     node.state.corrections._series.create([key_of("other", str(number)) for number in range(3 << GROUP_BITS)])
-    done(node, write([2], [2.0], "new"))
+    node.commit(write([2], [2.0], "new"))
     add(node, convert("old", 10), continues("new", "old", 2))
     # The first query builds the index of names.
     node.state.begin_query(QuerySpec("new", "m*"), node.store.reader()).views.capture_all()

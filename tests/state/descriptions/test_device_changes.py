@@ -9,7 +9,7 @@ from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.descriptions.device_changes import delete_device_change, set_device_change
 from appliance.state.descriptions.layer import Layer
 from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
-from tests.state.alarms.home import MINUTE, DatedHome
+from tests.state.alarms.home import MINUTE, Home
 from tests.state.descriptions.changes import own_device
 
 
@@ -17,32 +17,31 @@ def change(change_id: int, **fields: Any) -> DeviceChangeRecord:
     return DeviceChangeRecord(id=change_id, series=[{"sensor": "freezer", "metric": "temperature"}], **fields)
 
 
-def error_of(home: DatedHome, operation: Any) -> type | None:
+def error_of(home: Home, operation: Any) -> type | None:
     error = home.apply(operation).results[0].error
     return error and type(error)
 
 
 def test_a_writer_that_has_not_seen_the_stored_change_is_refused() -> None:
-    home = DatedHome()
+    home = Home()
     assert error_of(home, set_device_change(change(1))) is None
     for stale in set_device_change(change(1)), delete_device_change(change(1)), set_device_change(change(3)):
         assert error_of(home, stale) is errors.ConditionFailed
     assert error_of(home, delete_device_change(change(1, revision=1))) is None
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     assert error_of(home, set_device_change(change(1))) is errors.ConditionFailed
 
 
 def test_the_oldest_hint_gives_way_and_an_applied_change_never() -> None:
-    home = DatedHome()
-    home.done(home.apply(set_device_change(change(1, steps=[{}]))))
+    home = Home()
+    home.commit(set_device_change(change(1, steps=[{}])))
     for change_id in range(2, limits.DEVICE_HINTS_MAX + 3):
-        home.done(home.apply(set_device_change(change(change_id))))
+        home.commit(set_device_change(change(change_id)))
     assert list(home.state.descriptions.changes.by_id) == [1, *range(3, limits.DEVICE_HINTS_MAX + 3)]
 
 
 def test_the_sizes_of_hints_and_changes_are_bounded() -> None:
-    home = DatedHome()
+    home = Home()
     half = [{"after": bytes(limits.DEVICE_CHANGES_BYTES_MAX // 2)}]
     large = change(1, hardware="x" * limits.DEVICE_HINT_BYTES_MAX)
     assert error_of(home, set_device_change(large)) is errors.InvalidArgument
@@ -51,15 +50,14 @@ def test_the_sizes_of_hints_and_changes_are_bounded() -> None:
 
 
 def test_hints_and_retired_series_survive_a_restart() -> None:
-    home = DatedHome(Rule("dead", "*", "*", Condition.SILENT, for_ns=MINUTE))
+    home = Home(Rule("dead", "*", "*", Condition.SILENT, for_ns=MINUTE))
     home.read_at(home.unix_ns, 1)
     assert home.wait(2 * MINUTE)
     replaced = change(1, steps=[{}], old_device="freezer", is_done=True)
     hide = own_device("freezer", Layer(hidden=True))
-    home.done(home.apply(hide, set_device_change(replaced), set_device_change(change(2))))
+    home.commit(hide, set_device_change(replaced), set_device_change(change(2)))
     before = home.hash()
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     assert (home.hash(), list(home.state.descriptions.changes.by_id)) == (before, [1, 2])
     assert not home.state.descriptions.changes.retired.take_changed()
     home.read_at(home.unix_ns, 1)

@@ -9,7 +9,7 @@ from appliance.state.descriptions.feeds import feed_bytes
 from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SeriesFeed, SetFeeds
-from tests.state.descriptions.test_table import done, refusal, stored
+from tests.state.descriptions.test_table import stored
 from tests.state.fakes import Cluster, write
 
 
@@ -19,8 +19,8 @@ def feeds(topics: str, *sensors: str) -> Operation:
 
 
 def test_records_have_their_golden_bytes() -> None:
-    node = Cluster()
-    done(node, write([1], [1.0]), raise_feature_level(features.SERIES_FEEDS), feeds("a/+", "s"))
+    node = Cluster(level=11)
+    node.commit(write([1], [1.0]), raise_feature_level(features.LEVEL), feeds("a/+", "s"))
     node.checkpoint()
     assert stored(node) == {b"b": b"\x01\x08\x02", b"f\n\x01s\x12\x01m": b"\x01\n\x01s\x12\x01m\x1a\x03a/+"}
     before = node.hash()
@@ -47,4 +47,4 @@ def test_a_feed_that_does_not_fit_is_removed_and_counted(monkeypatch: pytest.Mon
     ],
 )
 def test_an_invalid_operation_changes_nothing(operation: Operation) -> None:
-    assert isinstance(refusal(Cluster(), operation), errors.InvalidArgument)
+    assert isinstance(Cluster().refusal(operation), errors.InvalidArgument)

@@ -10,7 +10,7 @@ import pytest
 from appliance import errors, features, limits
 from appliance.devices.descriptions import Descriptions
 from appliance.state.descriptions.layer import EMPTY, Kind, Layer
-from appliance.state.operations import delete_listed_series, delete_series, raise_feature_level, set_series
+from appliance.state.operations import delete_listed_series, delete_series, set_series
 from appliance.tsdb.encoding.series_keys import key_of
 from raftberry.internal.v1.command_pb2 import DropBefore, DropReadings, Operation
 from tests.state.descriptions.changes import discover, one_of_each, own, own_device
@@ -28,18 +28,6 @@ GOLDEN = {
 }
 
 
-def done(node: Cluster, *operations: Operation) -> None:
-    assert [result.error for result in node.apply(*operations).results] == [None] * len(operations)
-
-
-def refusal(node: Cluster, operation: Operation) -> errors.NotApplied:
-    before = node.hash()
-    error = node.apply(operation).results[0].error
-    assert error is not None
-    assert node.hash() == before
-    return error
-
-
 def stored(node: Cluster) -> dict[bytes, bytes]:
     return dict(node.store.reader().scan("descriptions"))
 
@@ -51,7 +39,7 @@ def unit_of(node: Cluster) -> str:
 
 def test_records_have_their_golden_bytes() -> None:
     node = Cluster()
-    done(node, *one_of_each())
+    node.commit(*one_of_each())
     node.checkpoint()
     assert stored(node) == GOLDEN
     node.restart()
@@ -67,22 +55,21 @@ def test_each_record_changes_the_hash_and_goes_with_its_last_field() -> None:
     empty = node.hash()
     hashes = {empty}
     for change in one_of_each():
-        done(node, change)
+        node.commit(change)
         hashes.add(node.hash())
     assert len(hashes) == 4
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert node.hash() in hashes - {empty}
-    done(node, own([SERIES], reset=["name", "hidden"]), own_device("d", reset=["room"]), discover("t", {}))
+    node.commit(own([SERIES], reset=["name", "hidden"]), own_device("d", reset=["room"]), discover("t", {}))
     node.checkpoint()
     assert (stored(node), node.hash()) == ({}, empty)
 
 
 def test_a_repeated_change_writes_no_record() -> None:
     node = Cluster()
-    done(node, *one_of_each())
+    node.commit(*one_of_each())
     node.checkpoint()
-    done(node, *one_of_each(), discover("never stored", {}))
+    node.commit(*one_of_each(), discover("never stored", {}))
     assert node.state.descriptions.records.take_changes() == {}
 
 
@@ -90,10 +77,9 @@ def test_the_version_rises_with_a_change_a_unit_and_a_new_state() -> None:
     node = Cluster()
     versions = [node.state.descriptions.version]
     for change in (*one_of_each(), set_series("a", "b", unit="C", labels={}), delete_series(*SERIES)):
-        done(node, change)
+        node.commit(change)
         versions.append(node.state.descriptions.version)
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     versions.append(node.state.descriptions.version)
     assert versions == sorted(set(versions))
 
@@ -116,52 +102,50 @@ def test_a_record_that_cannot_be_read_stops_the_load(
 
 def test_a_change_of_one_series_is_refused_for_all_without_replace() -> None:
     node = Cluster()
-    done(node, own([SERIES], Layer(name="Old")), own([SERIES], Layer(name="Old", kind=Kind.METER)))
+    node.commit(own([SERIES], Layer(name="Old")), own([SERIES], Layer(name="Old", kind=Kind.METER)))
     both = [("a", "m"), SERIES]
-    error = refusal(node, own(both, Layer(name="New")))
+    error = node.refusal(own(both, Layer(name="New")))
     assert isinstance(error, errors.ConditionFailed)
     assert 'series s/m has name set already ("Old")' in str(error)
-    done(node, own(both, Layer(name="New"), replace=True))
+    node.commit(own(both, Layer(name="New"), replace=True))
     assert node.state.descriptions.owner.of_series(SERIES) == Layer(name="New", kind=Kind.METER)
 
 
 def test_the_owners_unit_is_listed_while_a_program_may_repeat_its_own() -> None:
     node = Cluster()
     program = set_series(*SERIES, unit="C", labels={})
-    done(node, program)
-    assert isinstance(refusal(node, own([SERIES], Layer(unit="K"))), errors.ConditionFailed)
-    done(
-        node, own([SERIES], Layer(unit="K"), replace=True), program, set_series(*SERIES, unit="K", labels={})
+    node.commit(program)
+    assert isinstance(node.refusal(own([SERIES], Layer(unit="K"))), errors.ConditionFailed)
+    node.commit(
+        own([SERIES], Layer(unit="K"), replace=True), program, set_series(*SERIES, unit="K", labels={})
     )
     assert unit_of(node) == "K"
-    assert isinstance(refusal(node, set_series(*SERIES, unit="F", labels={})), errors.ConditionFailed)
-    done(node, own([SERIES], Layer(unit=""), replace=True))
+    assert isinstance(node.refusal(set_series(*SERIES, unit="F", labels={})), errors.ConditionFailed)
+    node.commit(own([SERIES], Layer(unit=""), replace=True))
     assert unit_of(node) == ""
-    done(node, own([SERIES], reset=["unit"]))
+    node.commit(own([SERIES], reset=["unit"]))
     assert unit_of(node) == "C"
 
 
 def test_replaced_labels_are_the_tags_of_their_series() -> None:
     store = Store("m,host=a value=1")
-    done(store, own([("a", "m")], labels={"room": "hall"}))
+    store.commit(own([("a", "m")], labels={"room": "hall"}))
     assert store.find("m", condition=tag("room", "hall")) == ["a/m"]
-    assert isinstance(refusal(store, own([("a", "m")], labels={"room": "attic"})), errors.ConditionFailed)
+    assert isinstance(store.refusal(own([("a", "m")], labels={"room": "attic"})), errors.ConditionFailed)
     store.checkpoint()
-    done(store, own([("a", "m")], labels={"room": "attic"}, replace=True))
+    store.commit(own([("a", "m")], labels={"room": "attic"}, replace=True))
     for _ in ("before a restart", "after it"):
         assert [store.find("m", condition=tag("room", room)) for room in ("hall", "attic")] == [[], ["a/m"]]
-        store.checkpoint()
-        store.restart()
+        store.reopen()
 
 
 @pytest.mark.parametrize("globs", [SERIES, ("s*", "?")])
 def test_deleting_a_series_deletes_only_the_owners_fields_of_it(globs: tuple[str, str]) -> None:
     node = Cluster()
-    done(node, write([1], [1.0]), *one_of_each(), own([("other", "m")], Layer(pinned=True)))
+    node.commit(write([1], [1.0]), *one_of_each(), own([("other", "m")], Layer(pinned=True)))
     node.checkpoint()
-    done(node, delete_series(*globs))
-    node.checkpoint()
-    node.restart()
+    node.commit(delete_series(*globs))
+    node.reopen()
     table = node.state.descriptions
     assert table.owner.of_series(SERIES) is EMPTY
     assert table.owner.of_series(("other", "m")).pinned
@@ -170,10 +154,9 @@ def test_deleting_a_series_deletes_only_the_owners_fields_of_it(globs: tuple[str
 
 def rolled_up(feature_level: int = features.LEVEL) -> Cluster:
     """Return a node with a described series and two roll-ups of it."""
-    node = Cluster()
-    done(node, raise_feature_level(feature_level))
-    done(node, *(write([0], [1.0], "s", metric) for metric in ("m", "m@1h.min", "m@1h.max")))
-    done(node, own([SERIES], Layer(name="N", unit="kWh", kind=Kind.METER, pinned=True)))
+    node = Cluster(level=feature_level)
+    node.commit(*(write([0], [1.0], "s", metric) for metric in ("m", "m@1h.min", "m@1h.max")))
+    node.commit(own([SERIES], Layer(name="N", unit="kWh", kind=Kind.METER, pinned=True)))
     return node
 
 
@@ -183,12 +166,11 @@ def rolled_up(feature_level: int = features.LEVEL) -> Cluster:
 def test_the_owners_unit_and_kind_stay_as_long_as_the_roll_ups(delete: Callable[..., Operation]) -> None:
     node = rolled_up()
     for metric in ("m", "m@1h.min"):
-        done(node, delete("s", metric))
-        node.checkpoint()
-        node.restart()
+        node.commit(delete("s", metric))
+        node.reopen()
         assert Descriptions(node.state).describe("s", "m@1h.max").unit == "kWh"
         assert node.state.descriptions.owner.of_series(SERIES) == Layer(unit="kWh", kind=Kind.METER)
-    done(node, delete("s", "m@1h.max"))
+    node.commit(delete("s", "m@1h.max"))
     node.checkpoint()
     assert stored(node) == {}
 
@@ -203,42 +185,42 @@ def test_the_owners_unit_and_kind_stay_as_long_as_the_roll_ups(delete: Callable[
     ],
     ids=["globs", "listed", "policy", "span"],
 )
-@pytest.mark.parametrize(("level", "unit"), [(features.LEVEL, "mm"), (12, "cm")])
+@pytest.mark.parametrize(("level", "unit"), [(features.LEVEL, "mm"), (11, "cm")])
 def test_roll_ups_take_the_stored_unit_of_their_deleted_series(
     delete: Operation, level: int, unit: str
 ) -> None:
-    node = Cluster()
+    node = Cluster(level=level)
     metrics = ("d_cm", "d_cm@1h.max", "d_cm@1h.count")
-    done(node, raise_feature_level(level), *(write([0], [1.0], "s", metric) for metric in metrics))
-    done(node, set_series("s", "d_cm", unit="mm", labels={}))
+    node.commit(*(write([0], [1.0], "s", metric) for metric in metrics))
+    node.commit(set_series("s", "d_cm", unit="mm", labels={}))
     node.checkpoint()
-    done(node, delete)
-    node.checkpoint()
-    node.restart()
+    node.commit(delete)
+    node.reopen()
     assert [Descriptions(node.state).describe("s", metric).unit for metric in metrics[1:]] == [unit, ""]
-    done(node, set_series("s", "d_cm", unit="m", labels={}))
+    node.commit(set_series("s", "d_cm", unit="m", labels={}))
     assert Descriptions(node.state).describe("s", metrics[1]).unit == "m"
 
 
 def test_deleting_only_the_roll_ups_leaves_the_owners_unit() -> None:
     node = rolled_up()
-    done(node, delete_series(*SERIES), write([0], [1.0]), delete_series("s", "m@*"))
+    node.commit(delete_series(*SERIES))
+    node.commit(write([0], [1.0]), delete_series("s", "m@*"))
     assert unit_of(node) == "kWh"
 
 
-@pytest.mark.parametrize(("level", "metric"), [(features.LEVEL, "m*"), (12, "m")])
+@pytest.mark.parametrize(("level", "metric"), [(features.LEVEL, "m*"), (11, "m")])
 def test_the_owners_unit_goes_together_with_the_roll_ups_or_at_an_older_level(
     level: int, metric: str
 ) -> None:
     node = rolled_up(level)
-    done(node, delete_series("s", metric))
+    node.commit(delete_series("s", metric))
     assert node.state.descriptions.owner.of_series(SERIES) is EMPTY
 
 
 def test_the_owners_fields_outlive_the_readings_that_retention_deletes() -> None:
     node = Cluster()
     drop = DropReadings(series=[DropBefore(sensor="s", metric="m", before_unix_nano=2)])
-    done(node, write([1], [1.0]), own([SERIES], Layer(name="N")), Operation(drop_readings=drop))
+    node.commit(write([1], [1.0]), own([SERIES], Layer(name="N")), Operation(drop_readings=drop))
     assert (node.state.series_count, node.state.descriptions.owner.of_series(SERIES).name) == (0, "N")
 
 
@@ -246,11 +228,11 @@ def test_the_last_topic_decides_whatever_the_order_of_arrival() -> None:
     topics = [discover(topic, {SERIES: Layer(device="d", device_name=topic, name=topic)}) for topic in "abc"]
     for order in permutations(topics):
         node = Cluster()
-        done(node, *order)
+        node.commit(*order)
         discovery = node.state.descriptions.discovery
         for topic in "cba":
             assert (discovery.of_series(SERIES).name, discovery.device_name("d")) == (topic, topic)
-            done(node, discover(topic, {}))
+            node.commit(discover(topic, {}))
         assert (discovery.of_series(SERIES), discovery.device_name("d")) == (EMPTY, None)
 
 
@@ -275,7 +257,7 @@ def test_the_last_topic_decides_whatever_the_order_of_arrival() -> None:
     ],
 )
 def test_an_invalid_operation_changes_nothing(operation: Operation) -> None:
-    assert isinstance(refusal(Cluster(), operation), errors.InvalidArgument)
+    assert isinstance(Cluster().refusal(operation), errors.InvalidArgument)
 
 
 def test_the_longest_names_fit_the_keys_of_the_store() -> None:
@@ -283,7 +265,9 @@ def test_the_longest_names_fit_the_keys_of_the_store() -> None:
     longest = "x" * limits.NAME_BYTES_MAX
     layer = Layer(name="x" * limits.DISPLAY_NAME_BYTES_MAX)
     topic = "t" * limits.DISCOVERY_TOPIC_BYTES_MAX
-    done(node, own([(longest, longest)], layer), own_device(longest, layer), discover(topic, {SERIES: layer}))
+    node.commit(
+        own([(longest, longest)], layer), own_device(longest, layer), discover(topic, {SERIES: layer})
+    )
     node.checkpoint()
     assert max(map(len, stored(node))) <= 510
 
@@ -300,11 +284,10 @@ def test_the_owners_layer_is_bounded(limit: str, value: int, monkeypatch: pytest
     check(second.set_owner_fields)
     with pytest.raises(errors.Overloaded):
         check(third.set_owner_fields)
-    done(node, first, second)
-    node.checkpoint()
-    node.restart()
-    assert isinstance(refusal(node, third), errors.Overloaded)
-    done(node, own([("a", "m")], Layer(name="M"), replace=True), delete_series("b", "m"), third)
+    node.commit(first, second)
+    node.reopen()
+    assert isinstance(node.refusal(third), errors.Overloaded)
+    node.commit(own([("a", "m")], Layer(name="M"), replace=True), delete_series("b", "m"), third)
 
 
 @pytest.mark.parametrize(("limit", "value"), [("DISCOVERED_SERIES_MAX", 2), ("DISCOVERED_BYTES_MAX", 34)])
@@ -314,9 +297,8 @@ def test_a_topic_beyond_a_limit_is_skipped_and_counted(
     monkeypatch.setattr(limits, limit, value)
     node = Cluster()
     first, second, third = (discover(topic, {(topic, "m"): Layer(name="N")}) for topic in "abc")
-    done(node, first, second)
-    node.checkpoint()
-    node.restart()
+    node.commit(first, second)
+    node.reopen()
     results = node.apply(third, discover("a", {}), third).results
     assert [result.skipped_count for result in results] == [1, 0, 0]
     assert node.state.descriptions.discovery.topics() == ["b", "c"]

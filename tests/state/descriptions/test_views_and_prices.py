@@ -10,8 +10,7 @@ import pytest
 
 from appliance import errors, limits
 from raftberry.internal.v1.command_pb2 import Operation
-from tests.state.alarms.home import DatedHome
-from tests.state.descriptions.test_table import done, refusal
+from tests.state.alarms.home import Home
 
 GOLDEN = {
     b"p\n\x01a\x12\x01m": "01 0a0161 12016d 1a1e 0a0a323032362d30312d3031 11000000000000e0bf 19000000000000f03f"
@@ -38,11 +37,11 @@ def daily(count: int) -> list[dict[str, Any]]:
 
 
 def test_records_have_their_golden_bytes_and_outlast_a_restart() -> None:
-    node = DatedHome()
+    node = Home()
     empty = node.hash()
     price = {"from_date": "2026-01-01", "per_unit": -0.5, "per_day": 1}
-    done(node, prices(price, currency="EUR", unit="kWh", connection="c"))
-    done(node, view(periods_back=1, look="line", compare="year", side_by_side=True, on_home=True))
+    node.commit(prices(price, currency="EUR", unit="kWh", connection="c"))
+    node.commit(view(periods_back=1, look="line", compare="year", side_by_side=True, on_home=True))
     node.checkpoint()
     stored = dict(node.store.reader().scan("descriptions"))
     assert stored == {key: bytes.fromhex(text) for key, text in GOLDEN.items()}
@@ -54,7 +53,7 @@ def test_records_have_their_golden_bytes_and_outlast_a_restart() -> None:
     node.restart()
     assert kept() == before
     assert node.hash() != empty
-    done(node, prices(), Operation(change_views={"delete": "v"}))
+    node.commit(prices(), Operation(change_views={"delete": "v"}))
     node.checkpoint()
     assert not list(node.store.reader().scan("descriptions"))
 
@@ -87,23 +86,23 @@ def test_records_have_their_golden_bytes_and_outlast_a_restart() -> None:
     ],
 )
 def test_a_view_or_a_price_that_no_page_can_show_is_refused(operation: Operation) -> None:
-    assert isinstance(refusal(DatedHome(), operation), errors.InvalidArgument)
+    assert isinstance(Home().refusal(operation), errors.InvalidArgument)
 
 
 def test_a_view_is_replaced_only_on_request_and_a_repeated_one_is_taken() -> None:
-    node = DatedHome()
-    done(node, view(), view())
-    assert isinstance(refusal(node, view(period="year")), errors.ConditionFailed)
-    done(node, view(period="year", replace=True))
+    node = Home()
+    node.commit(view(), view())
+    assert isinstance(node.refusal(view(period="year")), errors.ConditionFailed)
+    node.commit(view(period="year", replace=True))
     assert node.state.descriptions.views.by_name["v"].period == "year"
 
 
 def test_at_the_limits_what_exists_can_still_be_changed() -> None:
-    node = DatedHome()
-    done(node, view("v" * limits.VIEW_NAME_BYTES_MAX, series=series(limits.VIEW_SERIES_MAX)))
-    done(node, *(view(str(n), on_home=n <= limits.HOME_VIEWS_MAX) for n in range(1, limits.VIEWS_MAX)))
-    done(node, *(prices(*daily(1), sensor=str(n)) for n in range(limits.PRICED_METERS_MAX)))
+    node = Home()
+    node.commit(view("v" * limits.VIEW_NAME_BYTES_MAX, series=series(limits.VIEW_SERIES_MAX)))
+    node.commit(*(view(str(n), on_home=n <= limits.HOME_VIEWS_MAX) for n in range(1, limits.VIEWS_MAX)))
+    node.commit(*(prices(*daily(1), sensor=str(n)) for n in range(limits.PRICED_METERS_MAX)))
     for operation in (view("more"), view("99", on_home=True, replace=True), prices(*daily(1))):
-        assert isinstance(refusal(node, operation), errors.Overloaded)
-    done(node, view("1", on_home=True, period="year", replace=True))
-    done(node, prices(*daily(limits.PRICES_PER_METER_MAX), sensor="0"))
+        assert isinstance(node.refusal(operation), errors.Overloaded)
+    node.commit(view("1", on_home=True, period="year", replace=True))
+    node.commit(prices(*daily(limits.PRICES_PER_METER_MAX), sensor="0"))

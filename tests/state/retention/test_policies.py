@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance import errors
+from appliance import errors, features
 from appliance.model import Verdict
 from appliance.names.globs import matcher
-from appliance.names.roll_ups import roll_up_metric, rolled_from
-from appliance.state import Applied, StateMachine, StateOptions
+from appliance.names.roll_ups import ROLL_UP_FIGURES, roll_up_metric, rolled_from
+from appliance.state import Applied, StateOptions
 from appliance.state.retention import policies as retention
 from appliance.state.retention.policies import (
     Policy,
@@ -30,7 +30,7 @@ from appliance.state.retention.policies import (
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.stats import NOTHING_WRITTEN
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import Cluster, columns, write
+from tests.state.fakes import Cluster, columns, small_blocks, write
 
 MINUTE = 60 * 10**9
 DAY = 1_440 * MINUTE
@@ -92,11 +92,8 @@ def test_policies_have_golden_bytes_and_come_back_after_a_crash() -> None:
     node.apply(set_policy(POLICY), set_policy(Policy("*", "*", DAY)))
     node.checkpoint()
     node.apply(delete_policy("*", "*"), set_policy(Policy("x", "*", DAY)))
-    before = node.hash()
     node.restart()
-    assert node.hash() == before
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert set(node.state.retention.policies.policies) == {("greenhouse", "*"), ("x", "*")}
 
 
@@ -202,7 +199,7 @@ def test_a_policy_that_makes_no_sense_is_refused(policy: Policy, words: str) -> 
 
 
 def test_dropped_readings_are_gone_at_once_and_leave_the_store_with_the_next_checkpoint() -> None:
-    node = Cluster(StateOptions(page_bytes=256))
+    node = Cluster(small_blocks(256))
     values = noise(2_000)
     for begin in range(0, 2_000, 100):
         node.apply(write(list(range(begin, begin + 100)), values[begin : begin + 100]))
@@ -223,15 +220,14 @@ def test_dropped_readings_are_gone_at_once_and_leave_the_store_with_the_next_che
 
 
 def test_readings_written_after_a_drop_stay_however_old_they_are() -> None:
-    node = Cluster(StateOptions(page_bytes=128))
+    node = Cluster(small_blocks(128))
     node.apply(write(list(range(500)), noise(500)))
     node.checkpoint()
     assert node.store.count("blocks") > 0
     node.apply(drop_readings([("s", "m", 400)]))
     node.apply(write([7, 8], [2.0, 2.0]))
     assert times_of(node) == [7, 8, *range(400, 500)]
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert times_of(node) == [7, 8, *range(400, 500)]
 
 
@@ -243,7 +239,7 @@ def test_a_series_whose_last_reading_is_dropped_is_deleted() -> None:
 
 
 def test_a_drop_that_comes_while_a_checkpoint_is_on_its_way_is_complete() -> None:
-    node = Cluster(StateOptions(page_bytes=128))
+    node = Cluster(small_blocks(128))
     node.apply(write(list(range(1_000)), noise(1_000)))
     work = node.state.capture_checkpoint()
     node.apply(drop_readings([("s", "m", 900)]), write([5], [1.0]))
@@ -296,20 +292,25 @@ def test_a_reading_is_not_dropped_before_its_window_is_rolled_up() -> None:
     assert times_of(node, "t", "greenhouse")[0] == 5 * MINUTE
 
 
-def test_a_partly_dropped_window_is_not_computed_again_from_late_readings() -> None:
-    node = Cluster()
+@pytest.mark.parametrize(("level", "minute"), [(13, 6), (features.LEVEL, 3)])
+def test_late_readings_make_a_dropped_window_due_only_if_the_leader_keeps_its_roll_up(
+    level: int, minute: int
+) -> None:
+    """From features.GUARDED_DROPS on, the leader compares such a window with its stored roll-up."""
+    node = Cluster(level=level)
     node.apply(set_policy(POLICY))
     node.apply(write([n * MINUTE for n in range(10)], [1.0] * 10, "greenhouse", "t"))
     mark = node.apply(mark_roll_ups([("greenhouse", "t")])).index
     node.apply(rolled(node, mark, 9 * MINUTE, {0: 1.0}))
     node.apply(drop_readings([("greenhouse", "t", 5 * MINUTE + 1)]))
     node.apply(write([3 * MINUTE], [9.0], "greenhouse", "t"))
-    assert waiting_from(node) == 6 * MINUTE
+    assert waiting_from(node) == minute * MINUTE
 
 
 def test_roll_ups_that_find_no_capacity_are_refused_whole() -> None:
     node = Cluster(StateOptions(series_max=1))
-    node.apply(set_policy(POLICY), write([1], [1.0], "greenhouse", "t"))
+    node.commit(set_policy(POLICY), write([1], [1.0], "greenhouse", "t"))
+    node.commit(*(write([0], [1.0], "other", f"t@1m.{figure}") for figure in ROLL_UP_FIGURES))
     mark = node.apply(mark_roll_ups([("greenhouse", "t")])).index
     (result,) = node.apply(rolled(node, mark, MINUTE, {0: 1.0})).results
     assert isinstance(result.error, errors.Overloaded)
@@ -320,5 +321,5 @@ def test_a_restored_state_finds_its_policies() -> None:
     node = Cluster()
     node.apply(set_policy(POLICY))
     node.checkpoint()
-    restored = StateMachine.restore(node.store.reader())
+    restored = node.restored()
     assert restored.retention.policies.find("greenhouse", "x") == POLICY

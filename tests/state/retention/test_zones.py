@@ -60,8 +60,7 @@ def test_readings_of_a_month_stay_until_it_is_rolled_up() -> None:
         sensor="s", metric="m", width_nano=width_key(MONTH), mark_index=mark.index, rolled_to_unix_nano=MARCH
     )
     node.apply(command_pb2.Operation(roll_up=rolled))
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert node.state.retention.droppable_before(node.the_series()) == MARCH
     node.apply(write([MARCH - 1], [2.0]), drop)
     assert times_of(node) == times[1:]
@@ -71,10 +70,7 @@ def test_readings_of_a_month_stay_until_it_is_rolled_up() -> None:
 def test_readings_at_the_ends_of_time_can_be_marked_and_stored(time: int) -> None:
     node = make_node()
     node.apply(write([time], [1.0]), mark_roll_ups([("s", "m")]))
-    before = node.hash()
-    node.checkpoint()
-    node.restart()
-    assert node.hash() == before
+    node.reopen()
 
 
 def test_zones_and_their_policies_have_golden_bytes() -> None:

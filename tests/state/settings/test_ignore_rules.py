@@ -52,8 +52,7 @@ def test_a_rule_has_its_golden_bytes_and_keeps_its_exceptions() -> None:
     node = Cluster()
     node.apply(add_ignore_rule(IgnoreRule("a/#", ("a/b",))), add_ignore_rule(IgnoreRule("a/#", ("a/c",))))
     assert node.state.settings.records() == [(b"ia/#", b"\x01\x0a\x03a/#\x12\x03a/b\x12\x03a/c")]
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     assert node.state.settings.ignore_rules == {"a/#": IgnoreRule("a/#", ("a/b", "a/c"))}
     node.apply(delete_ignore_rule("a/#"), delete_ignore_rule("unknown"))
     node.checkpoint()

@@ -108,8 +108,7 @@ def test_settings_and_their_deletion_survive_a_restart() -> None:
     for changes in (EVERYTHING, deletions):
         assert {result.verdict for result in node.apply(*changes).results} == {Verdict.APPLIED}
         before = (values_of(node.state.settings), node.hash())
-        node.checkpoint()
-        node.restart()
+        node.reopen()
         assert (values_of(node.state.settings), node.hash()) == before
     assert values_of(node.state.settings) == ("", BrokerSwitches(), {}, None, ServingNode(epoch=1))
     assert node.store.count("settings") == 1

@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-from appliance import features
 from appliance.state import StateOptions
-from appliance.state.operations import raise_feature_level, write_readings
+from appliance.state.operations import write_readings
 from appliance.tsdb.options import SegmentSizes
 from tests.state.fakes import Cluster, columns
 
 SERIES = 100
 SIZES = SegmentSizes(own_tail_readings_min=32, segments_per_compaction=8, batch_readings_max=500)
-
-
-def new_cluster() -> Cluster:
-    cluster = Cluster(StateOptions(page_bytes=160, segments=SIZES))
-    cluster.apply(raise_feature_level(features.SEGMENTS))
-    return cluster
 
 
 def write_and_compact(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
@@ -29,9 +22,7 @@ def write_and_compact(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
         cluster.checkpoint()
     before = cluster.hash()
     counts = []
-    while batch := cluster.state.compact_some(cluster.store.reader):
-        cluster.store.commit(batch.changes)
-        cluster.state.moved(batch)
+    while batch := cluster.compact_some():
         counts.append(len(batch.refs))
     assert cluster.hash() == before
     assert sum(counts) == SERIES
@@ -39,14 +30,14 @@ def write_and_compact(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
 
 
 def test_batches_keep_their_size_while_compacted_segments_pile_up() -> None:
-    cluster = new_cluster()
+    cluster = Cluster(StateOptions(page_bytes=160, segments=SIZES))
     first, *_, last = (write_and_compact(cluster, per_checkpoint=3) for _ in range(6))
     assert len(last) <= len(first) + 1
     assert max(last) * 3 * SIZES.segments_per_compaction <= 1.5 * SIZES.batch_readings_max
 
 
 def test_a_batch_counts_the_older_readings_of_series_that_get_blocks() -> None:
-    cluster = new_cluster()
+    cluster = Cluster(StateOptions(page_bytes=160, segments=SIZES))
     for _ in range(5):
         write_and_compact(cluster, per_checkpoint=3)
     counts = write_and_compact(cluster, per_checkpoint=4)

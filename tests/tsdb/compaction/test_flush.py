@@ -150,13 +150,12 @@ def test_readings_stay_through_checkpoints_compactions_drops_and_crashes(seed: i
 @pytest.mark.parametrize("deletes", [1, 2])
 def test_a_checkpoint_follows_the_delete_of_many_series_with_readings_in_memory(deletes: int) -> None:
     cluster = Cluster()
-    cluster.apply(raise_feature_level(features.SEGMENTS))
+    cluster.raise_level(features.SEGMENTS)
     for turn in range(deletes):
         cluster.apply(write_readings([columns([1], [1.0], f"gone{one}") for one in range(ROWS_PACKED_MIN)]))
         cluster.apply(write(list(range(600)), [0.0] * 600, "gone0"), write([turn], [2.0], "kept"))
         cluster.apply(delete_series("gone*", "*"))
         cluster.state.forget_some()
-    cluster.checkpoint()
-    cluster.restart()
+    cluster.reopen()
     chunks = cluster.state.prepare_query(QuerySpec("*", "*"), cluster.store.reader()).run()
     assert [(chunk.sensor, chunk.times.tolist()) for chunk in chunks] == [("kept", list(range(deletes)))]

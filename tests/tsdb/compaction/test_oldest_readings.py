@@ -7,13 +7,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
 from appliance.tsdb.compaction import oldest_readings
 from appliance.tsdb.compaction.oldest_readings import Drop, Oldest, SeriesBytes, choose_oldest
-from tests.state.fakes import Cluster, write
-from tests.state.test_texts import cluster, write_texts
+from tests.state.fakes import Cluster, small_blocks, write
+from tests.state.test_texts import write_texts
 
 SECOND = 10**9
 NOW = 1_800_000_000 * SECOND
@@ -23,7 +22,7 @@ HOUR = 3_600 * SECOND
 
 def filled(*, outlier: int | None = None, sensors: int = 3, readings: int = 4_000) -> Cluster:
     """Return a cluster with one reading per second until NOW, whose values fill blocks."""
-    node = Cluster(StateOptions(page_bytes=256))
+    node = Cluster(small_blocks(256))
     rng = random.Random(1)
     for sensor in range(sensors):
         if outlier is not None:
@@ -148,7 +147,7 @@ def test_only_series_with_older_droppable_readings_are_chosen() -> None:
 
 @pytest.mark.parametrize("count", [600, 2_400], ids=["in a segment", "in blocks"])
 def test_texts_count_and_are_freed_like_readings(count: int) -> None:
-    node = cluster()
+    node = Cluster()
     rng = random.Random(1)
     node.apply(write([NOW - YEAR], [1.0]))
     node.apply(write_texts(node, [(NOW - age * SECOND, rng.randbytes(400).hex()) for age in range(count)]))

@@ -9,13 +9,12 @@ from functools import partial
 
 import pytest
 
-from appliance import features
 from appliance.names.from_tags import SENSOR_TAGS
 from appliance.names.origins import FieldType
 from appliance.names.to_tags import measurement_and_field, tags_of
 from appliance.node.budget import Budget
 from appliance.query.influxql.matching import match_of
-from appliance.state.operations import delete_series, raise_feature_level, set_series
+from appliance.state.operations import delete_series, set_series
 from appliance.tsdb.index import candidates, postings, shapes, tag_index
 from appliance.tsdb.index.candidates import Candidates
 from appliance.tsdb.index.search import Schema, Search
@@ -32,7 +31,6 @@ FLOAT = frozenset([FieldType.FLOAT])
 class Store(Cluster):
     def __init__(self, *lines: str, has_origins: bool = True) -> None:
         super().__init__()
-        self.apply(raise_feature_level(features.LEVEL))
         if lines:
             self.write(*lines, has_origins=has_origins)
 

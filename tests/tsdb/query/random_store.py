@@ -8,7 +8,7 @@ from random import Random
 from appliance import features
 from appliance.model import ValueType
 from appliance.state import StateOptions
-from appliance.state.operations import raise_feature_level, write_readings
+from appliance.state.operations import write_readings
 from appliance.tsdb.options import SegmentSizes
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns
@@ -32,8 +32,9 @@ class RandomStore:
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
-        self.node = Cluster(StateOptions(page_bytes=160, segments=SIZES))
-        self.node.apply(raise_feature_level(features.LEVEL if seed % 8 else features.SEGMENTS - 1))
+        self.node = Cluster(
+            StateOptions(page_bytes=160, segments=SIZES), level=features.LEVEL if seed % 8 else 3
+        )
         self.content: list[dict[int, float]] = [{} for _ in range(SERIES_COUNT)]
         self.now = -200
         steps = [self._write] * 6 + [self.node.checkpoint] * 3 + [self._compact] * 2
@@ -65,9 +66,7 @@ class RandomStore:
 
     def _compact(self) -> None:
         for _ in range(self.random.randint(1, 4)):
-            if batch := self.node.state.compact_some(self.node.store.reader):
-                self.node.store.commit(batch.changes)
-                self.node.state.moved(batch)
+            self.node.compact_some()
 
     def _drop(self) -> None:
         number = self.random.randrange(SERIES_COUNT)

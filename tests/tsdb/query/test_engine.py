@@ -15,7 +15,6 @@ from hypothesis import strategies as st
 
 from appliance.errors import Overloaded
 from appliance.model import ValueType
-from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.tsdb.encoding.columns import Chunk, Columns
 from appliance.tsdb.query import aggregate, engine, one_series
@@ -24,10 +23,10 @@ from appliance.tsdb.query.aggregate import Aggregator, Result
 from appliance.tsdb.query.spec import HELD_AGGREGATIONS, Aggregation, QueryChunk, QuerySpec
 from appliance.tsdb.query.windows import WindowGrid
 from raftberry.v1 import reading_pb2
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, small_blocks, write
 from tests.tsdb.query.plain_meter import plain_increments
 
-OPTIONS = StateOptions(page_bytes=64)
+OPTIONS = small_blocks(64)
 ALL = tuple(one for one in Aggregation if one and one not in HELD_AGGREGATIONS)
 
 Reading = tuple[int, float]
@@ -157,7 +156,7 @@ def test_query_shows_its_position_while_writes_checkpoints_and_deletes_go_on() -
     node.apply(delete_series("s", "m"))
     node.checkpoint()
     found = readings(list(prepared.run()))
-    assert prepared.position.index == 3
+    assert prepared.position.index == 4
     assert len(found) == 101
     assert found[5] == (5, 2.0)
     assert found[-1] == (200, 2.0)

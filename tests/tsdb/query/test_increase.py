@@ -11,11 +11,10 @@ import numpy as np
 import pytest
 
 from appliance.model import ValueType
-from appliance.state import StateOptions
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.query import glitches, increase, one_series
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, small_blocks, write
 from tests.tsdb.query.plain_meter import DAY, HOUR, plain_increments
 from tests.tsdb.query.test_engine import Reading, readings, run
 
@@ -156,7 +155,7 @@ def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch
     series = [
         (place * unit, value) for place, value in enumerate(troubled_meter(rng, 90, value_type=value_type))
     ]
-    node = Cluster(StateOptions(page_bytes=64))
+    node = Cluster(small_blocks(64))
     shuffled = rng.sample(series, len(series)) if seed % 3 == 0 else series
     for begin in range(0, len(series), 15):
         times, values = zip(*shuffled[begin : begin + 15], strict=True)

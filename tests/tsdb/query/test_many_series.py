@@ -11,7 +11,7 @@ from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.query import engine, many
 from appliance.tsdb.query.spec import QUERY_CHUNK_TEXTS, Aggregation, QueryChunk, QuerySpec
 from tests.state.fakes import Cluster, write
-from tests.state.test_texts import cluster, write_texts
+from tests.state.test_texts import write_texts
 from tests.tsdb.query.random_store import SERIES_COUNT, RandomStore, sensor_of
 from tests.tsdb.query.test_engine import run
 
@@ -59,7 +59,7 @@ def test_a_sum_beyond_64_bits_leaves_the_sums_of_other_series_exact() -> None:
 
 @pytest.fixture(params=[False, True], ids=["in memory", "stored"])
 def node(request: pytest.FixtureRequest) -> Cluster:
-    node = cluster()
+    node = Cluster()
     for sensor in "abc":
         node.apply(write_texts(node, [(1, "on"), (5, LONG + sensor), (12, LONG), (13, "12")], sensor))
     node.apply(write([2, 3], [1.0, 2.0], "b"))
@@ -94,7 +94,7 @@ def test_text_comes_only_when_it_is_asked_for(node: Cluster, sensor: str) -> Non
 
 
 def test_a_chunk_holds_few_texts() -> None:
-    node = cluster()
+    node = Cluster()
     node.apply(write_texts(node, [(time, f"{LONG}{time}") for time in range(QUERY_CHUNK_TEXTS + 1)]))
     chunks = run(node, QuerySpec("s", "m", include_text=True))
     assert [len(chunk.values) for chunk in chunks] == [QUERY_CHUNK_TEXTS, 1]

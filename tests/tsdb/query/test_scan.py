@@ -9,8 +9,7 @@ from typing import Any, get_args
 import numpy as np
 import pytest
 
-from appliance import features
-from appliance.state.operations import delete_series, raise_feature_level, write_readings
+from appliance.state.operations import delete_series, write_readings
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb import head, head_parts
@@ -170,7 +169,6 @@ def test_windows_follow_a_calendar_with_an_offset() -> None:
 
 def test_a_question_reads_only_the_row_groups_that_it_means(monkeypatch: pytest.MonkeyPatch) -> None:
     node = Cluster()
-    node.apply(raise_feature_level(features.LEVEL))
     values = np.random.default_rng(1).random((1_000, 20)).tolist()
     for begin in (0, 100):
         times = list(range(begin, begin + 20))

@@ -7,7 +7,7 @@ import pytest
 from appliance import features, limits
 from appliance.names.roll_ups import ROLL_UP_FIGURES
 from appliance.state import StateOptions
-from appliance.state.operations import delete_series, raise_feature_level, set_series, write_readings
+from appliance.state.operations import delete_series, set_series, write_readings
 from appliance.state.retention import policy_forecast
 from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.tsdb.encoding.series_keys import key_of
@@ -15,10 +15,8 @@ from appliance.tsdb.series.limit import SeriesLimit, family_key
 from tests.state.fakes import Cluster, columns
 
 
-def make_node(series_max: int, level: int = features.ROLL_UP_ALLOWANCE) -> Cluster:
-    node = Cluster(StateOptions(series_max=series_max))
-    node.apply(raise_feature_level(level))
-    return node
+def make_node(series_max: int, level: int = features.LEVEL) -> Cluster:
+    return Cluster(StateOptions(series_max=series_max), level=level)
 
 
 def refusal(node: Cluster, *metrics: str) -> str:
@@ -35,8 +33,7 @@ def test_all_series_can_have_a_roll_up_of_one_width_and_no_more(is_restarted: bo
     node = make_node(2)
     assert not refusal(node, "a", *figures("a@1m"))
     if is_restarted:
-        node.checkpoint()
-        node.restart()
+        node.reopen()
     assert not refusal(node, "b")
     assert "there are 2 series (limit 2, besides 4 of roll-ups) and this would add 1" in refusal(node, "c")
     assert refusal(node, "c@home.mean")
@@ -60,7 +57,7 @@ def test_roll_ups_count_towards_the_limit_until_all_members_are_upgraded() -> No
     node = make_node(5, features.ROLL_UP_ALLOWANCE - 1)
     assert not refusal(node, "a", *figures("a@1m"))
     assert "there are 5 series (limit 5) and" in refusal(node, "a@1h.min")
-    node.apply(raise_feature_level(features.ROLL_UP_ALLOWANCE))
+    node.raise_level(features.ROLL_UP_ALLOWANCE)
     assert not refusal(node, "b", "c", "d", "e", "a@1h.min")
     assert refusal(node, "f")
 
@@ -107,8 +104,7 @@ def test_no_family_takes_the_last_places(is_restarted: bool) -> None:
     node = make_node(100, features.SERIES_RESERVE)
     assert not create(node, *(f"ble/{number}" for number in range(100)))
     if is_restarted:
-        node.checkpoint()
-        node.restart()
+        node.reopen()
     assert create(node, "ble/100").endswith("100 have names like ble/100")
     assert create(node, *(f"tyres/{number}" for number in range(6)))
     assert not create(node, *(f"tyres/{number}" for number in range(5)))

@@ -6,13 +6,13 @@ import random
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.errors import CorruptData
 from appliance.model import ValueType
 from appliance.names.origin_sets import LEFT_OUT_MAX, origins_of, unpack, with_origin
 from appliance.names.origins import FieldType, Origin, decode_origin, encode_origin
 from appliance.node.status.origin_problems import SHOWN_NS, OriginProblems
-from appliance.state.operations import delete_series, raise_feature_level
+from appliance.state.operations import delete_series
 from appliance.tsdb.format.series import NamedSeries, decode_series, encode_series
 from appliance.tsdb.series import origins as origin_table
 from tests.state.fakes import Cluster
@@ -23,7 +23,6 @@ HALL = "°C,domain=sensor,entity_id=hall"
 
 def cluster(*lines: str) -> Cluster:
     node = Cluster()
-    node.apply(raise_feature_level(features.LEVEL))
     for line in lines:
         node.apply(write_lines(node.state, line))
     return node

@@ -15,11 +15,11 @@ from appliance.errors import CorruptData
 from appliance.state.alarms.operations import delete_alarm, set_alarm
 from appliance.state.alarms.records import decode_record, present_key
 from appliance.state.alarms.texts import sentence
-from appliance.state.operations import delete_series, raise_feature_level, write_readings
+from appliance.state.operations import delete_series, write_readings
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS, Reading
 from raftberry.internal.v1 import command_pb2
-from tests.state.alarms.home import FREEZER, MINUTE, NOW, SECOND, SILENT, YEAR_2036, DatedHome
-from tests.state.fakes import Cluster, columns, write
+from tests.state.alarms.home import FREEZER, MINUTE, SECOND, SILENT, YEAR_2036, Home
+from tests.state.fakes import NOW, columns, write
 
 AT_ONCE = replace(FREEZER, for_ns=0)
 QUIET = replace(SILENT, sensor="freezer")
@@ -27,17 +27,17 @@ EARLIER_LEVEL = features.PRESENT_READINGS - 1
 DAY = 1_440 * MINUTE
 
 
-def present(home: DatedHome, sensor: str = "freezer") -> Reading | None:
+def present(home: Home, sensor: str = "freezer") -> Reading | None:
     return home.state.alarms.present_of(home.state.find_series(sensor, "temperature"))
 
 
-def events(home: DatedHome) -> list[command_pb2.AlarmEvent]:
+def events(home: Home) -> list[command_pb2.AlarmEvent]:
     """Return all events, with those that are due now."""
     home.wait(0)
     return list(home.state.alarms.events.by_id.values())
 
 
-def delete_span(home: DatedHome, first: int, last: int, kept: tuple[int, int, int] | None) -> None:
+def delete_span(home: Home, first: int, last: int, kept: tuple[int, int, int] | None) -> None:
     delete = command_pb2.DeleteReadings(
         sensor="freezer",
         metric="temperature",
@@ -47,23 +47,22 @@ def delete_span(home: DatedHome, first: int, last: int, kept: tuple[int, int, in
     )
     if kept:
         delete.kept.first_unix_nano, delete.kept.last_unix_nano, delete.kept.last_value = kept
-    home.done(home.apply(command_pb2.Operation(delete_readings=delete)))
+    home.commit(command_pb2.Operation(delete_readings=delete))
 
 
 @pytest.mark.parametrize(("level", "values"), [(features.LEVEL, [4.0]), (EARLIER_LEVEL, [])])
 def test_a_reading_of_2036_does_not_switch_off_an_alarm(level: int, values: list[float]) -> None:
-    home = DatedHome(AT_ONCE, level=level)
+    home = Home(AT_ONCE, level=level)
     home.read_at(NOW - MINUTE, -19)
     home.read_at(YEAR_2036, -19)
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     home.read_at(NOW, 4)
     assert [event.value for event in events(home)] == values
 
 
 @pytest.mark.parametrize(("ahead_ns", "count"), [(-1, 1), (0, 1), (1, 0)])
 def test_the_future_begins_five_minutes_after_the_entry(ahead_ns: int, count: int) -> None:
-    home = DatedHome(AT_ONCE)
+    home = Home(AT_ONCE)
     home.read_at(NOW + FUTURE_AFTER_NS + ahead_ns, 4)
     assert len(events(home)) == count
     assert home.state.alarms.ahead == ({} if count else {"freezer": ("freezer", "temperature")})
@@ -72,30 +71,30 @@ def test_the_future_begins_five_minutes_after_the_entry(ahead_ns: int, count: in
 
 
 def test_a_leader_whose_clock_is_not_set_ignores_no_reading() -> None:
-    home = DatedHome(AT_ONCE)
+    home = Home(AT_ONCE)
     home.unix_ns = 40 * SECOND
     home.read_at(NOW, 4)
     assert len(events(home)) == 1
 
 
 def test_an_alarm_that_is_set_later_judges_the_present_reading() -> None:
-    home = DatedHome()
+    home = Home()
     home.apply(write([NOW, YEAR_2036], [4.0, -19.0], "freezer", "temperature"))
     home.apply(set_alarm(AT_ONCE))
     assert [event.value for event in events(home)] == [4.0]
 
 
 def test_an_upgrade_frees_an_alarm_from_a_stored_reading_of_the_future() -> None:
-    home = DatedHome(AT_ONCE, level=EARLIER_LEVEL)
+    home = Home(AT_ONCE, level=EARLIER_LEVEL)
     home.read_at(YEAR_2036, -19)
-    home.apply(raise_feature_level(features.LEVEL))
+    home.raise_level()
     assert present(home) is None
     home.read_at(NOW, 4)
     assert len(events(home)) == 1
 
 
 def test_a_leader_whose_clock_was_ahead_does_not_switch_off_an_alarm() -> None:
-    home = DatedHome(AT_ONCE)
+    home = Home(AT_ONCE)
     home.unix_ns = YEAR_2036
     home.read_at(YEAR_2036, -19)
     home.unix_ns = NOW
@@ -104,7 +103,7 @@ def test_a_leader_whose_clock_was_ahead_does_not_switch_off_an_alarm() -> None:
 
 
 def test_deleted_readings_are_not_the_present_one() -> None:
-    home = DatedHome()
+    home = Home()
     home.apply(write([NOW - 1, NOW, YEAR_2036], [0.0, 4.0, -19.0], "freezer", "temperature"))
     delete_span(home, NOW, NOW, None)
     assert present(home) is None
@@ -114,7 +113,7 @@ def test_deleted_readings_are_not_the_present_one() -> None:
 
 
 def test_deleting_all_readings_of_a_series_ends_its_alarm() -> None:
-    home = DatedHome(AT_ONCE)
+    home = Home(AT_ONCE)
     home.read_at(NOW, 4)
     home.wait(0)
     delete_span(home, 0, YEAR_2036, None)
@@ -139,7 +138,7 @@ def test_deleting_all_readings_of_a_series_ends_its_alarm() -> None:
 def test_only_a_new_value_ends_a_silence(
     times: list[int], values: list[float], is_alive: bool, level: int
 ) -> None:
-    home = DatedHome(QUIET, level=level)
+    home = Home(QUIET, level=level)
     home.read_at(NOW, 1)
     assert len(home.wait(QUIET.for_ns)) == 1
     home.apply(write(times, values, "freezer", "temperature"))
@@ -147,11 +146,10 @@ def test_only_a_new_value_ends_a_silence(
 
 
 def test_a_silence_is_dated_from_the_last_reading_before_the_alarm_was_set() -> None:
-    home = DatedHome()
+    home = Home()
     home.read_at(NOW - 3 * DAY, 1)
     home.apply(write([NOW - 9 * DAY], [1.0], "freezer", "humidity"), set_alarm(QUIET))
-    home.checkpoint()
-    home.restart()
+    home.reopen()
     assert home.wait(QUIET.for_ns - 1) == []
     assert [sentence(event) for event in home.wait(1)] == ["freezer has sent no valid reading for 3 d"]
     (instance,) = home.state.alarms.instances.values()
@@ -165,7 +163,7 @@ def test_a_silence_is_dated_from_the_last_reading_before_the_alarm_was_set() -> 
 
 
 def test_the_record_of_present_readings_has_its_golden_bytes() -> None:
-    home = DatedHome()
+    home = Home()
     home.apply(write([2, YEAR_2036], [1.5, 0.0], "a", "t"), write([YEAR_2036], [0.0], "b", "t"))
     key, record = home.state.alarms.records()[0]
     assert key == present_key(0) == b"n" + bytes(8)
@@ -183,7 +181,9 @@ reading = st.tuples(
     st.sampled_from([-20.0, 5.0, math.nan]),
 )
 step = st.one_of(
-    st.tuples(st.just("series"), st.sampled_from("ab"), st.lists(reading, min_size=1, max_size=3)),
+    st.tuples(
+        st.just("series"), st.sampled_from("ab"), st.lists(reading, min_size=1, max_size=3), st.booleans()
+    ),
     st.tuples(st.just("list"), st.lists(reading, min_size=1, max_size=len(SENSORS)), st.booleans()),
     st.tuples(st.just("wait"), st.sampled_from([SECOND, 10 * MINUTE])),
     st.tuples(st.just("delete"), st.sampled_from("ab")),
@@ -196,15 +196,14 @@ step = st.one_of(
 def test_every_form_of_write_follows_the_rules_whenever_a_node_restarts(
     steps: list[tuple[Any, ...]], has_alarms: bool
 ) -> None:
-    home = DatedHome(*RULES)
+    home = Home(*RULES)
     if not has_alarms:
         home.apply(*(delete_alarm(rule.name) for rule in RULES))
     newest: dict[str, tuple[int, float]] = {}
     heard_ns: dict[str, int] = {}
     is_bad: dict[str, bool] = {}
 
-    def written(sensor: str, found: list[tuple[int, float]]) -> command_pb2.SeriesColumns:
-        dated = [(home.unix_ns + offset, value) for offset, value in found]
+    def judge(sensor: str, dated: list[tuple[int, float]]) -> None:
         counted = [one for one in dated if one[0] <= home.unix_ns + FUTURE_AFTER_NS]
         before = newest.get(sensor, (0, 0.0))[0]
         if sensor not in heard_ns or any(time > before and not math.isnan(value) for time, value in counted):
@@ -214,14 +213,23 @@ def test_every_form_of_write_follows_the_rules_whenever_a_node_restarts(
                 newest[sensor] = one
         if sensor in newest and not math.isnan(newest[sensor][1]):
             is_bad[sensor] = newest[sensor][1] > AT_ONCE.limit
-        return columns([time for time, _ in dated], [value for _, value in dated], sensor, "temperature")
+
+    def send(by_sensor: dict[str, list[tuple[int, float]]], is_batch: bool) -> None:
+        """Write readings. Alarms judge each reading of a batch, but a column of an older release as a whole."""
+        written = []
+        for sensor, found in by_sensor.items():
+            dated = [(home.unix_ns + offset, value) for offset, value in found]
+            for part in [[one] for one in dated] if is_batch else [dated]:
+                judge(sensor, part)
+            written.append(columns(*map(list, zip(*dated, strict=True)), sensor, "temperature"))
+        apply = home.apply if is_batch else home.apply_unchanged
+        assert apply(write_readings(written)).results[0].error is None
 
     for kind, *arguments in steps:
         if kind == "series":
-            home.done(home.apply(write_readings([written(*arguments)])))
+            send({arguments[0]: arguments[1]}, arguments[2])
         elif kind == "list":
-            together = write_readings([written(SENSORS[n], [one]) for n, one in enumerate(arguments[0])])
-            home.done(home.apply(home.state.with_refs(together) if arguments[1] else together))
+            send({SENSORS[n]: [one] for n, one in enumerate(arguments[0])}, arguments[1])
         elif kind == "wait":
             home.wait(arguments[0])
         elif kind == "delete":
@@ -236,7 +244,4 @@ def test_every_form_of_write_follows_the_rules_whenever_a_node_restarts(
                 instances = home.state.alarms.instances
                 assert instances["greenhouse", sensor, ""].since_ns == heard_ns[sensor]
                 assert instances["freezer", sensor, "temperature"].is_bad is is_bad.get(sensor, False)
-    other = Cluster()
-    for index, command in home.commands.items():
-        other.state.apply(index, 1, command)
-    assert home.hash() == other.hash()
+    assert home.hash() == home.hash_of_the_log()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance import errors, features, limits
+from appliance import errors, limits
 from appliance.model import ValueType, Verdict
-from appliance.state.operations import delete_series, raise_feature_level, write_readings
+from appliance.state.operations import delete_series, write_readings
 from appliance.tsdb.encoding.batch_codec import (
     decode_series,
     decode_times,
@@ -73,7 +73,6 @@ def test_names_that_are_too_long_match_no_series() -> None:
 def node() -> Cluster:
     """Return a cluster with two series of floats and one of integers, with the refs 1 to 3."""
     node = Cluster()
-    node.apply(raise_feature_level(features.SERIES_REFS))
     node.apply(
         write_readings(
             [
@@ -142,8 +141,7 @@ def test_names_of_deleted_series_are_forgotten_when_the_log_is_trimmed(node: Clu
     known = [key_of("a", "m"), key_of("b", "m")]
     for _ in range(2):
         assert names() == known
-        node.checkpoint()
-        node.restart()
+        node.reopen()
     node.state.forget_outcomes_to(index - 1)
     assert names() == known
     node.state.forget_outcomes_to(index)

@@ -5,11 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance import features
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.model import Verdict
 from appliance.state.layouts import DELETES_KEY
-from appliance.state.operations import raise_feature_level
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
@@ -31,7 +29,6 @@ def delete(
 @pytest.fixture
 def node() -> Cluster:
     node = Cluster()
-    node.apply(raise_feature_level(features.LEVEL))
     node.apply(write([10, 20, 30, 40], [1.0, 2.0, 3.0, 4.0]))
     return node
 
@@ -61,8 +58,7 @@ def test_a_delete_that_missed_another_is_refused_also_after_a_restart(node: Clus
     middle, last = delete(30, 30), delete(40, 40, count=4, kept=(10, 30, 3.0))
     middle.delete_readings.delete_count = last.delete_readings.delete_count = 0
     node.apply(middle)
-    node.checkpoint()
-    node.restart()
+    node.reopen()
     node.apply(last)
     assert readings(node) == {10: 1.0, 20: 2.0, 40: 4.0}
     golden = b"\x01" + bytes(159) + b"\x01" + bytes(96)

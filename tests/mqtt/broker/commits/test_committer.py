@@ -207,7 +207,8 @@ def test_a_committer_that_began_on_an_outdated_state_is_superseded() -> None:
 def test_a_reconnect_that_changes_nothing_writes_nothing() -> None:
     rig = Rig()
     connect = [c.session(1), c.subscribe(1, "a"), c.will("c1", b"gone"), c.retain("online", b"1")]
-    rig.committer.add(connect)
+    # The first clear of a topic in an epoch stores a stamp, by which spools are merged.
+    rig.committer.add([*connect, c.clear("none")])
     rig.drain()
     rig.committer.add([c.session(1, expiry_s=5), c.clear("none"), c.no_will("none")])
     rig.committer.add(connect)
@@ -375,7 +376,6 @@ def test_whatever_becomes_of_its_operations_the_state_gets_what_was_added(seed: 
     if sent is not None:
         rig.commit(sent)
     rig.drain()
-    stored = {key: value for key, value in rig.node.state.broker.capture() if key != b"\0"}
-    assert stored == dict(expected.capture())
+    assert sorted(c.contents_of(rig.node.state.broker), key=str) == sorted(c.contents_of(expected), key=str)
     assert rig.node.state.reading_count == reading_count
     assert committer.confirmed >= max(awaited)

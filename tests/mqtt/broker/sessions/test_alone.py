@@ -6,13 +6,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance import features
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.message import Publication
-from appliance.state.operations import raise_feature_level
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from tests.ingest.spool.memory import memory_spool
@@ -24,7 +22,6 @@ from tests.state.broker.test_stamps import merge
 @pytest.mark.parametrize(("change", "payload"), [(c.retain("lamp", b"OFF"), b"OFF"), (c.clear("lamp"), b"")])
 def test_a_subscriber_gets_the_retained_value_that_a_merge_brings(change, payload: bytes) -> None:
     rig = Rig()
-    rig.node.apply(raise_feature_level(features.SPOOL))
     merge(rig.node, (1, 0), c.retain("lamp", b"ON"), c.retain("door", b"open"), writer=8)
     rig.broker = Broker(
         rig,
@@ -181,7 +178,6 @@ def test_a_majority_that_returns_during_a_recall_does_not_disturb_it(monkeypatch
 
 def test_a_packet_id_that_was_completed_elsewhere_ends_with_the_first_new_message() -> None:
     rig = Rig()
-    rig.node.apply(raise_feature_level(features.SPOOL))
     rig.node.apply(set_broker(BrokerSwitches(is_on=True, acknowledges_alone=True)))
     meter = rig.connect("meter", expiry_s=60)
     for packet_id in (1, 2):
