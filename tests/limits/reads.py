@@ -20,11 +20,11 @@ FORM_BYTES: Final = 65_000
 URL_BYTES: Final = 7_000
 
 
-def fill(target: Target, short_series: int = SHORT_SERIES) -> None:
+def fill(target: Target, short_series: int = SHORT_SERIES, long_series: int = LONG_SERIES) -> None:
     """Write the series that the cases read: `t` has a reading every second, `wide` one for each of many sensors."""
     times = ((START_S + np.arange(READINGS)) * 10**9).tolist()
     values = np.random.default_rng(1).random(READINGS).tolist()
-    for number in range(LONG_SERIES):
+    for number in range(long_series):
         readings = reading_pb2.Readings(
             sensor=f"s{number:02}", metric="t", time_unix_nano=times, value=values
         )

@@ -6,6 +6,7 @@ An input of ten times the size may cost about ten times as much, and none may ke
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -26,7 +27,8 @@ from tests.limits.meter import Cost, measure, slowness, time_turns
 from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.nodes import Cluster
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(1_200)]
+# The timeout only ends a hang. On a busy machine a way takes ten times its CPU time.
+pytestmark = [pytest.mark.process, pytest.mark.timeout(3_600)]
 
 TURN_MS_MAX: Final = 50
 APPLYING: Final = "Node._cycle"
@@ -56,29 +58,81 @@ WAYS: Final[dict[str, Sequence[Case]]] = {
 }
 
 
-@pytest.fixture
-def target(way: str, tmp_path: Path) -> Iterator[Target]:
-    broker = Mosquitto(tmp_path / "mosquitto") if way == "MQTT" else None
-    with Cluster(tmp_path, size=1) as cluster:
+SAMPLE: Final = (
+    "digits that end in a letter",
+    "a long integer",
+    "a long time",
+    "escapes",
+    "quotes",
+    "many tags",
+    "a text without an end",
+    "one field again and again",
+    "gzip that unpacks past the limit",
+    "tags that keep changing",
+    "deep lists",
+    "deep objects",
+    "a long topic",
+    "a long key above many",
+    "the longest CONNECT",
+    "the largest payload",
+    "a topic of slashes",
+    "the most properties",
+    "too many properties",
+    "the deepest filters",
+    "too many filters",
+    "a flood of pings",
+    "a discovery message",
+    "the longest queue",
+    "packets that never end",
+    "templates of open tags",
+    "a device that is too wide",
+    "one long series",
+    "unknown fields",
+    "empty pieces",
+    "many statements",
+    "parentheses",
+    "a long duration",
+    "many patterns",
+    "a pattern of optional letters",
+    "a pattern of repetitions",
+    "a pattern of open classes",
+    "many rows",
+    "medians of windows",
+    "a glob of stars",
+    "a long search",
+    "a long path",
+    "a chart",
+    "a page's call with deep nesting",
+    "a page's call with a long number",
+    "a quote without an end",
+    "titles with dates",
+    "small windows",
+)
+"""The names of the cases that script/test sends: cheap ones of every way, most of them nearly valid."""
+
+
+@contextmanager
+def serving(folder: Path, *, has_source: bool, has_broker: bool) -> Iterator[Target]:
+    """Start a node that notes its long turns. It may read a Mosquitto, and may serve its own broker."""
+    with Cluster(folder, size=1) as cluster, ExitStack() as ends:
         (node,) = cluster
         time_turns(node)
-        try:
-            if broker is not None:
-                mqtt_messages.start_reading(cluster, broker)
-            cluster.start()
-            if way == "reads":
-                reads.fill(Target(node))
-            if way.startswith("broker"):
-                broker_packets.start_serving(node)
-            yield Target(node, broker.port if broker else 0)
-        finally:
-            if broker is not None:
-                broker.stop()
+        source = Mosquitto(folder / "mosquitto")
+        if has_source:
+            ends.callback(source.stop)
+            mqtt_messages.start_reading(cluster, source)
+        cluster.start()
+        if has_broker:
+            broker_packets.start_serving(node)
+        yield Target(node, source.port)
+        assert "Traceback" not in node.log
 
 
 def time_faults(small: Cost, large: Cost) -> list[str]:
     faults = []
-    if large.cpu_ms > GROWTH_MAX * small.cpu_ms + UNMEASURED_MS * slowness():
+    # `slowness` takes 50 ms, so it is asked only when a bound is passed.
+    excess_ms = large.cpu_ms - GROWTH_MAX * small.cpu_ms
+    if excess_ms > UNMEASURED_MS and excess_ms > UNMEASURED_MS * slowness():
         faults.append(f"a tenth takes {small.cpu_ms:.0f} ms, all of it {large.cpu_ms:.0f} ms")
     for turn in (*small.turns, *large.turns):
         turn_ms_max = APPLYING_MS_MAX if turn.what == APPLYING else TURN_MS_MAX
@@ -87,14 +141,30 @@ def time_faults(small: Cost, large: Cost) -> list[str]:
     return faults
 
 
+def check(case: Case, target: Target) -> None:
+    for _ in range(ATTEMPTS):
+        small, large = (measure(case, target, size) for size in (case.size // 10, case.size))
+        assert large.outcome in case.outcomes.split(), case.name
+        assert large.allocated_mib <= ALLOCATED_MIB_MAX, case.name
+        if not (faults := time_faults(small, large)):
+            break
+    assert not faults, f"{case.name}: {faults}"
+
+
+def test_a_sample_of_inputs_at_the_limits_costs_no_more_than_its_size(tmp_path: Path) -> None:
+    cases = [case for way in WAYS.values() for case in way if case.name in SAMPLE]
+    assert {case.name for case in cases} == set(SAMPLE)
+    with serving(tmp_path, has_source=True, has_broker=True) as target:
+        reads.fill(target, short_series=0, long_series=1)
+        for case in cases:
+            check(case, target)
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("way", WAYS)
-def test_inputs_at_the_limits_cost_no_more_than_their_size(way: str, target: Target) -> None:
-    for case in WAYS[way]:
-        for _ in range(ATTEMPTS):
-            small, large = (measure(case, target, size) for size in (case.size // 10, case.size))
-            assert large.outcome in case.outcomes.split(), case.name
-            assert large.allocated_mib <= ALLOCATED_MIB_MAX, case.name
-            if not (faults := time_faults(small, large)):
-                break
-        assert not faults, f"{case.name}: {faults}"
-    assert "Traceback" not in target.node.log
+def test_inputs_at_the_limits_cost_no_more_than_their_size(way: str, tmp_path: Path) -> None:
+    with serving(tmp_path, has_source=way == "MQTT", has_broker=way.startswith("broker")) as target:
+        if way == "reads":
+            reads.fill(target)
+        for case in WAYS[way]:
+            check(case, target)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.process.support.alarm_steps import IS_COMPLETE, Sensors
+from tests.process.support.alarm_steps import IS_COMPLETE
 from tests.process.support.forks import FORKS
-from tests.process.support.nodes import Cluster
+from tests.process.support.nodes import Cluster, Node
 from tests.process.support.webhooks import Receiver
 
 FOLDER = Path(__file__).resolve().parent
@@ -31,36 +32,43 @@ def fork_servers() -> Iterator[None]:
 
 @pytest.fixture
 def make_cluster(tmp_path: Path) -> Iterator[Callable[..., Cluster]]:
-    """Return a function that makes clusters. Their processes end with the test, even if it fails."""
-    made: list[Cluster] = []
-
-    def make(*, size: int = 3) -> Cluster:
-        made.append(Cluster(tmp_path / f"cluster-{len(made)}", size=size))
-        return made[-1]
-
-    yield make
-    for cluster in made:
-        cluster.close()
+    """Return a function that makes a Cluster with these options. Its processes end with the test."""
+    numbers = itertools.count()
+    with ExitStack() as made:
+        yield lambda **options: made.enter_context(Cluster(tmp_path / f"c{next(numbers)}", **options))
 
 
 @pytest.fixture
-def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
-    """Start three nodes and wait until they serve."""
-    three = make_cluster()
-    three.start()
-    return three
+def start_cluster(make_cluster: Callable[..., Cluster]) -> Callable[..., Cluster]:
+    """Return a function that also starts the cluster, and waits until each node serves."""
+
+    def start(**options: object) -> Cluster:
+        cluster = make_cluster(**options)
+        cluster.start()
+        return cluster
+
+    return start
+
+
+@pytest.fixture
+def cluster(start_cluster: Callable[..., Cluster]) -> Cluster:
+    return start_cluster()
+
+
+@pytest.fixture
+def node(start_cluster: Callable[..., Cluster]) -> Node:
+    return start_cluster(size=1).nodes[0]
+
+
+@pytest.fixture
+def secured_node(start_cluster: Callable[..., Cluster]) -> Node:
+    return start_cluster(size=1, secured=True).nodes[0]
 
 
 @pytest.fixture
 def receiver() -> Iterator[Receiver]:
     with Receiver() as one:
         yield one
-
-
-@pytest.fixture
-def sensors(cluster: Cluster) -> Iterator[Sensors]:
-    with closing(Sensors(cluster)) as made:
-        yield made
 
 
 @pytest.fixture(scope="module")

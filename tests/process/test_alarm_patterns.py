@@ -8,31 +8,23 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.support.nodes import READY_TIMEOUT_S, wait_for
-from tests.process.support.secured import SecuredCluster, SecuredNode
+from tests.process.support.alarm_steps import sense
+from tests.process.support.nodes import Cluster, Node, wait_for
 
 ROOM = "zigbee2mqtt/Living room"
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredNode]:
-    with SecuredCluster(tmp_path_factory.mktemp("patterns"), size=1) as made:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    with Cluster(tmp_path_factory.mktemp("patterns"), size=1, secured=True) as made:
         made.form()
-        write(made.nodes[0], 35, ROOM, "barn/east", "shed")
+        sense(made.nodes[0], 35, ROOM, "barn/east", "shed")
         yield made.nodes[0]
 
 
-def write(node: SecuredNode, value: float, *sensors: str) -> None:
-    readings = [reading_pb2.Readings(sensor=one, metric="temperature", value=[value]) for one in sensors]
-    stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
-    stub.Write(reading_pb2.WriteRequest(readings=readings), timeout=READY_TIMEOUT_S)
-
-
-def run(node: SecuredNode, *words: str) -> tuple[dict[str, object], str]:
+def run(node: Node, *words: str) -> tuple[dict[str, object], str]:
     """Return the row that a command prints, and its notes."""
     done = node.command(*words, "-o", "jsonl")
-    assert done.returncode == 0, done.stderr
     return json.loads(done.stdout), done.stderr
 
 
@@ -48,7 +40,7 @@ def run(node: SecuredNode, *words: str) -> tuple[dict[str, object], str]:
     ],
 )
 def test_an_alarm_watches_the_sensors_of_a_pattern_that_matches_no_series(
-    node: SecuredNode, typed: str, stored: str, note: str
+    node: Node, typed: str, stored: str, note: str
 ) -> None:
     row, notes = run(node, "alarm", "set", "quiet", typed, "--silent", "1h")
     assert row["series"] == stored
@@ -56,7 +48,7 @@ def test_an_alarm_watches_the_sensors_of_a_pattern_that_matches_no_series(
     assert ("no series" in notes) is bool(note)
 
 
-def test_policies_and_tokens_keep_their_pattern_and_warn(node: SecuredNode) -> None:
+def test_policies_and_tokens_keep_their_pattern_and_warn(node: Node) -> None:
     row, notes = run(node, "policy", "set", ROOM, "--keep", "1d")
     assert row["series"] == ROOM
     assert f"'{ROOM}/*' matches 1 series" in notes
@@ -68,7 +60,7 @@ def test_policies_and_tokens_keep_their_pattern_and_warn(node: SecuredNode) -> N
     assert run(node, "token", "list")[0]["write"] == [ROOM]
 
 
-def test_a_table_says_pending_and_recovering_and_programs_read_the_words_they_know(node: SecuredNode) -> None:
+def test_a_table_says_pending_and_recovering_and_programs_read_the_words_they_know(node: Node) -> None:
     def states(output: str) -> dict[str, str]:
         text = node.command("alarm", "list", "-o", output).stdout
         if output == "json":
@@ -78,15 +70,15 @@ def test_a_table_says_pending_and_recovering_and_programs_read_the_words_they_kn
     run(node, "alarm", "set", "slow", "barn/east/temperature", "--above", "30", "--for", "1h")
     run(node, "alarm", "set", "quick", "shed/temperature", "--above", "30")
     wait_for("the alarm", lambda: states("json")["quick"] == "ringing False")
-    write(node, 20, "shed")
+    sense(node, 20, "shed")
     table, rows = states("table"), states("json")
     assert (rows["slow"], rows["quick"]) == ("running False", "ringing True")
     assert " pending" in table["slow"]
     assert " recovering " in table["quick"]
 
 
-def test_a_metric_with_a_slash_is_found(node: SecuredNode) -> None:
-    assert node.command("write", "sensor.wind", "km/h", "10").returncode == 0
+def test_a_metric_with_a_slash_is_found(node: Node) -> None:
+    node.command("write", "sensor.wind", "km/h", "10")
     row, notes = run(node, "alarm", "set", "wind", "sensor.wind/km/h", "--above", "50")
     assert row["watched"] == 1
     assert "sensor 'sensor.wind', metric 'km/h'" in notes
@@ -94,11 +86,11 @@ def test_a_metric_with_a_slash_is_found(node: SecuredNode) -> None:
     assert "'sensor.wind/km?h' matches 1 series" in notes
 
 
-def test_an_alarm_set_before_its_sensor_warns_with_the_command_that_mends_it(node: SecuredNode) -> None:
+def test_an_alarm_set_before_its_sensor_warns_with_the_command_that_mends_it(node: Node) -> None:
     _, notes = run(node, "alarm", "set", "early", "z2m/Bed room", "--above", "30")
     assert "read as sensor 'z2m', metric 'Bed room'" in notes
     assert "'z2m/Bed room/*'" in notes
-    write(node, 35, "z2m/Bed room")
+    sense(node, 35, "z2m/Bed room")
     mend = "raftberry alarm set early 'z2m/Bed room/*' --above 30"
     wait_for("the warning", lambda: mend in node.command("status").stderr)
     assert mend in node.command("alarm", "list").stderr

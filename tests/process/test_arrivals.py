@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import socket
 import ssl
 from collections.abc import Iterator
@@ -10,14 +9,13 @@ from contextlib import suppress
 from typing import Any
 
 import grpc
-import httpx
 import pytest
 
 from appliance.util.addresses import read_address
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, mqtt_pb2, mqtt_pb2_grpc, reading_pb2, reading_pb2_grpc
-from tests.process.support.mqtt import Device, Refused, set_broker
-from tests.process.support.nodes import READY_TIMEOUT_S, wait_for
-from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.logins import fetch
+from tests.process.support.mqtt import Device, Refused, start_broker
+from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, wait_for
 
 PASSWORD = "hush-hush"
 
@@ -25,22 +23,14 @@ PASSWORD = "hush-hush"
 class House:
     """Two nodes. Clients talk to the one that serves the broker, and the other is asked."""
 
-    def __init__(self, cluster: SecuredCluster) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         first = cluster.nodes[0]
-        self.token = token_of(first, "balcony", "--write", "balcony/*")
+        self.token = first.token("balcony", "--write", "balcony/*")
         mqtt = mqtt_pb2_grpc.MqttServiceStub(first.channel)
         user = mqtt_pb2.NewMqttUser(user={"name": "plug", "publish": ["tele/#"]}, password=PASSWORD.encode())
         mqtt.SetMqttUsers(mqtt_pb2.SetMqttUsersRequest(users=[user]), timeout=READY_TIMEOUT_S)
-        set_broker(first, on=True)
-
-        def serving() -> SecuredNode | None:
-            state = mqtt.GetBroker(mqtt_pb2.GetBrokerRequest(), timeout=READY_TIMEOUT_S)
-            return next(
-                (each for each in cluster.nodes if each.name == state.node and state.status.serving), None
-            )
-
-        self.node = wait_for("the broker", serving)
-        (self.asked,) = (each for each in cluster.nodes if each is not self.node)
+        self.node = start_broker(cluster)
+        (self.asked,) = cluster.others(self.node)
 
     def find(self, kind: str, way: str, **wanted: str) -> Any:
         """Wait for an arrival or a refusal whose fields hold these texts."""
@@ -64,15 +54,12 @@ class House:
 
     def post(self, body: str, token: str) -> str:
         """Write a line, and return the status of the answer."""
-        url = f"http://{self.node.web_address}/write"
-        headers = {"Authorization": f"Bearer {token}"}
-        answer = httpx.post(url, content=body, headers=headers, timeout=READY_TIMEOUT_S, trust_env=False)
-        return str(answer.status_code)
+        return str(fetch(self.node, "/write", body, authorization=f"Bearer {token}").status_code)
 
 
 @pytest.fixture(scope="module")
 def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    with SecuredCluster(tmp_path_factory.mktemp("arrivals"), size=2) as cluster:
+    with Cluster(tmp_path_factory.mktemp("arrivals"), size=2, secured=True) as cluster:
         cluster.form()
         yield House(cluster)
 
@@ -141,7 +128,7 @@ def test_writes_by_grpc_are_told_and_the_command_shows_them(house: House) -> Non
         list(stub.StreamWrite(requests, metadata=metadata, timeout=READY_TIMEOUT_S))
     assert house.find("refusals", "grpc", reason="login").sender.address == "127.0.0.1"
     house.find("refusals", "grpc", reason="rights", detail="shed/g")
-    rows = json.loads(house.asked.command("arrivals", "-o", "json").stdout)
+    rows = house.asked.rows("arrivals")
     (row,) = (row for row in rows if (row["way"], row["result"]) == ("grpc", "wrote"))
     assert (row["node"], row["name"], row["count"], row["detail"]) == (
         house.node.name,
@@ -149,7 +136,7 @@ def test_writes_by_grpc_are_told_and_the_command_shows_them(house: House) -> Non
         2,
         "balcony/g",
     )
-    rows = json.loads(house.asked.command("arrivals", "--wear", "-o", "json").stdout)
+    rows = house.asked.rows("arrivals", "--wear")
     (row,) = (row for row in rows if row["way"] == "grpc")
     assert (row["node"], row["name"]) == (house.node.name, "balcony")
     assert row["last_hour_bytes"] > 4_000

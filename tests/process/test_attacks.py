@@ -1,10 +1,8 @@
-"""Attacks on the open ports of a secured cluster that serves writes meanwhile.
-
-Every test prints how many writes were acknowledged during the attack.
-"""
+"""Attacks on the open ports of a secured cluster that serves writes meanwhile."""
 
 from __future__ import annotations
 
+import itertools
 import os
 import pickle
 import random
@@ -14,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent import futures
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -44,8 +42,8 @@ from raftberry.v1 import (
     reading_pb2_grpc,
 )
 from tests.process.support.client import write_request
-from tests.process.support.nodes import wait_for
-from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.nodes import Cluster, Node, wait_for
+from tests.process.support.writers import PAUSE_S
 
 FOUND = "/raftberry.internal.v1.PeerService/Found"
 FETCH_AUTHORITY = "/raftberry.internal.v1.PeerService/FetchAuthority"
@@ -53,21 +51,21 @@ SERVICE = "raftberry.v1.ReadingService"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredCluster]:
-    with SecuredCluster(tmp_path_factory.mktemp("secured")) as three:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("secured"), secured=True) as three:
         three.form()
         yield three
 
 
 @pytest.fixture(scope="module")
-def writer_token(cluster: SecuredCluster) -> str:
-    return token_of(cluster.nodes[0], "writer", "--write", "meanwhile/*")
+def writer_token(cluster: Cluster) -> str:
+    return cluster.nodes[0].token("writer", "--write", "meanwhile/*")
 
 
 class Meanwhile:
     """Writes through each node in turn, as a sensor would, and counts the acknowledged writes."""
 
-    def __init__(self, cluster: SecuredCluster, token: str) -> None:
+    def __init__(self, cluster: Cluster, token: str) -> None:
         self.count = 0
         self._token, self._channels = token, [node.remote() for node in cluster.nodes]
         self._stopping = threading.Event()
@@ -76,7 +74,7 @@ class Meanwhile:
 
     def _write(self) -> None:
         number = 0
-        while not self._stopping.is_set():
+        while not self._stopping.wait(PAUSE_S):
             number += 1
             stub = reading_pb2_grpc.ReadingServiceStub(self._channels[number % len(self._channels)])
             request = write_request(
@@ -101,17 +99,12 @@ class Meanwhile:
 
 
 @pytest.fixture
-def meanwhile(
-    cluster: SecuredCluster, writer_token: str, request: pytest.FixtureRequest
-) -> Iterator[Meanwhile]:
+def meanwhile(cluster: Cluster, writer_token: str) -> Iterator[Meanwhile]:
     writing = Meanwhile(cluster, writer_token)
     writing.await_more("before the attack")
-    began, at_s = writing.count, time.monotonic()
     yield writing
     writing.await_more("after the attack")
     writing.stop()
-    seconds = time.monotonic() - at_s
-    print(f"{request.node.name}: {writing.count - began} writes acknowledged meanwhile, in {seconds:.1f} s")
 
 
 def bearer(token: str) -> tuple[tuple[str, str], ...]:
@@ -131,19 +124,18 @@ def code_of(call: Callable[[], Any]) -> grpc.StatusCode:
 # Certificates of all kinds that an attacker may have
 
 
-def ids_of(node: SecuredNode) -> tuple[ClusterId, MemberId]:
-    status = node.status(timeout_s=10)
-    assert status is not None
+def ids_of(node: Node) -> tuple[ClusterId, MemberId]:
+    status = node.wait_status()
     return ClusterId(int(status.cluster_id, 16)), MemberId(int(status.member_id, 16))
 
 
-def authority_of(node: SecuredNode) -> Authority:
+def authority_of(node: Node) -> Authority:
     authority = node.keyring.authority
     assert authority is not None
     return authority
 
 
-def own_pem(node: SecuredNode) -> tuple[bytes, bytes]:
+def own_pem(node: Node) -> tuple[bytes, bytes]:
     material = node.keyring.material
     return material.key_pem, material.chain_pem
 
@@ -181,7 +173,7 @@ def client_pem(authority: Authority) -> tuple[bytes, bytes]:
     return profile.pem_of_key(key), profile.pem_of(certificate)
 
 
-def peer_channel(node: SecuredNode, pem: tuple[bytes, bytes] | None) -> grpc.Channel:
+def peer_channel(node: Node, pem: tuple[bytes, bytes] | None) -> grpc.Channel:
     """Open a channel to the node's peer port."""
     cluster_id, member_id = ids_of(node)
     key_pem, chain_pem = pem or (None, None)
@@ -194,7 +186,7 @@ def peer_channel(node: SecuredNode, pem: tuple[bytes, bytes] | None) -> grpc.Cha
     return grpc.secure_channel(node.peer_address, credentials, options=options)
 
 
-def authority_code(node: SecuredNode, pem: tuple[bytes, bytes] | None) -> grpc.StatusCode:
+def authority_code(node: Node, pem: tuple[bytes, bytes] | None) -> grpc.StatusCode:
     """Ask the peer port for the CA's key. Return the status code."""
     with peer_channel(node, pem) as channel:
         return code_of(lambda: channel.unary_unary(FETCH_AUTHORITY)(b"", timeout=20))
@@ -203,37 +195,35 @@ def authority_code(node: SecuredNode, pem: tuple[bytes, bytes] | None) -> grpc.S
 # The peer port
 
 
-def test_the_peer_port_answers_nothing_without_a_certificate(
-    cluster: SecuredCluster, meanwhile: Meanwhile
-) -> None:
+def test_the_peer_port_answers_nothing_without_a_certificate(cluster: Cluster, meanwhile: Meanwhile) -> None:
     for node in cluster.nodes:
         assert authority_code(node, None) is grpc.StatusCode.UNAVAILABLE
         with grpc.insecure_channel(node.peer_address) as channel:
-            assert code_of(lambda channel=channel: channel.unary_unary(FETCH_AUTHORITY)(b"", timeout=10)) in (
+            assert code_of(lambda channel=channel: channel.unary_unary(FETCH_AUTHORITY)(b"", timeout=60)) in (
                 grpc.StatusCode.UNAVAILABLE,
                 grpc.StatusCode.DEADLINE_EXCEEDED,
             )
 
 
-def test_a_certificate_of_another_ca_is_refused(cluster: SecuredCluster, meanwhile: Meanwhile) -> None:
+def test_a_certificate_of_another_ca_is_refused(cluster: Cluster, meanwhile: Meanwhile) -> None:
     node, victim = cluster.nodes[:2]
     cluster_id, member_id = ids_of(victim)
     pem = forged_pem(Authority.create(cluster_id), cluster_id, member_id, end=profile.NEVER)
     assert authority_code(node, pem) is grpc.StatusCode.UNAVAILABLE
 
 
-def test_an_expired_certificate_is_refused(cluster: SecuredCluster, meanwhile: Meanwhile) -> None:
+def test_an_expired_certificate_is_refused(cluster: Cluster, meanwhile: Meanwhile) -> None:
     node, victim = cluster.nodes[:2]
     pem = forged_pem(authority_of(node), *ids_of(victim), end=datetime(2020, 1, 1, tzinfo=UTC))
     assert authority_code(node, pem) is grpc.StatusCode.UNAVAILABLE
 
 
-def test_the_peer_port_refuses_a_clients_certificate(cluster: SecuredCluster, meanwhile: Meanwhile) -> None:
+def test_the_peer_port_refuses_a_clients_certificate(cluster: Cluster, meanwhile: Meanwhile) -> None:
     node = cluster.nodes[0]
     assert authority_code(node, client_pem(authority_of(node))) is grpc.StatusCode.PERMISSION_DENIED
 
 
-def test_tls_below_1_3_is_refused_on_both_ports(cluster: SecuredCluster, meanwhile: Meanwhile) -> None:
+def test_tls_below_1_3_is_refused_on_both_ports(cluster: Cluster, meanwhile: Meanwhile) -> None:
     node = cluster.nodes[0]
     for address in (node.peer_address, node.client_address):
         for version, is_refused in ((ssl.TLSVersion.TLSv1_2, True), (ssl.TLSVersion.TLSv1_3, False)):
@@ -249,7 +239,7 @@ def test_tls_below_1_3_is_refused_on_both_ports(cluster: SecuredCluster, meanwhi
 
 
 def test_a_pickle_on_the_peer_port_is_never_loaded(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
+    cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:
     marker = tmp_path / "loaded"
     payload = pickle.dumps(Bomb(str(marker)))
@@ -276,20 +266,18 @@ class Bomb:
 # Tokens
 
 
-def write_with(node: SecuredNode, token: str, sensor: str) -> grpc.StatusCode:
+def write_with(node: Node, token: str, sensor: str) -> grpc.StatusCode:
     with node.remote() as channel:
         stub = reading_pb2_grpc.ReadingServiceStub(channel)
         request = write_request(sensor, "m", [1], [1.0])
         return code_of(lambda: stub.Write(request, timeout=30, metadata=bearer(token)))
 
 
-def test_a_stolen_token_stops_working_when_it_is_revoked(
-    cluster: SecuredCluster, meanwhile: Meanwhile
-) -> None:
+def test_a_stolen_token_stops_working_when_it_is_revoked(cluster: Cluster, meanwhile: Meanwhile) -> None:
     first = cluster.nodes[0]
-    stolen = token_of(first, "stolen", "--write", "greenhouse/*")
+    stolen = first.token("stolen", "--write", "greenhouse/*")
     assert {write_with(node, stolen, "greenhouse") for node in cluster.nodes} == {grpc.StatusCode.OK}
-    assert first.command("token", "revoke", "stolen").returncode == 0
+    first.command("token", "revoke", "stolen")
     for node in cluster.nodes:
         wait_for(
             f"the revocation on {node.name}",
@@ -299,7 +287,7 @@ def test_a_stolen_token_stops_working_when_it_is_revoked(
 
 
 def test_a_token_does_nothing_outside_its_scope(
-    cluster: SecuredCluster, meanwhile: Meanwhile, writer_token: str
+    cluster: Cluster, meanwhile: Meanwhile, writer_token: str
 ) -> None:
     for node in cluster.nodes:
         assert write_with(node, writer_token, "kitchen") is grpc.StatusCode.PERMISSION_DENIED
@@ -310,14 +298,14 @@ def test_a_token_does_nothing_outside_its_scope(
         members = cluster_pb2_grpc.ClusterServiceStub(channel)
         readings = reading_pb2_grpc.ReadingServiceStub(channel)
         refused = [
-            lambda: keys.Put(key_value_pb2.PutRequest(key="k", value=b"v"), timeout=10, metadata=metadata),
+            lambda: keys.Put(key_value_pb2.PutRequest(key="k", value=b"v"), timeout=60, metadata=metadata),
             lambda: members.RemoveMember(
-                cluster_pb2.RemoveMemberRequest(member="n2"), timeout=10, metadata=metadata
+                cluster_pb2.RemoveMemberRequest(member="n2"), timeout=60, metadata=metadata
             ),
             lambda: members.TransferLeadership(
-                cluster_pb2.TransferLeadershipRequest(), timeout=10, metadata=metadata
+                cluster_pb2.TransferLeadershipRequest(), timeout=60, metadata=metadata
             ),
-            lambda: list(readings.Query(reading_pb2.QueryRequest(), timeout=10, metadata=metadata)),
+            lambda: list(readings.Query(reading_pb2.QueryRequest(), timeout=60, metadata=metadata)),
         ]
         assert {code_of(call) for call in refused} == {grpc.StatusCode.PERMISSION_DENIED}
 
@@ -325,9 +313,7 @@ def test_a_token_does_nothing_outside_its_scope(
 # Joining
 
 
-def test_a_replayed_or_changed_join_is_refused_by_every_node(
-    cluster: SecuredCluster, meanwhile: Meanwhile
-) -> None:
+def test_a_replayed_or_changed_join_is_refused_by_every_node(cluster: Cluster, meanwhile: Meanwhile) -> None:
     invite = parse_invite(cluster.invite)
     _, request_der = make_request()
     member_id = MemberId(0xBAD)
@@ -347,12 +333,10 @@ def test_a_replayed_or_changed_join_is_refused_by_every_node(
         request.peer_address = "127.0.0.1:2"
         with pytest.raises(RaftberryError, match="proof"):
             joining.join(node.client_address, authority.pem, request)
-    status = cluster.nodes[0].status(timeout_s=10)
-    assert status is not None
-    assert sorted(peer.name for peer in status.peers) == ["n1", "n2", "n3"]
+    assert sorted(peer.name for peer in cluster.nodes[0].wait_status().peers) == ["n1", "n2", "n3"]
 
 
-def test_the_fingerprint_exposes_a_man_in_the_middle(cluster: SecuredCluster, meanwhile: Meanwhile) -> None:
+def test_the_fingerprint_exposes_a_man_in_the_middle(cluster: Cluster, meanwhile: Meanwhile) -> None:
     fingerprint = parse_invite(cluster.invite).fingerprint
     false = Authority.create(ids_of(cluster.nodes[0])[0])
     real_pem = authority_of(cluster.nodes[0]).pem
@@ -443,8 +427,27 @@ CLOSED_WITHIN_S = 100.0
 """Twenty times the nodes' own limit, for a busy machine. gRPC's default would be 120 s."""
 
 
+def trickle_until_closed(said: dict[socket.socket, bytes], what: str) -> None:
+    """Send each connection its bytes and then zeros, one in half a second, until the node has closed all."""
+    places = itertools.count()
+
+    def all_closed() -> bool:
+        place = next(places)
+        for connection, content in said.items():
+            with suppress(OSError):
+                connection.setblocking(True)
+                connection.send(content[place : place + 1] or b"\x00")
+        time.sleep(0.5)
+        return all(map(is_closed, said))
+
+    with ExitStack() as stack:
+        for connection in said:
+            stack.enter_context(connection)
+        wait_for(what, all_closed, timeout_s=CLOSED_WITHIN_S)
+
+
 def test_thousands_of_idle_connections_are_closed_and_delay_no_write(
-    cluster: SecuredCluster, meanwhile: Meanwhile
+    cluster: Cluster, meanwhile: Meanwhile
 ) -> None:
     node = cluster.nodes[0]
     places = [split_address(node.client_address, what="x"), split_address(node.peer_address, what="x")]
@@ -461,7 +464,7 @@ def test_thousands_of_idle_connections_are_closed_and_delay_no_write(
             connection.close()
 
 
-def test_connections_that_send_single_bytes_are_closed(cluster: SecuredCluster, meanwhile: Meanwhile) -> None:
+def test_connections_that_send_single_bytes_are_closed(cluster: Cluster, meanwhile: Meanwhile) -> None:
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
     node = cluster.nodes[0]
     context = tls_context()
@@ -471,29 +474,11 @@ def test_connections_that_send_single_bytes_are_closed(cluster: SecuredCluster, 
         for address in (node.client_address, node.peer_address)
         for _ in range(10)
     ]
-    sent = 0
-
-    def all_closed() -> bool:
-        nonlocal sent
-        sent += 1
-        for connection in slow:
-            try:
-                connection.setblocking(True)
-                connection.send(preface[sent - 1 : sent] if sent < len(preface) else b"\x00")
-            except OSError:
-                continue
-        time.sleep(0.5)
-        return all(is_closed(one) for one in slow)
-
-    try:
-        wait_for("slow connections to be closed", all_closed, timeout_s=CLOSED_WITHIN_S)
-    finally:
-        for connection in slow:
-            connection.close()
+    trickle_until_closed(dict.fromkeys(slow, preface), "slow connections to be closed")
 
 
 def test_a_message_of_100_mb_is_refused_and_is_not_read_without_a_token(
-    cluster: SecuredCluster, meanwhile: Meanwhile, writer_token: str
+    cluster: Cluster, meanwhile: Meanwhile, writer_token: str
 ) -> None:
     message = bytes(100_000_000)
     with cluster.nodes[0].remote(send_bytes_max=200_000_000) as channel:
@@ -506,7 +491,7 @@ def test_a_message_of_100_mb_is_refused_and_is_not_read_without_a_token(
     assert (without, small) == (grpc.StatusCode.UNAUTHENTICATED,) * 2
 
 
-def test_garbage_on_a_port_ends_only_that_connection(cluster: SecuredCluster, meanwhile: Meanwhile) -> None:
+def test_garbage_on_a_port_ends_only_that_connection(cluster: Cluster, meanwhile: Meanwhile) -> None:
     rng = random.Random(5)
     logged = {node.name: len(node.log) for node in cluster.nodes}
     context = tls_context()
@@ -532,7 +517,7 @@ def test_garbage_on_a_port_ends_only_that_connection(cluster: SecuredCluster, me
         assert " ERROR " not in said
 
 
-def test_only_the_owner_can_read_the_keys_of_a_node(cluster: SecuredCluster) -> None:
+def test_only_the_owner_can_read_the_keys_of_a_node(cluster: Cluster) -> None:
     for node in cluster.nodes:
         folder = Keyring(node.data).path
         assert {file.stat().st_mode & 0o077 for file in [node.data, folder, *folder.iterdir()]} == {0}

@@ -1,16 +1,14 @@
 """An attack succeeds once its defence is left out: its own test fails at the check that is named here.
 
 Most cases run against three nodes. The first, which is attacked, is restarted as support/weakened.py. A test that fails
-at another line proves nothing. `script/check attacks` runs all cases; `script/test` runs the cheap ones.
+at another line proves nothing. `script/test` runs a sample: defences against data that no node should process.
 """
 
 from __future__ import annotations
 
 import inspect
-import os
-import sys
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 from typing import Any, TypeVar
@@ -24,14 +22,11 @@ from raftberry.v1 import join_pb2
 from tests.process import test_attacks as attacks
 from tests.process import test_attacks_lanes as lanes
 from tests.process.support import weakened
-from tests.process.support.nodes import READY_TIMEOUT_S, Program, wait_for
-from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, Program, wait_for
 from tests.simulation.mutation import Patch
 
 WAIT_S = 7.0
 """How long to wait for an event that only the defence brings about. With the defence, it happens within 5 s."""
-
-IS_COMPLETE = "RAFTBERRY_ATTACKS_COMPLETE" in os.environ
 
 _numbers = count()
 
@@ -145,7 +140,6 @@ PORT_CASES = (
         attacks.test_connections_that_send_single_bytes_are_closed,
         weakened.wait_for_handshakes,
         "slow connections to be closed",
-        is_in_sample=True,
     ),
     Case(
         attacks.test_a_message_of_100_mb_is_refused_and_is_not_read_without_a_token,
@@ -216,8 +210,6 @@ LANE_CASES = (
     ),
 )
 CASES = (*PORT_CASES, *LANE_CASES)
-SAMPLE = [case for case in CASES if case.is_in_sample]
-"""The cases that `script/test` runs, in half a minute: defences against data that no node should process."""
 
 CLIENT_CASES = (
     Case(
@@ -234,20 +226,23 @@ CLIENT_CASES = (
 
 
 @pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredCluster]:
-    with SecuredCluster(tmp_path_factory.mktemp("weakened")) as cluster:
+def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("weakened"), secured=True) as cluster:
         cluster.form()
         yield cluster
 
 
-@pytest.mark.parametrize("case", CASES if IS_COMPLETE else SAMPLE, ids=lambda case: case.name)
+@pytest.mark.parametrize(
+    "case",
+    [pytest.param(case, id=case.name, marks=() if case.is_in_sample else pytest.mark.long) for case in CASES],
+)
 def test_an_attack_succeeds_without_its_defence(
     case: Case, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     if case.own_nodes:
-        with SecuredCluster(tmp_path / "own", size=case.own_nodes) as cluster:
-            for node in cluster.nodes:
-                node.program = without(case.ablate)
+        with Cluster(
+            tmp_path / "own", size=case.own_nodes, secured=True, program=without(case.ablate)
+        ) as cluster:
             cluster.form()
             expect_success(case, cluster, monkeypatch, tmp_path)
         return
@@ -258,26 +253,26 @@ def test_an_attack_succeeds_without_its_defence(
 
 @pytest.mark.parametrize("case", CLIENT_CASES, ids=lambda case: case.name)
 def test_a_man_in_the_middle_succeeds_if_the_client_checks_nothing(
-    case: Case, three: SecuredCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    case: Case, three: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     case.ablate(monkeypatch)
     expect_success(case, three, monkeypatch, tmp_path)
 
 
 def without(ablate: Callable[[Patch], None]) -> Program:
-    name = ablate.__name__
-    return Program(name=name, command=(sys.executable, "-m", "tests.process.support.weakened", name))
+    # gRPC takes its ciphers when it is imported, which a fork has behind it.
+    program = Program.variant("weakened", ablate.__name__)
+    return replace(program, may_fork=ablate is not weakened.speak_tls_1_2)
 
 
-def restart(node: SecuredNode, program: Program) -> None:
+def restart(node: Node, program: Program) -> None:
     # An earlier attack may have ended the process.
     node.kill()
     node.program = program
-    node.start()
-    node.wait_serving()
+    node.serve()
 
 
-def expect_success(case: Case, cluster: SecuredCluster, patch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def expect_success(case: Case, cluster: Cluster, patch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Run the attack's test and assert that it fails at the statement that the case names."""
     patch.setattr(attacks, "wait_for", short_wait_for(case))
     patch.setattr(lanes, "hello_of", harmless(lanes.hello_of))
@@ -286,7 +281,7 @@ def expect_success(case: Case, cluster: SecuredCluster, patch: pytest.MonkeyPatc
         "cluster": cluster,
         "meanwhile": Nobody(),
         "tmp_path": tmp_path,
-        "writer_token": token_of(cluster.nodes[0], f"writer-{next(_numbers)}", "--write", "meanwhile/*"),
+        "writer_token": cluster.nodes[0].token(f"writer-{next(_numbers)}", "--write", "meanwhile/*"),
     }
     wanted = inspect.signature(case.attack).parameters
     with pytest.raises((AssertionError, pytest.fail.Exception)) as failed:

@@ -9,7 +9,6 @@ import pickle
 import socket
 import ssl
 import struct
-import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,10 +22,11 @@ from appliance.security import profile
 from appliance.security.keyring import Authority
 from appliance.util.addresses import split_address
 from raftberry.internal.v1 import peer_pb2
-from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
+from raftberry.v1 import cluster_pb2
 from tests.peers.harness import framed
 from tests.process import test_attacks as attacks
-from tests.process.support.secured import SecuredCluster, SecuredNode
+from tests.process.support.membership import remove
+from tests.process.support.nodes import Cluster, Node
 from tests.process.test_attacks import (
     Bomb,
     Meanwhile,
@@ -36,7 +36,6 @@ from tests.process.test_attacks import (
     cluster,
     forged_pem,
     ids_of,
-    is_closed,
     meanwhile,
     own_pem,
     writer_token,
@@ -47,7 +46,7 @@ __all__ = ["cluster", "meanwhile", "writer_token"]
 PRELUDE = prelude_of(Lane.LIVE)
 
 
-def lane_to(node: SecuredNode) -> socket.socket:
+def lane_to(node: Node) -> socket.socket:
     """Open a connection and exchange the prelude, which comes before TLS."""
     plain = socket.create_connection(split_address(node.peer_address, what="x"), timeout=60)
     plain.sendall(PRELUDE)
@@ -58,7 +57,7 @@ def lane_to(node: SecuredNode) -> socket.socket:
     return plain
 
 
-def trusting(node: SecuredNode, pem: tuple[bytes, bytes] | None, folder: Path) -> ssl.SSLContext:
+def trusting(node: Node, pem: tuple[bytes, bytes] | None, folder: Path) -> ssl.SSLContext:
     """Return the TLS context of a client that trusts the node's CA and shows `pem`: (key, certificate)."""
     context = ssl.create_default_context(cadata=authority_of(node).pem.decode())
     if pem is not None:
@@ -68,7 +67,7 @@ def trusting(node: SecuredNode, pem: tuple[bytes, bytes] | None, folder: Path) -
     return context
 
 
-def hello_of(node: SecuredNode, claimed: SecuredNode) -> bytes:
+def hello_of(node: Node, claimed: Node) -> bytes:
     """Build the first frame of a lane to the node, in the name of another member."""
     (cluster_id, to_member), (_, from_member) = ids_of(node), ids_of(claimed)
     frame = peer_pb2.Frame(from_member=from_member, boot_count=1 << 40, term=1, high_index=1 << 50)
@@ -79,7 +78,7 @@ def hello_of(node: SecuredNode, claimed: SecuredNode) -> bytes:
 
 
 def answers(
-    node: SecuredNode, context: ssl.SSLContext, *frames: bytes
+    node: Node, context: ssl.SSLContext, *frames: bytes
 ) -> Sequence[peer_pb2.ExchangeResponse] | None:
     """Send frames and return the node's first response: () if it closes the connection, None if TLS fails."""
     with lane_to(node) as plain:
@@ -99,7 +98,7 @@ def is_refused(responses: Sequence[peer_pb2.ExchangeResponse] | None) -> bool:
 
 
 def test_a_lane_answers_nothing_without_a_certificate(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
+    cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:
     for node in cluster.nodes:
         said = answers(node, trusting(node, None, tmp_path), hello_of(node, cluster.nodes[1]))
@@ -107,7 +106,7 @@ def test_a_lane_answers_nothing_without_a_certificate(
 
 
 def test_a_certificate_of_another_ca_opens_no_lane(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
+    cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:
     node, victim = cluster.nodes[:2]
     cluster_id, member_id = ids_of(victim)
@@ -115,24 +114,20 @@ def test_a_certificate_of_another_ca_opens_no_lane(
     assert not answers(node, trusting(node, pem, tmp_path), hello_of(node, victim))
 
 
-def test_an_expired_certificate_opens_no_lane(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
-) -> None:
+def test_an_expired_certificate_opens_no_lane(cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path) -> None:
     node, victim = cluster.nodes[:2]
     pem = forged_pem(authority_of(node), *ids_of(victim), end=datetime(2020, 1, 1, tzinfo=UTC))
     assert not answers(node, trusting(node, pem, tmp_path), hello_of(node, victim))
 
 
-def test_a_clients_certificate_opens_no_lane(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
-) -> None:
+def test_a_clients_certificate_opens_no_lane(cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path) -> None:
     node, victim = cluster.nodes[:2]
     context = trusting(node, client_pem(authority_of(node)), tmp_path)
     assert is_refused(answers(node, context, hello_of(node, victim)))
 
 
 def test_a_member_opens_no_lane_in_the_name_of_another(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
+    cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:
     node, mallory, victim = cluster.nodes
     context = trusting(node, own_pem(mallory), tmp_path)
@@ -140,19 +135,16 @@ def test_a_member_opens_no_lane_in_the_name_of_another(
 
 
 def test_a_removed_member_is_refused_and_gets_no_ca_key(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
+    cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:
-    first, fourth = cluster.nodes[0], SecuredNode(name="n4", data=tmp_path / "n4")
-    try:
-        fourth.start()
-        fourth.wait_serving()
-        joined = fourth.join(first, first.invite())
-        assert joined.returncode == 0, joined.stderr
+    first = cluster.nodes[0]
+    with Node("n4", tmp_path / "n4", secured=True) as fourth:
+        fourth.serve()
+        fourth.join(first, first.invite())
         pem, hello = own_pem(fourth), hello_of(first, fourth)
         _, member_id = ids_of(fourth)
         fourth.kill()
-        stub = cluster_pb2_grpc.ClusterServiceStub(first.channel)
-        stub.RemoveMember(cluster_pb2.RemoveMemberRequest(member=hex_id(member_id)), timeout=60)
+        remove(first, hex_id(member_id))
         responses = answers(first, trusting(first, pem, tmp_path), hello)
         assert responses
         refusal = responses[0].refusal
@@ -161,26 +153,18 @@ def test_a_removed_member_is_refused_and_gets_no_ca_key(
         assert denied is grpc.StatusCode.PERMISSION_DENIED
         fourth.start()
         meanwhile.await_more("while the removed node is back")
-        attacks.wait_for(
-            "n4 to know that it was removed",
-            lambda: (status := fourth.status()) is not None and status.role == cluster_pb2.ROLE_REMOVED,
-            timeout_s=60,
-        )
-    finally:
-        fourth.kill()
-    attacks.wait_for("three voters", lambda: first.is_voter_of(3), timeout_s=60)
+        fourth.wait_role(cluster_pb2.ROLE_REMOVED)
+    first.wait_voters(3)
 
 
-def test_tls_below_1_3_opens_no_lane(cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path) -> None:
+def test_tls_below_1_3_opens_no_lane(cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path) -> None:
     node, other = cluster.nodes[:2]
     context = trusting(node, own_pem(other), tmp_path)
     context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
     assert not answers(node, context, b"no frame")
 
 
-def test_a_pickle_in_a_lane_is_never_loaded(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
-) -> None:
+def test_a_pickle_in_a_lane_is_never_loaded(cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path) -> None:
     marker = tmp_path / "loaded"
     payload = pickle.dumps(Bomb(str(marker)))
     node, mallory = cluster.nodes[:2]
@@ -191,7 +175,7 @@ def test_a_pickle_in_a_lane_is_never_loaded(
 
 
 def test_an_excessive_message_length_is_refused_at_once(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
+    cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:
     node, mallory = cluster.nodes[:2]
     context = trusting(node, own_pem(mallory), tmp_path)
@@ -205,7 +189,7 @@ def test_an_excessive_message_length_is_refused_at_once(
 
 
 def test_lanes_that_send_single_bytes_are_closed(
-    cluster: SecuredCluster, meanwhile: Meanwhile, tmp_path: Path
+    cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:
     """Send slowly in the prelude, in the TLS handshake and in the first frame."""
     node, mallory = cluster.nodes[:2]
@@ -217,22 +201,6 @@ def test_lanes_that_send_single_bytes_are_closed(
         *(context.wrap_socket(lane_to(node), server_hostname=host) for _ in range(5)),
     ]
     said = (PRELUDE, b"\x16\x03\x01\x02\x00" + bytes(500), struct.pack(">I", 500) + bytes(500))
-    sent = 0
-
-    def all_closed() -> bool:
-        nonlocal sent
-        for number, connection in enumerate(slow):
-            try:
-                connection.setblocking(True)
-                connection.send(said[number // 5][sent : sent + 1])
-            except OSError:
-                continue
-        sent += 1
-        time.sleep(0.5)
-        return all(is_closed(one) for one in slow)
-
-    try:
-        attacks.wait_for("slow lanes to be closed", all_closed, timeout_s=attacks.CLOSED_WITHIN_S)
-    finally:
-        for connection in slow:
-            connection.close()
+    attacks.trickle_until_closed(
+        {connection: said[number // 5] for number, connection in enumerate(slow)}, "slow lanes to be closed"
+    )

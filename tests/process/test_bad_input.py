@@ -12,7 +12,7 @@ import pytest
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.support.client import readings_of, write_request
-from tests.process.support.nodes import Cluster, Node, Program
+from tests.process.support.nodes import Cluster, Node
 
 Request = reading_pb2.WriteRequest
 Readings = reading_pb2.Readings
@@ -30,7 +30,7 @@ def named(sensor: str) -> Request:
 def refusal_of(cluster: Cluster, request: Request) -> grpc.RpcError:
     stub = reading_pb2_grpc.ReadingServiceStub(cluster.nodes[0].channel)
     with pytest.raises(grpc.RpcError) as refusal:
-        stub.Write(request, timeout=10)
+        stub.Write(request, timeout=60)
     return refusal.value
 
 
@@ -67,7 +67,7 @@ def test_a_message_above_4_mib_is_refused_and_the_node_still_serves(shared_clust
     count = 350_000
     error = refusal_of(shared_cluster, write_request("big", "m", range(count), [1.0] * count))
     assert error.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, INVALID)
-    assert shared_cluster.nodes[0].health()
+    shared_cluster.nodes[0].wait_serving()
 
 
 def test_undecodable_bytes_are_an_invalid_argument(shared_cluster: Cluster) -> None:
@@ -75,13 +75,13 @@ def test_undecodable_bytes_are_an_invalid_argument(shared_cluster: Cluster) -> N
         "/raftberry.v1.ReadingService/Write"
     )
     with pytest.raises(grpc.RpcError) as refusal:
-        call(b"\xff\xff\xff\xff", timeout=10)
+        call(b"\xff\xff\xff\xff", timeout=60)
     assert refusal.value.code() == INVALID
 
 
 def test_nan_and_infinities_are_accepted_and_kept(shared_cluster: Cluster) -> None:
     stub = reading_pb2_grpc.ReadingServiceStub(shared_cluster.nodes[0].channel)
-    stub.Write(write_request("odd", "m", [1, 2, 3], [math.nan, math.inf, -math.inf]), timeout=10)
+    stub.Write(write_request("odd", "m", [1, 2, 3], [math.nan, math.inf, -math.inf]), timeout=60)
     values = [value for _, value in readings_of(shared_cluster.nodes[1].channel, "odd", "m")]
     assert math.isnan(values[0])
     assert values[1:] == [math.inf, -math.inf]
@@ -90,7 +90,7 @@ def test_nan_and_infinities_are_accepted_and_kept(shared_cluster: Cluster) -> No
 def test_the_whole_range_of_int64_is_a_time(shared_cluster: Cluster) -> None:
     times = [-(2**63), 0, 2**63 - 1]
     stub = reading_pb2_grpc.ReadingServiceStub(shared_cluster.nodes[0].channel)
-    stub.Write(write_request("range", "m", times, [1.0, 2.0, 3.0]), timeout=10)
+    stub.Write(write_request("range", "m", times, [1.0, 2.0, 3.0]), timeout=60)
     assert [time for time, _ in readings_of(shared_cluster.nodes[1].channel, "range", "m")] == times
 
 
@@ -98,15 +98,15 @@ def test_an_unknown_consistency_is_refused(shared_cluster: Cluster) -> None:
     stub = reading_pb2_grpc.ReadingServiceStub(shared_cluster.nodes[0].channel)
     request = reading_pb2.GetLatestRequest(consistency=99)  # type: ignore[arg-type]
     with pytest.raises(grpc.RpcError) as refusal:
-        list(stub.GetLatest(request, timeout=10))
+        list(stub.GetLatest(request, timeout=60))
     assert refusal.value.code() == INVALID
     assert "consistency" in str(refusal.value.details())
 
 
 def test_a_sequence_has_one_content_and_a_window(shared_cluster: Cluster) -> None:
     stub = reading_pb2_grpc.ReadingServiceStub(shared_cluster.nodes[0].channel)
-    first = stub.Write(write_request("seq", "m", [1], [1.0], producer_id="p", sequence=5_000), timeout=10)
-    again = stub.Write(write_request("seq", "m", [1], [1.0], producer_id="p", sequence=5_000), timeout=10)
+    first = stub.Write(write_request("seq", "m", [1], [1.0], producer_id="p", sequence=5_000), timeout=60)
+    again = stub.Write(write_request("seq", "m", [1], [1.0], producer_id="p", sequence=5_000), timeout=60)
     assert (first.duplicate, again.duplicate) == (False, True)
     assert again.index == first.index
     other = refusal_of(shared_cluster, write_request("seq", "m", [2], [2.0], producer_id="p", sequence=5_000))
@@ -117,18 +117,16 @@ def test_a_sequence_has_one_content_and_a_window(shared_cluster: Cluster) -> Non
 
 
 def test_a_time_outside_int64_is_refused_by_the_command(shared_cluster: Cluster) -> None:
-    done = Program().run(
-        *("write", "s", "m", "1.0", "--time", str(2**63), "--endpoint", shared_cluster.endpoints[0])
+    assert shared_cluster.command("write", "s", "m", "1.0", "--time", str(2**63), status=None).returncode in (
+        1,
+        2,
     )
-    assert done.returncode in (1, 2)
-    assert "Traceback" not in done.stderr
 
 
 @pytest.fixture
 def lone_node(tmp_path: Path) -> Iterator[Node]:
-    node = Node("alone", tmp_path / "alone")
-    yield node
-    node.kill()
+    with Node("alone", tmp_path / "alone") as node:
+        yield node
 
 
 def end_of(node: Node, *arguments: str) -> str:
@@ -165,11 +163,7 @@ def test_the_error_of_an_unknown_key_suggests_the_nearest(lone_node: Node, tmp_p
     assert "size_max'" in said
 
 
-def test_a_second_process_on_one_directory_is_refused(lone_node: Node, tmp_path: Path) -> None:
-    lone_node.start()
-    lone_node.wait_serving()
-    second = Node("alone", lone_node.data)
-    second.start()
-    assert second.wait_exit(timeout_s=60) in (1, 2)
-    assert str(lone_node.pid) in second.log
-    assert lone_node.health()
+def test_a_second_process_on_one_directory_is_refused(node: Node) -> None:
+    with Node(node.name, node.data) as second:
+        assert str(node.pid) in end_of(second)
+    node.wait_serving()

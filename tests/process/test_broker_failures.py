@@ -7,24 +7,25 @@ from pathlib import Path
 
 import pytest
 
-from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.mqtt.mosquitto import Mosquitto
-from tests.process.support.client import readings_of
-from tests.process.support.mqtt import Device, Refused, answer_to_connect, serving_node, set_broker
-from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, wait_for
-from tests.process.test_backup import raftberry
-from tests.process.test_broker import ACCEPTED, latest_of, problems_of
-
-
-def values_of(node: Node, sensor: str) -> list[float]:
-    return [value for _, value in readings_of(node.channel, sensor, "count")]
+from tests.process.support.client import latest_of, values_of
+from tests.process.support.membership import lead
+from tests.process.support.mqtt import (
+    ACCEPTED,
+    Device,
+    Refused,
+    answer_to_connect,
+    serving_node,
+    set_broker,
+    start_broker,
+)
+from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, wait_for
 
 
 def test_all_that_was_acknowledged_survives_the_death_of_the_serving_node_and_of_all(
     cluster: Cluster,
 ) -> None:
-    set_broker(cluster.leader(), on=True)
-    killed = serving_node(cluster)
+    killed = start_broker(cluster)
     with Device(killed.broker_address, "away", is_persistent=True) as away:
         away.subscribe("plug/#")
     with Device(killed.broker_address) as plug:
@@ -34,7 +35,7 @@ def test_all_that_was_acknowledged_survives_the_death_of_the_serving_node_and_of
         killed.kill()
 
     successor = serving_node(cluster)
-    assert values_of(successor, "plug") == list(range(20))
+    assert values_of(successor, "plug", "count") == list(range(20))
     with Device(successor.broker_address) as heater:
         heater.publish("heater/mode", "heat")
     assert latest_of(successor, "heater") == {"heater/mode": "heat"}
@@ -52,9 +53,8 @@ def test_all_that_was_acknowledged_survives_the_death_of_the_serving_node_and_of
 
 @pytest.mark.parametrize("end", ["stop", "off"])
 def test_an_orderly_end_stores_the_messages_of_qos_0(cluster: Cluster, end: str) -> None:
-    set_broker(cluster.leader(), on=True)
-    serving = serving_node(cluster)
-    other = next(node for node in cluster if node is not serving)
+    serving = start_broker(cluster)
+    other = cluster.others(serving)[0]
     with Device(serving.broker_address) as device:
         device.subscribe("plug/#", qos=0)
         for count in range(50):
@@ -65,27 +65,24 @@ def test_an_orderly_end_stores_the_messages_of_qos_0(cluster: Cluster, end: str)
             assert serving.terminate() == 0
         else:
             set_broker(serving, on=False)
-    wait_for("the readings", lambda: values_of(other, "plug") == list(range(50)))
+    wait_for("the readings", lambda: values_of(other, "plug", "count") == list(range(50)))
 
 
 def test_a_client_keeps_its_connection_when_the_leader_changes_and_dies(cluster: Cluster) -> None:
-    set_broker(cluster.leader(), on=True)
-    serving = serving_node(cluster)
-    other = next(node for node in cluster if node is not serving)
+    serving = start_broker(cluster)
+    other = cluster.others(serving)[0]
     with Device(serving.broker_address) as plug:
-        request = cluster_pb2.TransferLeadershipRequest(target=other.name)
-        cluster_pb2_grpc.ClusterServiceStub(serving.channel).TransferLeadership(request, timeout=60)
+        lead(cluster, other)
         plug.publish("plug/count", "1")
         other.kill()
         plug.publish("plug/count", "2")
-    assert values_of(serving, "plug") == [1, 2]
+    assert values_of(serving, "plug", "count") == [1, 2]
     assert "ended_serving" not in serving.log
 
 
 def test_without_a_majority_messages_pass_and_acknowledgements_wait(cluster: Cluster) -> None:
-    set_broker(cluster.leader(), on=True)
-    serving = serving_node(cluster)
-    others = [node for node in cluster if node is not serving]
+    serving = start_broker(cluster)
+    others = cluster.others(serving)
     for node in others:
         node.kill()
     with Device(serving.broker_address) as lamp, Device(serving.broker_address) as switch:
@@ -96,13 +93,11 @@ def test_without_a_majority_messages_pass_and_acknowledgements_wait(cluster: Clu
         others[0].start()
         sent.wait_for_publish(READY_TIMEOUT_S)
         assert sent.is_published()
-    assert values_of(serving, "switch") == [1]
+    assert values_of(serving, "switch", "count") == [1]
 
 
-def test_on_a_full_disk_messages_pass_and_acknowledgements_wait(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(size=1)
-    [node] = cluster
-    cluster.start()
+def test_on_a_full_disk_messages_pass_and_acknowledgements_wait(start_cluster) -> None:
+    [node] = cluster = start_cluster(size=1)
     set_broker(node, on=True)
     node.terminate()
     node.settings["RAFTBERRY_STORAGE__DISK_FREE_MIN"] = "1000000GiB"
@@ -112,17 +107,13 @@ def test_on_a_full_disk_messages_pass_and_acknowledgements_wait(make_cluster: Ca
         assert device.subscribe("switch/#")
         sent = device.send("switch/count", "1")
         assert device.receive() == ("switch/count", "1")
-        wait_for("the problem", lambda: "wait to be stored and acknowledged" in problems_of(node))
+        node.wait_problem("wait to be stored and acknowledged")
         assert not sent.is_published()
 
 
-def test_a_client_that_comes_before_any_node_serves_is_not_refused(
-    make_cluster: Callable[..., Cluster],
-) -> None:
-    cluster = make_cluster(size=2)
-    cluster.start()
-    set_broker(cluster.leader(), on=True)
-    first = serving_node(cluster)
+def test_a_client_that_comes_before_any_node_serves_is_not_refused(start_cluster) -> None:
+    cluster = start_cluster(size=2)
+    first = start_broker(cluster)
     first.checkpoint()
     cluster.kill_all()
     first.start()
@@ -131,22 +122,17 @@ def test_a_client_that_comes_before_any_node_serves_is_not_refused(
     assert answer_to_connect(first.broker_address) in (ACCEPTED, b"")
 
 
-def test_a_login_is_needed_where_a_token_is_unless_the_broker_is_anonymous(
-    make_cluster: Callable[..., Cluster],
-) -> None:
-    cluster = make_cluster(size=1)
-    [node] = cluster
-    node.settings["RAFTBERRY_SECURITY__REQUIRE_TOKENS"] = "true"
-    cluster.start()
-    where = ("-e", f"unix:{node.data}/raftberry.sock", "-o", "json")
-    raftberry("mqtt", "broker", "on", "-e", node.client_address, status=1)
-    assert raftberry("mqtt", "broker", "on", *where)["login_required"]
+def test_a_login_is_needed_where_a_token_is_unless_the_broker_is_anonymous(start_cluster) -> None:
+    [node] = start_cluster(size=1, settings={"RAFTBERRY_SECURITY__REQUIRE_TOKENS": "true"})
+    on = ("mqtt", "broker", "on", "-e", node.socket)
+    node.command("mqtt", "broker", "on", status=1)
+    assert node.row(*on)["login_required"]
     for login in (None, ("DVES_USER", "DVES_PASS")):
         with pytest.raises(Refused):
             Device(node.broker_address, login=login)
-    assert not raftberry("mqtt", "broker", "on", "--anonymous", *where)["login_required"]
+    assert not node.row(*on, "--anonymous")["login_required"]
     with Device(node.broker_address, login=("DVES_USER", "DVES_PASS")) as anonymous:
-        raftberry("mqtt", "broker", "on", *where)
+        node.command(*on)
         wait_for("the connection to end", lambda: not anonymous.client.is_connected())
 
 
@@ -154,13 +140,11 @@ def test_a_source_takes_effect_without_a_restart_and_hides_its_password(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     configured, chosen = Mosquitto(tmp_path / "configured"), Mosquitto(tmp_path / "chosen")
-    cluster = make_cluster(size=1)
-    [node] = cluster
+    [node] = cluster = make_cluster(size=1)
     node.settings |= {
         "RAFTBERRY_MQTT__URL": f"mqtt://127.0.0.1:{configured.port}",
         "RAFTBERRY_MQTT__TOPICS": "#",
     }
-    where = ("-e", node.client_address, "-o", "json")
 
     def wait_until_read(broker: Mosquitto, times: int) -> None:
         line = f"reading from the MQTT broker host=127.0.0.1:{broker.port}"
@@ -172,15 +156,15 @@ def test_a_source_takes_effect_without_a_restart_and_hides_its_password(
         cluster.start()
         wait_until_read(configured, 1)
         url = f"mqtt://anna:hush-hush@127.0.0.1:{chosen.port}"
-        shown = raftberry("mqtt", "source", "set", url, "--topic", "in/#", *where)
+        shown = node.row("mqtt", "source", "set", url, "--topic", "in/#")
         assert shown == {"url": f"mqtt://127.0.0.1:{chosen.port}", "user": "anna", "topics": ["in/#"]}
         wait_until_read(chosen, 1)
         chosen.publish_all([("out/count", "1"), ("in/count", "2")])
-        wait_for("the reading", lambda: values_of(node, "in") == [2])
-        assert values_of(node, "out") == []
-        raftberry("mqtt", "source", "delete", *where)
+        wait_for("the reading", lambda: values_of(node, "in", "count") == [2])
+        assert values_of(node, "out", "count") == []
+        node.command("mqtt", "source", "delete")
         wait_until_read(configured, 2)
-        raftberry("mqtt", "source", "delete", *where, status=4)
+        node.command("mqtt", "source", "delete", status=4)
         assert "hush" not in node.log
     finally:
         configured.stop()

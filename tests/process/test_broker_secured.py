@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.process.support.mqtt import Device, Refused, mosquitto
-from tests.process.support.nodes import READY_TIMEOUT_S, Program
-from tests.process.support.secured import SecuredCluster
+from tests.process.support.nodes import READY_TIMEOUT_S, Node, Program
 
 
 def typed(arguments: list[str], answers: list[bytes]) -> tuple[int, bytes]:
@@ -41,27 +40,26 @@ def typed(arguments: list[str], answers: list[bytes]) -> tuple[int, bytes]:
     return status, shown
 
 
-def test_a_typed_password_and_the_clusters_ca_let_a_client_in_after_invite(tmp_path: Path) -> None:
-    with SecuredCluster(tmp_path, size=1) as cluster:
-        [node] = cluster.nodes
-        node.start()
-        node.wait_serving()
-        assert "login_required: no" in node.command("mqtt", "broker", "on").stdout
-        with Device(node.broker_address) as before:
-            before.publish("lamp/state", "on", retain=True)
-        node.invite()
-        assert "login_required: yes" in node.command("mqtt", "broker", "on").stdout
+def test_a_typed_password_and_the_clusters_ca_let_a_client_in_after_invite(
+    secured_node: Node, tmp_path: Path
+) -> None:
+    node = secured_node
+    assert "login_required: no" in node.command("mqtt", "broker", "on").stdout
+    with Device(node.broker_address) as before:
+        before.publish("lamp/state", "on", retain=True)
+    node.invite()
+    assert "login_required: yes" in node.command("mqtt", "broker", "on").stdout
 
-        add = ["mqtt", "user", "add", "tasmota", "-e", node.socket]
-        assert typed(add, [b"hush hush", b"hush"])[0] == 2
-        status, shown = typed(add, [b"hush hush", b"hush hush"])
-        assert status == 0
-        assert b"hush" not in shown
+    add = ["mqtt", "user", "add", "tasmota", "-e", node.socket]
+    assert typed(add, [b"hush hush", b"hush"])[0] == 2
+    status, shown = typed(add, [b"hush hush", b"hush hush"])
+    assert status == 0
+    assert b"hush" not in shown
 
-        ca = tmp_path / "ca.pem"
-        ca.write_text(node.command("token", "ca").stdout)
-        with pytest.raises(Refused, match="Not authorized"):
-            Device(node.broker_tls_address, tls=ssl.create_default_context(cafile=ca))
-        login = ("--cafile", str(ca), "-u", "tasmota", "-P", "hush hush")
-        got = mosquitto("mosquitto_sub", node.broker_tls_address, *login, "-t", "lamp/#", "-C", "1")
-        assert got.stdout == "on\n", got.stderr
+    ca = tmp_path / "ca.pem"
+    ca.write_text(node.command("token", "ca").stdout)
+    with pytest.raises(Refused, match="Not authorized"):
+        Device(node.broker_tls_address, tls=ssl.create_default_context(cafile=ca))
+    login = ("--cafile", str(ca), "-u", "tasmota", "-P", "hush hush")
+    got = mosquitto("mosquitto_sub", node.broker_tls_address, *login, "-t", "lamp/#", "-C", "1")
+    assert got.stdout == "on\n", got.stderr

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -16,17 +15,11 @@ import pytest
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.ring_file import open_journal
 from raftberry.v1 import cluster_pb2, key_value_pb2, key_value_pb2_grpc
-from tests.process.support.client import RotatingClient, key_of
+from tests.process.support.client import key_of, put
 from tests.process.support.nodes import Cluster, Node, wait_for
 
 DIGITS = b"0123456789"
 MARK = b"a value to be damaged: " + DIGITS * 20
-
-
-def put(cluster: Cluster, key: str, value: bytes) -> None:
-    client = RotatingClient(cluster.endpoints)
-    client.put(key_value_pb2.PutRequest(key=key, value=value), end=time.monotonic() + 20)
-    client.close()
 
 
 def flip_mark_in_journal(node: Node) -> None:
@@ -75,16 +68,14 @@ def is_out(node: Node) -> bool:
 
 def assert_does_not_vote(cluster: Cluster, doubtful: Node) -> None:
     """Stop one of the other two nodes, and assert that the last one and the doubtful node form no majority."""
-    other = next(node for node in cluster if node is not doubtful)
-    last = next(node for node in cluster if node not in (doubtful, other))
+    other, last = cluster.others(doubtful)
     other.kill()
     stub = key_value_pb2_grpc.KeyValueServiceStub(last.channel)
-    for _ in range(2):
-        with pytest.raises(grpc.RpcError) as refusal:
-            stub.Put(key_value_pb2.PutRequest(key="without-majority", value=b"1"), timeout=2)
-        assert refusal.value.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
-    other.start()
-    other.wait_serving()
+    last.wait_status("miss its majority", lambda status: not status.has_quorum)
+    with pytest.raises(grpc.RpcError) as refusal:
+        stub.Put(key_value_pb2.PutRequest(key="without-majority", value=b"1"), timeout=2)
+    assert refusal.value.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+    other.serve()
 
 
 @pytest.mark.parametrize(
@@ -98,12 +89,12 @@ def assert_does_not_vote(cluster: Cluster, doubtful: Node) -> None:
 def test_a_damaged_node_reports_it_and_does_not_vote(
     cluster: Cluster, damage: Callable[[Node], None], words: tuple[str, ...]
 ) -> None:
-    put(cluster, "before", b"1")
+    put(cluster, "before")
     put(cluster, "mark", MARK)
     node = cluster.followers()[0]
     cluster.wait_following(node)
     if damage is cut_store_short:
-        node.request_checkpoint()
+        node.checkpoint()
     node.kill()
     damage(node)
     said_before = len(node.log)
@@ -129,7 +120,7 @@ def entries_in_ring(node: Node) -> list[bytes]:
 
 def test_a_node_notices_a_damaged_last_page_after_all_nodes_died(cluster: Cluster) -> None:
     node, other = cluster.followers()
-    (third,) = (one for one in cluster if one not in (node, other))
+    (third,) = cluster.others(node, other)
     # Only this node can make the majority, so it has acknowledged the mark.
     other.kill()
 
@@ -138,8 +129,7 @@ def test_a_node_notices_a_damaged_last_page_after_all_nodes_died(cluster: Cluste
         node.kill()
         is_last = any(MARK in entry for entry in entries_in_ring(node)[-1:])
         if not is_last:
-            node.start()
-            node.wait_serving()
+            node.serve()
             put(cluster, "before", b"1")
         return is_last
 
@@ -161,8 +151,7 @@ def test_a_node_with_an_older_copy_of_its_directory_does_not_vote(cluster: Clust
     assert node.terminate() == 0
     image = tmp_path / "image"
     shutil.copytree(node.data, image)
-    node.start()
-    node.wait_serving()
+    node.serve()
     for number in range(20):
         put(cluster, f"later/{number}", b"2")
     cluster.wait_following(node)
@@ -194,20 +183,16 @@ def test_an_empty_directory_of_a_known_member_does_not_vote(cluster: Cluster) ->
     assert_does_not_vote(cluster, node)
 
 
-def test_an_orderly_stop_leaves_nothing_that_counts_in_the_ring(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(size=1)
-    cluster.start()
-    (node,) = cluster
+def test_an_orderly_stop_leaves_nothing_that_counts_in_the_ring(node: Node) -> None:
     ring = node.data / "journal/ring"
 
     def has_page() -> bool:
-        put(cluster, "mark", MARK)
+        put(node, "mark", MARK)
         return ring.exists() and DIGITS in ring.read_bytes()
 
     wait_for("a page of the ring", has_page, timeout_s=60)
     assert node.terminate() == 0
     assert not entries_in_ring(node)
     ring.write_bytes(bytes(ring.stat().st_size))
-    node.start()
-    node.wait_serving()
+    node.serve()
     assert key_of(node.channel, "mark").value == MARK

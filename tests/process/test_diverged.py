@@ -3,55 +3,45 @@
 from __future__ import annotations
 
 import shutil
-import time
 from pathlib import Path
 
-import pytest
-
 from appliance.storage.directory import DIVERGED_FILE, QUARANTINE_FILE
-from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry.v1 import cluster_pb2
 from tests.process.support.alarm_steps import set_target
-from tests.process.support.client import RotatingClient, readings_of
+from tests.process.support.client import readings_of, write
 from tests.process.support.nodes import Cluster, Node, wait_for
 from tests.process.support.webhooks import Receiver
-from tests.process.test_backup import raftberry, run_command
 
 
-def write(node: Node, sensor: str, count: int) -> None:
+def write_singly(node: Node, sensor: str, count: int) -> None:
     """Write readings, each in an entry of its own."""
-    client = RotatingClient([node.client_address])
     for number in range(1, count + 1):
-        readings = reading_pb2.Readings(sensor=sensor, metric="m", value=[number], time_unix_nano=[number])
-        client.write(reading_pb2.WriteRequest(readings=[readings]), end=time.monotonic() + 60)
-    client.close()
+        write(node, sensor, "m", [number], [number])
 
 
 def wait_diverged(node: Node) -> cluster_pb2.GetStatusResponse:
-    def diverged() -> cluster_pb2.GetStatusResponse | None:
-        status = node.status(timeout_s=2)
-        return status if status and any(text.startswith("diverged: ") for text in status.alarms) else None
-
-    return wait_for(f"{node.name} to stand by as diverged", diverged)
+    return node.wait_status(
+        "diverge", lambda status: any(text.startswith("diverged: ") for text in status.alarms)
+    )
 
 
-@pytest.mark.timeout(600)
 def test_the_only_node_with_acknowledged_readings_stays_up_and_hands_them_out(
     cluster: Cluster, receiver: Receiver, tmp_path: Path
 ) -> None:
-    set_target(cluster, receiver.url)
+    set_target(cluster.nodes[0], receiver.url)
     forgetful = cluster.leader()
     sound, behind = cluster.followers()
     cluster.wait_equal_state()
     behind.terminate()
     shutil.copytree(forgetful.data / "journal", tmp_path / "flushed")
-    write(forgetful, "meter", 5)
+    write_singly(forgetful, "meter", 5)
     forgetful.kill()
     sound.kill()
     shutil.copytree(tmp_path / "flushed", forgetful.data / "journal", dirs_exist_ok=True)
     forgetful.start()
     behind.start()
     # The sound node would notice a forgetful one that is still behind what it had acknowledged.
-    write(behind, "hall", 20)
+    write_singly(behind, "hall", 20)
 
     sound.rebuild_after = "1ms"
     sound.start()
@@ -64,8 +54,8 @@ def test_the_only_node_with_acknowledged_readings_stays_up_and_hands_them_out(
     assert wait_diverged(sound).member_id == status.member_id
 
     file = str(tmp_path / "saved.backup")
-    raftberry("backup", "--local", file, "-e", f"unix:{sound.data / 'raftberry.sock'}", "-o", "jsonl")
-    run_command("import", file, "-e", behind.client_address, status=0)
+    sound.command("backup", "--local", file, "-e", sound.socket)
+    behind.command("import", file)
     assert len(readings_of(behind.channel, "meter", "m")) == 5
     assert "rebuilt from its peers" not in sound.log
 

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import csv
-import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import httpx
 import numpy as np
+import pytest
 
 from appliance.host.resources import read_resources
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.support.nodes import Cluster, Node, Program
+from tests.process.support.client import write
+from tests.process.support.nodes import Node, Program
 
 BEGIN_NS = 1_700_000_000_000_000_000
 COUNT = 1_000_000
@@ -20,37 +19,23 @@ AT_ONCE = 100_000
 GROWTH_BYTES_MAX = 20_000_000
 
 
+@pytest.mark.long
 def test_a_download_of_a_million_readings_equals_the_export_and_needs_little_memory(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
+    start_cluster, tmp_path: Path
 ) -> None:
-    cluster = make_cluster(size=1)
-    cluster.nodes[0].program = Program(may_fork=False)
-    cluster.start()
-    (node,) = cluster.nodes
+    (node,) = start_cluster(size=1, program=Program(may_fork=False))
     for first in range(0, COUNT, AT_ONCE):
-        write(node, range(first, first + AT_ONCE))
+        numbers = np.arange(first, first + AT_ONCE)
+        write(node, "cellar", "humidity", numbers * 0.01, BEGIN_NS + numbers * 1_000_000_000)
     downloaded, exported = tmp_path / "downloaded.csv", tmp_path / "exported.csv"
     grown = download(node, downloaded)
-    command = [*node.program.command, "export", str(exported), "--sensor", "cellar*"]
-    environment = node.program.environment | {"RAFTBERRY_ENDPOINTS": node.client_address}
-    subprocess.run([*command, "--timeout", "60s"], env=environment, cwd=node.program.root, check=True)
+    node.command("export", str(exported), "--sensor", "cellar*")
 
     times, values = readings(downloaded)
     assert len(times) == COUNT
     for ours, theirs in zip((times, values), readings(exported), strict=True):
         assert np.array_equal(ours, theirs)
     assert grown < GROWTH_BYTES_MAX
-
-
-def write(node: Node, numbers: range) -> None:
-    series = reading_pb2.Readings(
-        sensor="cellar",
-        metric="humidity",
-        time_unix_nano=[BEGIN_NS + number * 1_000_000_000 for number in numbers],
-        value=[number * 0.01 for number in numbers],
-    )
-    stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
-    stub.Write(reading_pb2.WriteRequest(readings=[series]), timeout=60)
 
 
 def download(node: Node, path: Path) -> int:

@@ -3,62 +3,41 @@
 from __future__ import annotations
 
 import random
-import time
-from collections.abc import Callable
 
 import pytest
 
-from tests.process.support.faults import Faults
-from tests.process.support.nodes import Cluster
-from tests.process.support.writers import check_all, start_writers
-
-DURATION_S = 60.0
-DURATION_S_MAX = 400.0
-"""The longest duration. Each fault waits for the recovery from the one before, which takes longer on slow
-machines."""
+from tests.process.support.faults import FAILPOINTS, Faults
+from tests.process.support.writers import PAUSE_S, check_all, start_writers, wait_more
 
 SEED = 20_240_601
+ON_ANY_CLUSTER = [
+    Faults.kill_leader,
+    Faults.kill_while_starting,
+    *[Faults.kill_in_committer] * len(FAILPOINTS),
+]
+ON_THREE = [
+    Faults.kill_follower,
+    Faults.pause_follower,
+    Faults.pause_leader,
+    Faults.kill_leader,
+    Faults.kill_all,
+]
 
 
-@pytest.mark.timeout(600)
-def test_kills_and_pauses_neither_lose_nor_repeat_an_acknowledged_write(cluster: Cluster) -> None:
+@pytest.mark.parametrize(
+    ("size", "menu"), [(1, ON_ANY_CLUSTER), (3, ON_ANY_CLUSTER + ON_THREE)], ids=["1", "3"]
+)
+@pytest.mark.parametrize(
+    ("rounds", "pause_s"),
+    [pytest.param(1, PAUSE_S, id="once"), pytest.param(5, 0, id="flat out", marks=pytest.mark.long)],
+)
+def test_kills_and_pauses_neither_lose_nor_repeat_an_acknowledged_write(
+    start_cluster, size, menu, rounds, pause_s
+) -> None:
+    cluster = start_cluster(size=size)
     faults = Faults(cluster, random.Random(SEED))
-    writers = start_writers(cluster.endpoints)
-    begin = time.monotonic()
-    menu = [
-        faults.kill_leader,
-        faults.kill_any,
-        faults.kill_in_committer,
-        faults.kill_leader,
-        faults.pause_follower,
-        faults.kill_any,
-        faults.kill_in_committer,
-        faults.kill_leader,
-        faults.pause_leader,
-    ]
-    goals = {"kills": 30, "leader_kills": 10, "committer_kills": 5, "pauses": 4}
-    turn = 0
-    while time.monotonic() - begin < DURATION_S or not faults.counts.is_enough(**goals):
-        assert time.monotonic() - begin < DURATION_S_MAX, f"too few faults in time: {faults.summary()}"
-        menu[turn % len(menu)]()
-        turn += 1
-    print(f"{faults.summary()}; {check_all(cluster, writers, begun=begin)}")
-
-
-@pytest.mark.timeout(600)
-def test_kills_of_a_single_node_lose_no_acknowledged_write(make_cluster: Callable[..., Cluster]) -> None:
-    single = make_cluster(size=1)
-    single.start()
-    faults = Faults(single, random.Random(SEED))
-    writers = start_writers(single.endpoints)
-    begin = time.monotonic()
-    goals = {"kills": 12, "leader_kills": 10, "committer_kills": 5, "pauses": 0}
-    turn = 0
-    while time.monotonic() - begin < 20 or not faults.counts.is_enough(**goals):
-        assert time.monotonic() - begin < DURATION_S_MAX, f"too few faults in time: {faults.summary()}"
-        if turn % 2:
-            faults.kill_in_committer(single.nodes[0])
-        else:
-            faults.kill_leader()
-        turn += 1
-    print(f"{faults.summary()}; {check_all(single, writers, begun=begin)}")
+    writers = start_writers(cluster.endpoints, pause_s=pause_s)
+    for fault in menu * rounds:
+        wait_more(writers, f"before {fault.__name__}")
+        fault(faults)
+    print(check_all(cluster, writers))

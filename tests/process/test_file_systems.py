@@ -7,11 +7,11 @@ import random
 import subprocess
 from pathlib import Path
 
-import httpx
 import pytest
 
 from appliance.limits import MIB
 from appliance.node.alarms.problem_notifier import NOTIFY_RULES
+from tests.process.support.logins import fetch
 from tests.process.support.nodes import Node
 
 
@@ -20,11 +20,6 @@ def node_on(steps: str, folder: Path) -> Node:
     (folder / "disk").mkdir()
     prefix = ("unshare", "--mount", "sh", "-ec", f'(cd "$0"; {steps}); exec "$@"', str(folder))
     return Node("pi", folder / "disk", prefix=prefix)
-
-
-def write(node: Node, lines: str) -> int:
-    url = f"http://{node.web_address}/write?precision=s"
-    return httpx.post(url, content=lines, timeout=30, trust_env=False).status_code
 
 
 def require_mounts(folder: Path) -> None:
@@ -42,18 +37,13 @@ def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
         mount -t overlay overlay -o lowerdir=card,upperdir=$0/memory/upper,workdir=$0/memory/work disk
         umount -l memory
     """
-    node = node_on(steps.strip(), tmp_path)
-    try:
-        node.start()
-        node.wait_serving()
-        assert write(node, "hall temperature=21.5") == 204
-        with httpx.Client(base_url=f"http://{node.web_address}", timeout=30, trust_env=False) as page:
-            assert page.get("/readyz").status_code == 200
-            problems = page.get("/api/v1/cluster").json()["status"]["problems"]
+    with node_on(steps.strip(), tmp_path) as node:
+        node.serve()
+        assert fetch(node, "/write?precision=s", "hall temperature=21.5").status_code == 204
+        assert fetch(node, "/readyz").status_code == 200
+        problems = fetch(node, "/api/v1/cluster").json()["status"]["problems"]
         (problem,) = (one for one in problems if one["code"] in NOTIFY_RULES)
         assert problem["text"].startswith("the data directory is in memory (an overlay")
-    finally:
-        node.kill()
 
 
 def make_btrfs(image: Path, size_bytes: int) -> None:
@@ -76,9 +66,8 @@ def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tm
         "RAFTBERRY_WATCH__KEEP_BYTES": "1MiB",
     }
     rng = random.Random(1)
-    try:
-        node.start()
-        node.wait_serving()
+    with node:
+        node.serve()
         disk = Path(f"/proc/{node.pid}/root{node.data}")
         for turn in range(20):
             lines = "".join(
@@ -86,7 +75,7 @@ def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tm
                 f"{1_700_000_000 + 1_000 * turn + place}\n"
                 for place in range(1_000)
             )
-            assert write(node, lines) == 204
+            assert fetch(node, "/write?precision=s", lines).status_code == 204
             node.checkpoint()
         assert "dropping the oldest readings" in node.log
         assert (disk / "store.1/data.mdb").stat().st_size < 12 * MIB, "15 MB have arrived"
@@ -96,5 +85,3 @@ def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tm
             ["lsattr", *files], cwd=disk, capture_output=True, text=True, check=True
         ).stdout
         assert ["C" in line.split()[0] for line in listed.splitlines()] == [True, True, True]
-    finally:
-        node.kill()

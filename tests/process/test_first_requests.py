@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 
-from raftberry.v1 import key_value_pb2, key_value_pb2_grpc
 from tests.limits.broker_client import switch_broker
+from tests.process.support.client import put
 from tests.process.support.first_requests import make_first_requests
-from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Program, wait_for
+from tests.process.support.nodes import Program, wait_for
 
 _SLOW_REPLAY = """
 from appliance.__main__ import main
@@ -25,11 +24,10 @@ main()
 """A node that applies one entry in each turn, and prints that and its notification."""
 
 
-def test_no_first_request_imports_a_module(make_cluster: Callable[..., Cluster]) -> None:
-    (node,) = cluster = make_cluster(size=1)
-    node.program = Program(may_fork=False)
-    node.settings["PYTHONPROFILEIMPORTTIME"] = "1"
-    cluster.start()
+def test_no_first_request_imports_a_module(start_cluster) -> None:
+    (node,) = start_cluster(
+        size=1, program=Program(may_fork=False), settings={"PYTHONPROFILEIMPORTTIME": "1"}
+    )
     switch_broker(node, is_on=True)
     make_first_requests(node)
     start, serving = node.log.split("serving name=")
@@ -39,15 +37,11 @@ def test_no_first_request_imports_a_module(make_cluster: Callable[..., Cluster])
     assert {name for name in imported if not name.startswith("tzdata")} == set()
 
 
-def test_a_node_without_peers_tells_systemd_after_its_committed_log(
-    make_cluster: Callable[..., Cluster],
-) -> None:
-    cluster = make_cluster(size=2)
-    cluster.start()
+def test_a_node_without_peers_tells_systemd_after_its_committed_log(start_cluster) -> None:
+    cluster = start_cluster(size=2)
     node = cluster.leader()
-    stub = key_value_pb2_grpc.KeyValueServiceStub(node.channel)
     for _ in range(50):
-        stub.Put(key_value_pb2.PutRequest(key="k", value=b"1"), timeout=READY_TIMEOUT_S)
+        put(node, "k")
     cluster.kill_all()
     node.program = Program(command=(sys.executable, "-c", _SLOW_REPLAY))
     node.start()

@@ -2,58 +2,35 @@
 
 from __future__ import annotations
 
-import itertools
 import signal
 import socket
-import threading
-import time
 from pathlib import Path
 
 import pytest
 
-from raftberry.v1 import key_value_pb2
-from tests.process.support.client import RotatingClient, key_of
-from tests.process.support.nodes import Cluster
+from tests.process.support.client import key_of, put
+from tests.process.support.nodes import STEADY, Cluster
+from tests.process.support.writers import longest_gap_s, wait_more, writing
 
 
-def test_a_leader_that_stops_transfers_its_leadership_first(cluster: Cluster) -> None:
+def test_a_leader_that_stops_transfers_its_leadership_first(start_cluster) -> None:
+    cluster = start_cluster(settings=STEADY)
     leader = cluster.leader()
-    others = [node.client_address for node in cluster if node is not leader]
-    term = leader.status(timeout_s=60)
-    assert term is not None
-    moments: list[float] = []
-    stopping = threading.Event()
-
-    def write() -> None:
-        client = RotatingClient(others)
-        while not stopping.is_set():
-            client.put(key_value_pb2.PutRequest(key="beat", value=b"1"), end=time.monotonic() + 20)
-            moments.append(time.monotonic())
-        client.close()
-
-    writer = threading.Thread(target=write)
-    writer.start()
-    time.sleep(0.5)
-    assert leader.terminate(timeout_s=60) == 0
-    time.sleep(0.5)
-    stopping.set()
-    writer.join(90)
-
-    after = cluster.leader()
-    assert after is not leader
-    status = after.status(timeout_s=60)
-    assert status is not None
-    assert status.term == term.term + 1
+    term = leader.wait_status().term
+    with writing([node.client_address for node in cluster.others(leader)]) as writer:
+        wait_more([writer], "before the stop")
+        assert leader.terminate() == 0
+        wait_more([writer], "after the stop")
+    assert cluster.leader().wait_status().term == term + 1
     assert "traceback" not in leader.log.lower()
     assert "handed leadership over" in leader.log
-    longest = max(later - earlier for earlier, later in itertools.pairwise(moments))
-    print(f"longest time without an acknowledgement while the leader stopped: {longest:.2f} s")
+    print(
+        f"longest time without an acknowledgement while the leader stopped: {longest_gap_s([writer]):.2f} s"
+    )
 
 
 def test_a_stopped_node_closes_its_ports_and_keeps_its_data(cluster: Cluster) -> None:
-    client = RotatingClient(cluster.endpoints)
-    client.put(key_value_pb2.PutRequest(key="kept", value=b"1"), end=time.monotonic() + 20)
-    client.close()
+    put(cluster, "kept")
     for node in cluster:
         assert node.terminate(timeout_s=60) == 0, node.log[-2000:]
         for address in (node.client_address, node.peer_address):

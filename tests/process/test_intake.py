@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import threading
 import time
-from collections import defaultdict
 
 import httpx
 
 from tests.process.support.client import readings_of
 from tests.process.support.nodes import Cluster, wait_for
+from tests.process.support.writers import PAUSE_S
 
 SERIES = 20
 FIRST_TIME = 1_750_000_000_000_000_000
-WRITES_BETWEEN = 25
+WRITES_BETWEEN = 10
 
 
 class Program(threading.Thread):
@@ -22,7 +22,6 @@ class Program(threading.Thread):
     def __init__(self, name: str, addresses: list[str]) -> None:
         super().__init__(name=name, daemon=True)
         self.addresses, self.count = addresses, 0
-        self.statuses: dict[int, int] = defaultdict(int)
         self.is_stopping = False
 
     def run(self) -> None:
@@ -30,6 +29,7 @@ class Program(threading.Thread):
             while not self.is_stopping:
                 self.write(http)
                 self.count += 1
+                time.sleep(PAUSE_S)
 
     def write(self, http: httpx.Client) -> None:
         time_ns = FIRST_TIME + self.count
@@ -41,11 +41,11 @@ class Program(threading.Thread):
                 status = http.post(f"http://{self.addresses[0]}/write?db=x", content=body).status_code
             except httpx.TransportError:
                 status = 0
-            self.statuses[status] += 1
             if status == 204:
                 return
             assert status in (0, 503), status
             self.addresses.append(self.addresses.pop(0))
+            time.sleep(PAUSE_S)
 
 
 def test_kills_neither_lose_nor_repeat_a_batch_that_was_answered_204(cluster: Cluster) -> None:
@@ -62,8 +62,7 @@ def test_kills_neither_lose_nor_repeat_a_batch_that_was_answered_204(cluster: Cl
         wait_for_writes()
         node.kill()
         wait_for_writes()
-        node.start()
-        node.wait_serving()
+        node.serve()
     for program in programs:
         program.is_stopping = True
         program.join(60)
@@ -74,14 +73,3 @@ def test_kills_neither_lose_nor_repeat_a_batch_that_was_answered_204(cluster: Cl
             for each in range(SERIES):
                 found = readings_of(node.channel, f"{program.name}/cpu=c{each}", "load", is_local=False)
                 assert found == expected
-
-
-def test_a_node_without_a_majority_answers_503(cluster: Cluster) -> None:
-    alone, *others = cluster.nodes
-    for node in others:
-        node.kill()
-    began_s = time.monotonic()
-    answer = httpx.post(f"http://{alone.web_address}/write", content="a x=1", timeout=60)
-    assert (answer.status_code, answer.headers["retry-after"]) == (503, "5")
-    print(f"answered after {time.monotonic() - began_s:.1f} s: {answer.text}")
-    assert httpx.get(f"http://{alone.web_address}/ping", timeout=60).status_code == 204

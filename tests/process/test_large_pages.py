@@ -11,7 +11,7 @@ import pytest
 
 from appliance.storage.directory import page_sizes
 from appliance.storage.lmdb_environment import create_environment
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from tests.process.support.client import values_of, write
 from tests.process.support.nodes import Node
 
 LARGE = 16_384
@@ -37,21 +37,9 @@ def large_pages(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
     return ("env", f"LD_PRELOAD={library}")
 
 
-def write(node: Node, first: int) -> None:
-    stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
-    readings = reading_pb2.Readings(
-        sensor="kitchen",
-        metric="temperature",
-        time_unix_nano=[10**18 + number for number in range(first, first + 1_000)],
-        value=[number * 0.25 for number in range(first, first + 1_000)],
-    )
-    stub.Write(reading_pb2.WriteRequest(readings=[readings]), timeout=60)
-
-
-def values(node: Node) -> list[float]:
-    stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
-    answers = stub.Query(reading_pb2.QueryRequest(sensor="kitchen", metric="temperature"), timeout=60)
-    return [value for answer in answers for readings in answer.readings for value in readings.value]
+def write_from(node: Node, first: int) -> None:
+    numbers = range(first, first + 1_000)
+    write(node, "kitchen", "temperature", [one * 0.25 for one in numbers], [10**18 + one for one in numbers])
 
 
 def enlarge_pages(directory: Path) -> None:
@@ -70,28 +58,22 @@ def enlarge_pages(directory: Path) -> None:
 def test_readings_survive_every_mix_of_page_sizes_of_kernel_and_files(
     tmp_path: Path, large_pages: tuple[str, ...]
 ) -> None:
-    node = Node("pi-5", tmp_path / "data", prefix=large_pages)
     small = {"journal/data.mdb": 4_096, "store.1/data.mdb": 4_096}
-    try:
-        node.start()
-        node.wait_serving()
+    with Node("pi-5", tmp_path / "data", prefix=large_pages) as node:
+        node.serve()
         assert page_sizes(node.data) == small
-        write(node, 0)
+        write_from(node, 0)
         node.terminate()
         for name in ("journal", "store.1"):
             enlarge_pages(node.data / name)
         assert set(page_sizes(node.data).values()) == {LARGE}
         for first in (1_000, 2_000):
-            node.start()
-            node.wait_serving()
-            assert values(node) == [number * 0.25 for number in range(first)]
-            write(node, first)
+            node.serve()
+            assert values_of(node, "kitchen", "temperature") == [number * 0.25 for number in range(first)]
+            write_from(node, first)
             node.kill() if first == 1_000 else node.terminate()
             assert page_sizes(node.data) == {**small, "store.1/data.mdb": LARGE}
         # The same SD card in a board whose kernel has small pages.
         node.prefix = ()
-        node.start()
-        node.wait_serving()
-        assert values(node) == [number * 0.25 for number in range(3_000)]
-    finally:
-        node.kill()
+        node.serve()
+        assert values_of(node, "kitchen", "temperature") == [number * 0.25 for number in range(3_000)]

@@ -2,30 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import pytest
 
 from benchmarks.loads.gateway_loads import Sizes, kept, stored_count
 from tests.process.support.disk_use import RING_BYTES
-from tests.process.support.nodes import Cluster
+from tests.process.support.nodes import STEADY
 
 SIZES = Sizes(series=5_000, readings=120, rest_s=0)
 """More readings than memory holds, so that a checkpoint writes a segment meanwhile."""
-
-LONG_ELECTION_TIMEOUTS = {
-    "RAFTBERRY_CLUSTER__ELECTION_TIMEOUT_MIN": "8s",
-    "RAFTBERRY_CLUSTER__ELECTION_TIMEOUT_MAX": "10s",
-}
-"""The benchmark repeats no write, so a busy machine must not cause an election."""
 
 BYTES_PER_READING_MAX = 14
 """The most bytes per reading, including the journal, which still holds every reading."""
 
 
-def test_readings_of_many_series_are_stored_once_and_compactly(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster()
-    for node in cluster:
-        node.settings = LONG_ELECTION_TIMEOUTS
-    cluster.start()
+@pytest.mark.long
+def test_readings_of_many_series_are_stored_once_and_compactly(start_cluster) -> None:
+    # The benchmark repeats no write.
+    cluster = start_cluster(settings=STEADY)
     figures = dict(kept(cluster, SIZES))
     count = SIZES.series * SIZES.readings
     bytes_per_reading = figures["5,000 series of 120: disk with journal, bytes a reading"]

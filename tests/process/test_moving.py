@@ -2,39 +2,35 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
 from raftberry.v1 import cluster_pb2
-from tests.process.support.joining import join, remove, stub_of, wait_role, wait_voter
-from tests.process.support.nodes import Cluster, Node, free_port, wait_for
+from tests.process.support.membership import join, remove, stub_of
+from tests.process.support.nodes import Cluster, Node, free_address, wait_for
 from tests.process.support.writers import check_all, start_writers, wait_more
 
 
 def test_a_replaced_board_keeps_its_name_and_the_old_card_stands_by(cluster: Cluster, tmp_path: Path) -> None:
     first, dead = cluster.nodes[0], cluster.nodes[2]
-    writers, begun = start_writers(cluster.endpoints[:2]), time.monotonic()
+    writers = start_writers(cluster.endpoints[:2])
     wait_more(writers, "before the board dies")
-    old_id = next(peer.member_id for peer in status_of(first).peers if peer.name == "n3")
+    old_id = next(peer.member_id for peer in first.wait_status().peers if peer.name == "n3")
     dead.kill()
     remove(first, "n3")
     cluster.nodes.remove(dead)
     new = join(cluster, first, "n3", tmp_path / "new-card" / "n3")
-    wait_voter(cluster, "n3")
     wait_more(writers, "with the new board")
-    peers = {peer.name: peer.member_id for peer in status_of(first).peers}
+    peers = {peer.name: peer.member_id for peer in first.wait_status().peers}
     assert sorted(peers) == ["n1", "n2", "n3"]
     assert peers["n3"] != old_id
     # The old SD card in another board: its member id stays removed, and the node that holds it stands by.
-    dead.start()
-    wait_role(dead, cluster_pb2.ROLE_REMOVED)
-    wait_more(writers, "with the old card back")
-    assert new.is_running
-    try:
-        print(f"a board replaced under load: {check_all(cluster, writers, begun=begun)}")
-    finally:
-        cluster.nodes.append(dead)
+    with dead:
+        dead.start()
+        dead.wait_role(cluster_pb2.ROLE_REMOVED)
+        wait_more(writers, "with the old card back")
+        assert new.is_running
+        print(f"a board replaced under load: {check_all(cluster, writers)}")
 
 
 def test_nodes_that_return_with_other_addresses_are_found(
@@ -42,7 +38,7 @@ def test_nodes_that_return_with_other_addresses_are_found(
 ) -> None:
     first, second, third = cluster.nodes
     # The client addresses stay the same. Only the peer addresses change, as with DHCP.
-    writers, begun = start_writers(cluster.endpoints), time.monotonic()
+    writers = start_writers(cluster.endpoints)
     wait_more(writers, "before")
     move([second])
     wait_found(cluster)
@@ -56,12 +52,12 @@ def test_nodes_that_return_with_other_addresses_are_found(
     wait_more(writers, "without the one that stayed")
     second.start()
     cluster.wait_following(second)
-    print(f"addresses changed under load: {check_all(cluster, writers, begun=begun)}")
+    print(f"addresses changed under load: {check_all(cluster, writers)}")
 
 
 def test_all_nodes_find_each_other_at_new_addresses_after_a_change_of_membership(cluster: Cluster) -> None:
     """The list of members that they keep has only old addresses: their own options tell the new ones."""
-    writers, begun = start_writers(cluster.endpoints), time.monotonic()
+    writers = start_writers(cluster.endpoints)
     wait_more(writers, "before")
     move([cluster.nodes[1]])
     wait_found(cluster)
@@ -69,7 +65,7 @@ def test_all_nodes_find_each_other_at_new_addresses_after_a_change_of_membership
         "every node's list to be later than the founding one",
         lambda: all(listed_version(node) > 1 for node in cluster),
     )
-    places = {node.name: f"127.0.0.1:{free_port()}" for node in cluster}
+    places = {node.name: free_address() for node in cluster}
     for node in cluster:
         node.kill()
     for node in cluster:
@@ -83,7 +79,7 @@ def test_all_nodes_find_each_other_at_new_addresses_after_a_change_of_membership
         node.start()
     wait_found(cluster)
     wait_more(writers, "with all that moved")
-    print(f"all addresses changed: {check_all(cluster, writers, begun=begun)}")
+    print(f"all addresses changed: {check_all(cluster, writers)}")
 
 
 def listed_version(node: Node) -> int:
@@ -102,7 +98,7 @@ def move(nodes: Sequence[Node]) -> None:
     for node in nodes:
         node.kill()
     for node in nodes:
-        old, node.peer_address = node.peer_address, f"127.0.0.1:{free_port()}"
+        old, node.peer_address = node.peer_address, free_address()
         # The node's own configuration has the new address; those of the others still have the old one.
         node.initial_members = node.initial_members.replace(old, node.peer_address)
         node.start()
@@ -111,16 +107,8 @@ def move(nodes: Sequence[Node]) -> None:
 def wait_found(cluster: Cluster) -> None:
     """Wait until all nodes are connected and every configuration has the present addresses."""
     addresses = {node.name: node.peer_address for node in cluster}
-
-    def knows_all(node: Node) -> bool:
-        status = node.status()
-        return (
-            status is not None and {p.name: p.peer_address for p in status.peers if p.connected} == addresses
-        )
-
     for node in cluster:
-        wait_for(f"{node.name} to know {addresses}", lambda node=node: knows_all(node))  # type: ignore[misc]
-
-
-def status_of(node: Node) -> cluster_pb2.GetStatusResponse:
-    return wait_for(f"the status of {node.name}", lambda: node.status(timeout_s=5))
+        node.wait_status(
+            f"know {addresses}",
+            lambda status: {one.name: one.peer_address for one in status.peers if one.connected} == addresses,
+        )

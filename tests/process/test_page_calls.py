@@ -19,8 +19,7 @@ from appliance.web.logins.sessions import COOKIE
 from appliance.web.views.calls import MUTE
 from raftberry.v1 import login_pb2, reading_pb2, reading_pb2_grpc
 from tests.process.support.logins import CALL, call, log_in, new_link, page_of
-from tests.process.support.nodes import ROOT
-from tests.process.support.secured import SecuredNode
+from tests.process.support.nodes import ROOT, Node
 
 FOR_READERS: Final = {name for name, one in PAGE_METHODS.items() if one.page is Page.READER}
 FOR_OWNERS: Final = PAGE_METHODS.keys() - FOR_READERS
@@ -30,27 +29,23 @@ ALL_RIGHTS: Final = {"operator": True, **{kind: ["*"] for kind in ("read", "writ
 
 @dataclass
 class House:
-    node: SecuredNode
+    node: Node
     has_tokens: bool
     owner: httpx.Client
     others: dict[str, httpx.Client]
     token: str
 
     def commit_index(self) -> int:
-        status = self.node.status(timeout_s=60)
-        assert status is not None
-        return status.commit_index
+        return self.node.wait_status().commit_index
 
 
 @pytest.fixture(scope="module", params=["with tokens", "without tokens"])
 def house(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
     has_tokens = request.param == "with tokens"
-    node = SecuredNode("n1", tmp_path_factory.mktemp("calls") / "n1")
+    node = Node("n1", tmp_path_factory.mktemp("calls") / "n1", secured=True)
     node.settings["RAFTBERRY_SECURITY__REQUIRE_TOKENS"] = str(has_tokens).lower()
     with ExitStack() as stack:
-        stack.callback(node.kill)
-        node.start()
-        node.wait_serving()
+        stack.enter_context(node).serve()
 
         def page(**headers: str) -> httpx.Client:
             client = page_of(node, **headers)

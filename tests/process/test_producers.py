@@ -9,8 +9,7 @@ import pytest
 
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
 from tests.process.support.client import readings_of as readings_in
-from tests.process.support.nodes import READY_TIMEOUT_S, free_port
-from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, free_address
 
 HIGHEST = (1 << 64) - 1
 
@@ -18,13 +17,13 @@ HIGHEST = (1 << 64) - 1
 class Boards:
     """The tokens `balcony`, `freezer` and `new`. The last two may write the freezer."""
 
-    def __init__(self, node: SecuredNode) -> None:
+    def __init__(self, node: Node) -> None:
         self.node = node
         self.channel = node.remote()
         self.readings = reading_pb2_grpc.ReadingServiceStub(self.channel)
         self.keys = key_value_pb2_grpc.KeyValueServiceStub(self.channel)
         self.tokens = {
-            name: token_of(node, name, "--write", f"{own}*/*", *(("--key-write", own) if name == own else ()))
+            name: node.token(name, "--write", f"{own}*/*", *(("--key-write", own) if name == own else ()))
             for name, own in (("balcony", "balcony"), ("freezer", "freezer"), ("new", "freezer"))
         }
 
@@ -34,8 +33,8 @@ class Boards:
 
 @pytest.fixture(scope="module")
 def boards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Boards]:
-    with SecuredCluster(tmp_path_factory.mktemp("producers"), size=1) as made:
-        made.nodes[0].settings["RAFTBERRY_DEVICES__ADDRESS"] = f"127.0.0.1:{free_port()}"
+    with Cluster(tmp_path_factory.mktemp("producers"), size=1, secured=True) as made:
+        made.nodes[0].settings["RAFTBERRY_DEVICES__ADDRESS"] = free_address()
         made.form()
         found = Boards(made.nodes[0])
         with found.channel:
@@ -97,9 +96,7 @@ def test_a_token_cannot_stop_the_calls_of_another(boards: Boards, send: Callable
 def test_a_token_cannot_stop_the_posts_of_another(boards: Boards) -> None:
     """The first post of a line is parsed in full, and later ones are recognised."""
     # The port for boards takes only tokens that may do nothing but write readings.
-    tokens = {
-        name: token_of(boards.node, f"{name}-board", "--write", name) for name in ("freezer", "balcony")
-    }
+    tokens = {name: boards.node.token(f"{name}-board", "--write", name) for name in ("freezer", "balcony")}
     tokens["new"] = boards.tokens["new"]
 
     def post(name: str, sequence: int) -> int:

@@ -31,8 +31,7 @@ def test_every_reading_is_there_once(cluster: Cluster, tmp_path: Path) -> None:
         for node in cluster:
             node.kill()
             wait_for_more(sensor)
-            node.start()
-            node.wait_serving()
+            node.serve()
         cluster.kill_all()
         wait_for_more(sensor)
         sensor.terminate()

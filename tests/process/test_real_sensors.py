@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from tests.process.support.client import readings_of
-from tests.process.support.nodes import ROOT, Cluster, Program
+from tests.process.support.nodes import ROOT, Cluster, Node
 
 SENSORS = sorted((ROOT / "tests" / "data" / "real-sensors").glob("*.csv"))
 
@@ -24,6 +24,10 @@ def expected_readings(path: Path) -> list[tuple[int, float]]:
     return sorted(by_time.items())
 
 
+def import_file(node: Node, path: Path) -> None:
+    node.command("import", str(path), "--sensor", path.stem, "--metric", "value")
+
+
 def check_all_files(cluster: Cluster, node: str) -> None:
     for path in SENSORS:
         assert readings_of(cluster[node].channel, path.stem, "value") == expected_readings(path), path.name
@@ -34,11 +38,7 @@ def test_imported_files_are_read_back_equal_through_another_node_and_after_a_kil
 ) -> None:
     assert len(SENSORS) == 8
     for path in SENSORS:
-        done = Program().run(
-            *("import", str(path), "--sensor", path.stem, "--metric", "value"),
-            *("--endpoint", cluster["n1"].client_address),
-        )
-        assert done.returncode == 0, done.stderr
+        import_file(cluster["n1"], path)
     check_all_files(cluster, "n2")
     before = cluster.wait_equal_state()
 
@@ -48,26 +48,18 @@ def test_imported_files_are_read_back_equal_through_another_node_and_after_a_kil
     assert cluster.wait_equal_state() == before
 
 
-def test_a_repeated_import_changes_nothing(cluster: Cluster) -> None:
-    path = SENSORS[0]
-    for node in ("n1", "n2"):
-        done = Program().run(
-            *("import", str(path), "--sensor", path.stem, "--metric", "value"),
-            *("--endpoint", cluster[node].client_address),
-        )
-        assert done.returncode == 0, done.stderr
-    assert readings_of(cluster["n3"].channel, path.stem, "value") == expected_readings(path)
+def test_a_repeated_import_changes_nothing(node: Node) -> None:
+    for _ in range(2):
+        import_file(node, SENSORS[0])
+    assert readings_of(node.channel, SENSORS[0].stem, "value") == expected_readings(SENSORS[0])
 
 
-def test_an_exported_file_equals_the_imported_one(cluster: Cluster, tmp_path: Path) -> None:
-    path = SENSORS[1]
-    endpoint = ("--endpoint", cluster["n1"].client_address)
-    series = ("--sensor", path.stem, "--metric", "value")
-    assert Program().run("import", str(path), *series, *endpoint).returncode == 0
-    done = Program().run("export", *series, *endpoint)
-    assert done.returncode == 0, done.stderr
-    copy = tmp_path / "copy.csv"
-    copy.write_text(done.stdout, encoding="utf-8")
+def test_an_exported_file_equals_the_imported_one(node: Node, tmp_path: Path) -> None:
+    path, copy = SENSORS[1], tmp_path / "copy.csv"
+    import_file(node, path)
+    copy.write_text(
+        node.command("export", "--sensor", path.stem, "--metric", "value").stdout, encoding="utf-8"
+    )
     assert expected_readings_of_export(copy) == expected_readings(path)
 
 

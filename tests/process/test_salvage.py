@@ -12,17 +12,15 @@ import pytest
 from appliance.storage.ring_file import FILE_BYTES, STRIDE_BYTES
 from appliance.storage.ring_pages import RING_PAGE_BYTES, RingPage, decode_any_page
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.support.alarm_steps import texts
+from tests.process.support.alarm_steps import set_target, texts
 from tests.process.support.client import readings_of
-from tests.process.support.nodes import wait_for
-from tests.process.support.secured import SecuredCluster, SecuredNode
+from tests.process.support.nodes import Node, raftberry, wait_for
 from tests.process.support.webhooks import Receiver
-from tests.process.test_backup import run_command
 
 COUNT = 6
 
 
-def write_into_rings(nodes: list[SecuredNode]) -> str:
+def write_into_rings(nodes: list[Node]) -> str:
     """Write readings one by one, so that each node has each in a page of its ring. Return their sensor."""
     stub = reading_pb2_grpc.ReadingServiceStub(nodes[0].channel)
     attempts = itertools.count()
@@ -46,7 +44,7 @@ def value_of(sensor: str, number: int) -> float:
     return random.Random(f"{sensor} {number}").random()
 
 
-def page_of(node: SecuredNode, sensor: str, number: int) -> int | None:
+def page_of(node: Node, sensor: str, number: int) -> int | None:
     """Return the offset of the reading's page, if that is of the ring's newest lap."""
     file = node.data / "journal/ring"
     ring = file.read_bytes() if file.exists() else b""
@@ -60,7 +58,7 @@ def page_of(node: SecuredNode, sensor: str, number: int) -> int | None:
     return next(found, None)
 
 
-def zero_page(node: SecuredNode, sensor: str, number: int) -> None:
+def zero_page(node: Node, sensor: str, number: int) -> None:
     offset = page_of(node, sensor, number)
     assert offset is not None
     with (node.data / "journal/ring").open("r+b") as file:
@@ -68,103 +66,86 @@ def zero_page(node: SecuredNode, sensor: str, number: int) -> None:
         file.write(bytes(RING_PAGE_BYTES))
 
 
-def problems_of(node: SecuredNode) -> str:
-    status = node.status(timeout_s=2)
-    return "; ".join(status.alarms) if status else ""
-
-
-def salvage(node: SecuredNode, folder: Path) -> str:
+def salvage(node: Node, folder: Path) -> str:
     file = str(folder / f"{node.name}.backup")
-    done = run_command("backup", "--data", str(node.data), "--salvage", file, status=0)
+    done = raftberry("backup", "--data", str(node.data), "--salvage", file)
     assert "may be missing: what was written " in done.stderr
     return file
 
 
-def restore(node: SecuredNode, file: str) -> None:
+def restore(node: Node, file: str) -> None:
     node.terminate()
-    run_command("restore", file, "--replace", "--name", node.name, "--data", str(node.data), status=0)
+    raftberry("restore", file, "--replace", "--name", node.name, "--data", str(node.data))
+    node.serve()
+
+
+def test_every_refusal_of_a_damaged_single_node_names_the_salvage(secured_node: Node, tmp_path: Path) -> None:
+    node = secured_node
+    sensor = write_into_rings([node])
+    node.kill()
+    zero_page(node, sensor, 5)
+    advice = f"`sudo raftberry backup --data {node.data} --salvage FILE`"
+    refused = str(tmp_path / "refused.backup")
+    data = ("--data", str(node.data))
+    assert advice in raftberry("backup", *data, refused, status=None).stderr
+    recover = ("recover", "--force-new-cluster", "--yes", "--name", node.name)
+    assert advice in raftberry(*recover, *data, status=None).stderr
     node.start()
-    node.wait_serving()
+    node.wait_problem(advice)
+    assert advice in node.log
+    assert advice in node.command("backup", "--local", refused, status=None).stderr
+
+    restore(node, salvage(node, tmp_path))
+    assert [time for time, _ in readings_of(node.channel, sensor, "m")] == [1, 2, 3, 4, 6]
 
 
-def test_every_refusal_of_a_damaged_single_node_names_the_salvage(tmp_path: Path) -> None:
-    with SecuredCluster(tmp_path, size=1) as cluster:
-        (node,) = cluster.nodes
-        node.start()
-        node.wait_serving()
-        sensor = write_into_rings([node])
-        node.kill()
-        zero_page(node, sensor, 5)
-        advice = f"`sudo raftberry backup --data {node.data} --salvage FILE`"
-        refused = str(tmp_path / "refused.backup")
-        data = ("--data", str(node.data))
-        assert advice in run_command("backup", *data, refused, status=None).stderr
-        recover = ("recover", "--force-new-cluster", "--yes", "--name", node.name)
-        assert advice in run_command(*recover, *data, status=None).stderr
-        node.start()
-        wait_for("the quarantine", lambda: advice in problems_of(node))
-        assert advice in node.log
-        assert advice in node.command("backup", "--local", refused).stderr
-
-        restore(node, salvage(node, tmp_path))
-        assert [time for time, _ in readings_of(node.channel, sensor, "m")] == [1, 2, 3, 4, 6]
-
-
-@pytest.mark.timeout(600)
 def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(
-    tmp_path: Path, receiver: Receiver
+    make_cluster, tmp_path: Path, receiver: Receiver
 ) -> None:
-    with SecuredCluster(tmp_path, size=3) as cluster:
-        cluster.form()
-        first, *others = cluster.nodes
-        assert first.command("alarm", "target", "set", "phone", receiver.url).returncode == 0
-        sensor = write_into_rings(cluster.nodes)
-        old = first.status(timeout_s=10)
-        for node in cluster.nodes:
-            node.kill()
-        for place, node in enumerate(cluster.nodes):
-            zero_page(node, sensor, COUNT - place)
-            node.rebuild_after = "1ms"
-            node.start()
-        for node in cluster.nodes:
-            wait_for("a request for a rebuild", lambda node=node: "asks its peers" in problems_of(node))
-            assert "--salvage FILE" in problems_of(node)
-            told = f"Node {node.name} is quarantined: "
-            wait_for("a message", lambda told=told: any(told in text for text in texts(receiver, 1)))
+    cluster = make_cluster(secured=True)
+    cluster.form()
+    first, *others = cluster.nodes
+    set_target(first, receiver.url)
+    sensor = write_into_rings(cluster.nodes)
+    old_id = first.wait_status().cluster_id
+    for node in cluster.nodes:
+        node.kill()
+    for place, node in enumerate(cluster.nodes):
+        zero_page(node, sensor, COUNT - place)
+        node.rebuild_after = "1ms"
+        node.start()
+    for node in cluster.nodes:
+        node.wait_problem("asks its peers")
+        assert "--salvage FILE" in node.problems()
+        told = f"Node {node.name} is quarantined: "
+        wait_for("a message", lambda told=told: any(told in text for text in texts(receiver, 1)))
 
-        files = [salvage(node, tmp_path) for node in cluster.nodes]
-        restore(first, files[0])
-        for file in files[1:]:
-            assert first.command("import", file).returncode == 0
-        invite = first.invite("--uses", "2")
-        for node in others:
-            joined = node.join(first, invite, "--discard-data")
-            assert joined.returncode == 0, joined.stderr
-        for node in cluster.nodes:
-            wait_for("three voters", lambda node=node: node.is_voter_of(3))
-            assert len(readings_of(node.channel, sensor, "m")) == COUNT
-        new = first.status(timeout_s=10)
-        assert old is not None
-        assert new is not None
-        assert new.cluster_id != old.cluster_id
+    files = [salvage(node, tmp_path) for node in cluster.nodes]
+    restore(first, files[0])
+    for file in files[1:]:
+        first.command("import", file)
+    invite = first.invite("--uses", "2")
+    for node in others:
+        node.join(first, invite, "--discard-data")
+    for node in cluster.nodes:
+        node.wait_voters(3)
+        assert len(readings_of(node.channel, sensor, "m")) == COUNT
+    assert first.wait_status().cluster_id != old_id
 
 
 @pytest.mark.parametrize("damaged", ["journal/ring", "store.1/data.mdb", "CURRENT"])
 def test_a_node_that_starts_in_quarantine_tells_the_targets(
-    tmp_path: Path, receiver: Receiver, damaged: str
+    secured_node: Node, receiver: Receiver, damaged: str
 ) -> None:
-    with SecuredCluster(tmp_path, size=1) as cluster:
-        (node,) = cluster.nodes
-        node.start()
-        node.wait_serving()
-        assert node.command("alarm", "target", "set", "phone", receiver.url).returncode == 0
-        sensor = write_into_rings([node])
-        node.kill()
-        if damaged == "journal/ring":
-            zero_page(node, sensor, 5)
-        else:
-            (node.data / damaged).unlink()
-        node.start()
-        (text,) = texts(receiver, 1)
-        assert f"Node {node.name} is quarantined: " in text
-        assert "--salvage FILE" in text
+    node = secured_node
+    set_target(node, receiver.url)
+    sensor = write_into_rings([node])
+    node.kill()
+    if damaged == "journal/ring":
+        zero_page(node, sensor, 5)
+    else:
+        (node.data / damaged).unlink()
+    node.start()
+    (text,) = texts(receiver, 1)
+    assert f"Node {node.name} is quarantined: " in text
+    assert "--salvage FILE" in text

@@ -11,8 +11,8 @@ import httpx
 import pytest
 
 from tests.clients.test_raftberry_client import Writer
-from tests.process.support.nodes import free_port
-from tests.process.support.secured import SecuredCluster, token_of
+from tests.process.support.client import values_of
+from tests.process.support.nodes import Cluster, free_address
 from tests.process.support.sensor_programs import (
     READINGS,
     addressed,
@@ -20,21 +20,18 @@ from tests.process.support.sensor_programs import (
     prepare,
     program,
     run_while_killing,
-    stored,
 )
-
-pytestmark = pytest.mark.process
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredCluster]:
-    with SecuredCluster(tmp_path_factory.mktemp("sensors")) as made:
-        made.nodes[1].settings["RAFTBERRY_DEVICES__ADDRESS"] = f"127.0.0.1:{free_port()}"
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("sensors"), secured=True) as made:
+        made.nodes[1].settings["RAFTBERRY_DEVICES__ADDRESS"] = free_address()
         made.form()
         yield made
 
 
-def test_the_python_sensor_continues_through_the_next_node(cluster: SecuredCluster, tmp_path: Path) -> None:
+def test_the_python_sensor_continues_through_the_next_node(cluster: Cluster, tmp_path: Path) -> None:
     victim = cluster.nodes[0]
     (tmp_path / "sensor.py").write_text(addressed(program("sensor.py"), cluster))
     environment = prepare(cluster, tmp_path, "python")
@@ -42,17 +39,17 @@ def test_the_python_sensor_continues_through_the_next_node(cluster: SecuredClust
         lines = run_while_killing([sys.executable, "sensor.py"], tmp_path, environment, victim)
     finally:
         if not victim.is_running:
-            victim.start()
+            victim.serve()
     assert len([line for line in lines if line.isdigit()]) == READINGS, lines
-    assert stored(cluster.nodes[1], "greenhouse", "soil") == [41.0, 42.0, 43.0, 44.0, 45.0]
+    assert values_of(cluster.nodes[1], "greenhouse", "soil") == [41.0, 42.0, 43.0, 44.0, 45.0]
 
 
 def test_the_board_continues_through_the_next_node_and_repeats_no_reading(
-    cluster: SecuredCluster, tmp_path: Path
+    cluster: Cluster, tmp_path: Path
 ) -> None:
-    node, token = cluster.nodes[1], token_of(cluster.nodes[1], "board", "--write", "balcony/*")
+    node, token = cluster.nodes[1], cluster.nodes[1].token("board", "--write", "balcony/*")
     port = node.settings["RAFTBERRY_DEVICES__ADDRESS"]
-    (tmp_path / "device.py").write_text(board_program(f"127.0.0.1:{free_port()}", port, token))
+    (tmp_path / "device.py").write_text(board_program(free_address(), port, token))
     done = subprocess.run(
         [sys.executable, "device.py"], cwd=tmp_path, capture_output=True, text=True, timeout=120, check=True
     )
@@ -65,12 +62,12 @@ def test_the_board_continues_through_the_next_node_and_repeats_no_reading(
     sent = [each.split() for each in done.stdout.splitlines()]
     assert sent == [["1", "0"], *([str(number), "204"] for number in range(1, READINGS + 1))]
     assert codes == [204, 204]
-    assert stored(node, "balcony", "temperature") == [21.75] * READINGS + [22.5]
+    assert values_of(node, "balcony", "temperature") == [21.75] * READINGS + [22.5]
 
 
-def test_a_batch_that_the_arduino_library_repeats_is_stored_once(cluster: SecuredCluster) -> None:
+def test_a_batch_that_the_arduino_library_repeats_is_stored_once(cluster: Cluster) -> None:
     """Send the requests that the library sends, taken from its source: InfluxDbClient.cpp, HTTPService.cpp."""
-    node, token = cluster.nodes[1], token_of(cluster.nodes[1], "arduino", "--write", "porch/*")
+    node, token = cluster.nodes[1], cluster.nodes[1].token("arduino", "--write", "porch/*")
     headers = {
         "Authorization": f"Token {token}",
         "User-Agent": "influxdb-client-arduino/3.13.2 (ESP32 3.0.7)",
@@ -82,24 +79,24 @@ def test_a_batch_that_the_arduino_library_repeats_is_stored_once(cluster: Secure
         url = "/api/v2/write?org=home&bucket=home&precision=s"
         line = "temperature,device=porch value=21.75 1767607200\n"
         assert [http.post(url, content=line).status_code for _ in range(2)] == [204, 204]
-    assert stored(node, "porch", "temperature") == [21.75]
+    assert values_of(node, "porch", "temperature") == [21.75]
 
 
 def test_the_client_passes_forbidden_readings_and_spools_them_for_a_better_token(
-    cluster: SecuredCluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     nodes = [f"http://{node.web_address}" for node in cluster.nodes]
     node = cluster.nodes[1]
     spool = tmp_path / "spool.db"
-    narrow = token_of(node, "narrow", "--write", "shed/*", "--rate", "2/s")
+    narrow = node.token("narrow", "--write", "shed/*", "--rate", "2/s")
     with Writer(nodes, token=narrow, spool=spool) as writer:
         for number in range(200):
             writer.write("barn", level=float(number))
             writer.write("shed", level=float(number))
         assert writer.flush(60)
     assert "may not write barn/level" in caplog.text
-    assert (len(stored(node, "shed", "level")), len(stored(node, "barn", "level"))) == (200, 0)
+    assert (len(values_of(node, "shed", "level")), len(values_of(node, "barn", "level"))) == (200, 0)
 
-    with Writer(nodes, token=token_of(node, "wide", "--write", "*"), spool=spool) as writer:
+    with Writer(nodes, token=node.token("wide", "--write", "*"), spool=spool) as writer:
         assert writer.flush(60)
-    assert len(stored(node, "barn", "level")) == 200
+    assert len(values_of(node, "barn", "level")) == 200

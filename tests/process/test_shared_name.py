@@ -1,39 +1,123 @@
-"""The cluster's name in a network of its own: it resolves to the leader, also after the leader was killed."""
+"""The cluster's name in a network of its own: it resolves to the leader, and follows new addresses."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import asyncio
+import re
 from pathlib import Path
+from typing import Final
 
-from tests.process.support.nodes import ROOT
-from tests.system.cluster.sandbox import find_sandbox
+import pytest
 
+from appliance.host.shared_name import find_foreign
+from appliance.security.profile import host_names
+from tests.process.support.network import HUB, NAME, SUBNET, form, in_network, make_pi, resolve
+from tests.process.support.nodes import Node, wait_for
+from tests.system.cluster.network import run
 
-def run_trial(name: str, folder: Path) -> str:
-    """Run a module of tests/process/support in a sandbox, and return its output."""
-    sandbox, reason = find_sandbox()
-    assert sandbox, reason
-    done = subprocess.run(
-        [*sandbox, sys.executable, "-m", f"tests.process.support.{name}", str(folder)],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        timeout=240,
-        check=False,
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+BEFORE: Final = {"pi-1": f"{SUBNET}.1", "pi-2": f"{SUBNET}.2"}
+AFTER: Final = {"pi-1": f"{SUBNET}.1", "pi-2": f"{SUBNET}.22"}
+SWAPPED: Final = {"pi-1": AFTER["pi-2"], "pi-2": AFTER["pi-1"]}
+NEW_SUBNET: Final = {"pi-1": "10.79.0.5", "pi-2": "10.79.0.6"}
 
 
-def test_name_certificate_and_peers_follow_addresses_that_come_late_swap_and_move(tmp_path: Path) -> None:
-    run_trial("late_router_trial", tmp_path)
+def named_leader(nodes: dict[str, Node]) -> str:
+    """Wait until the name resolves to the leader, and return the leader's address."""
+
+    def is_there() -> str | None:
+        found = asyncio.run(resolve())
+        status = nodes[found].status(timeout_s=5) if found in nodes and nodes[found].is_running else None
+        return found if status is not None and status.leader == nodes[found].name else None
+
+    return wait_for("the name leads to the leader", is_there)
 
 
-def test_the_responder_of_the_machine_keeps_its_unicast_queries(tmp_path: Path) -> None:
-    run_trial("unicast_trial", tmp_path)
-
-
+@in_network
 def test_the_name_moves_to_the_next_leader(tmp_path: Path) -> None:
-    _, *rest = run_trial("shared_name_trial", tmp_path).splitlines()
-    assert rest == ["foreign []", "foreign to another cluster True", "moved True", "withdrawn True"]
+    hosts = {number: f"{SUBNET}.{number}" for number in (1, 2, 3)}
+    members = ",".join(f"pi-{number}={host}:7441" for number, host in hosts.items())
+    nodes = {
+        host: make_pi(tmp_path, number, host, initial_members=members, secured=False)
+        for number, host in hosts.items()
+    }
+    for node in nodes.values():
+        node.start()
+    first = named_leader(nodes)
+    assert asyncio.run(find_foreign(NAME, nodes[first].wait_status().cluster_id, HUB)) == []
+    # An election may move the name meanwhile.
+    wait_for(
+        "another cluster to find it",
+        lambda: [named_leader(nodes)] == asyncio.run(find_foreign(NAME, "00", HUB)),
+    )
+    nodes[first].kill()
+    nodes[named_leader(nodes)].terminate()
+    # The third node may lead for a moment, until it notices that it has no majority.
+    wait_for("nobody to answer", lambda: asyncio.run(resolve()) == "")
+
+
+def has_moved(node: Node, addresses: dict[str, str]) -> bool:
+    """Return whether the node's certificate and its list of members have the new addresses."""
+    certificate = node.keyring.certificate
+    assert certificate is not None
+    status = node.status()
+    return (
+        addresses[node.name] in host_names(certificate)
+        and status is not None
+        and status.has_quorum
+        and {peer.name: peer.peer_address for peer in status.peers}
+        == {name: f"{address}:7441" for name, address in addresses.items()}
+    )
+
+
+def wait_moved(nodes: list[Node], addresses: dict[str, str]) -> None:
+    wait_for(f"{addresses}", lambda: all(has_moved(node, addresses) for node in nodes), timeout_s=60)
+
+
+def lease(addresses: dict[str, str]) -> None:
+    for name in addresses:
+        run("ip", "-n", name, "address", "flush", "dev", "eth0")
+    for name, address in addresses.items():
+        run("ip", "-n", name, "address", "add", f"{address}/24", "dev", "eth0")
+        run("ip", "-n", name, "route", "add", "default", "via", f"{address.rpartition('.')[0]}.254")
+
+
+def follow_advice(node: Node, address: str) -> None:
+    """Type the command that the node's status names, as soon as it names one."""
+
+    def advice() -> re.Match[str] | None:
+        status = node.status()
+        return re.search(r"`sudo raftberry (members update .*?)`", " ".join(status.alarms if status else ()))
+
+    words = wait_for("the advice", advice, timeout_s=60)[1].replace("NEW_ADDRESS", address).split()
+    node.command(*words)
+
+
+@pytest.mark.long
+@in_network
+def test_name_certificate_and_peers_follow_addresses_that_come_late_swap_and_move(tmp_path: Path) -> None:
+    """Two nodes start before their router, which then gives one of them another address.
+
+    Later they swap addresses. At last they get a new subnet without multicast, and the owner types what `status` says.
+    """
+    nodes = [make_pi(tmp_path, 1), make_pi(tmp_path, 2)]
+    form(nodes)
+    for node in nodes:
+        node.kill()
+        run("ip", "-n", node.name, "address", "flush", "dev", "eth0")
+        node.start()
+    wait_for(
+        "both to run", lambda: all(node.name in node.command("status", status=None).stdout for node in nodes)
+    )
+    lease(AFTER)
+    wait_for("the name", lambda: asyncio.run(resolve()) in AFTER.values(), timeout_s=60)
+    wait_moved(nodes, AFTER)
+    lease(SWAPPED)
+    wait_moved(nodes, SWAPPED)
+    for node in nodes:
+        run("ip", "link", "set", f"port-{node.name}", "type", "bridge_slave", "mcast_flood", "off")
+        node.kill()
+    lease(NEW_SUBNET)
+    for node in nodes:
+        node.start()
+    follow_advice(nodes[0], NEW_SUBNET["pi-2"])
+    wait_moved(nodes, NEW_SUBNET)

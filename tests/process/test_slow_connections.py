@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 
 import grpc
@@ -11,7 +11,7 @@ import pytest
 
 from appliance.client.steady_load import SteadyLoad
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
-from tests.process.support.nodes import CHANNEL_OPTIONS, READY_TIMEOUT_S, Cluster, wait_for
+from tests.process.support.nodes import CHANNEL_OPTIONS, READY_TIMEOUT_S, Node, wait_for
 from tests.system.cluster.proxy import Proxy
 
 DELAY_S = 0.3
@@ -19,10 +19,8 @@ DELAY_S = 0.3
 
 
 @pytest.fixture
-def slow_address(make_cluster: Callable[..., Cluster]) -> Iterator[str]:
-    cluster = make_cluster(size=1)
-    cluster.start()
-    host, _, port = cluster.nodes[0].client_address.rpartition(":")
+def slow_address(node: Node) -> Iterator[str]:
+    host, _, port = node.client_address.rpartition(":")
     with closing(Proxy(host, random.Random(0), lambda _: "client")) as proxy:
         proxy.path("node", "client").delay_s = DELAY_S
         yield proxy.listen("node", (host, int(port)))

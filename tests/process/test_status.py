@@ -10,19 +10,18 @@ from tests.process.support.nodes import Cluster, wait_for
 
 def test_a_follower_shows_the_leader_and_names_a_dead_node(cluster: Cluster) -> None:
     asked, other = cluster.followers()
-    socket = f"unix:{asked.data}/raftberry.sock"
 
     def status(endpoint: str) -> tuple[dict[str, str], str]:
-        done = asked.program.run("status", "-e", endpoint, "-o", "json")
+        done = asked.command("status", "-e", endpoint, "-o", "json", status=None)
         return {row["name"]: row["role"] for row in json.loads(done.stdout or "[]")}, done.stderr
 
     whole = ["follower", "follower", "leader"]
-    wait_for("all roles by the socket", lambda: sorted(status(socket)[0].values()) == whole or None)
+    wait_for("all roles by the socket", lambda: sorted(status(asked.socket)[0].values()) == whole or None)
     wait_for(
         "all roles by the port", lambda: sorted(status(asked.client_address)[0].values()) == whole or None
     )
     other.kill()
     # A problem is said once, after the names of all nodes that report it.
     problem = re.compile(rf"\b{asked.name}(, \w+)*: {other.name} is not connected")
-    wait_for("the problem", lambda: problem.search(status(socket)[1]))
-    assert status(socket)[0][other.name] == "unreachable"
+    wait_for("the problem", lambda: problem.search(status(asked.socket)[1]))
+    assert status(asked.socket)[0][other.name] == "unreachable"

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.process.support.nodes import ROOT, Node, Program
+from tests.process.support.membership import restored
+from tests.process.support.nodes import ROOT
 from tests.process.support.stored_data import check_backup, check_directory
 from tests.process.support.stored_lines import NAME, check_written_on
 
@@ -20,13 +21,5 @@ def test_an_old_backup_has_its_content_also_after_merges(tmp_path: Path) -> None
 
 
 def test_old_series_of_home_assistant_and_telegraf_go_on_and_are_found_by_their_tags(tmp_path: Path) -> None:
-    backup = ARCHIVE.with_name("lines-364952f.backup")
-    done = Program().run("restore", str(backup), "--data", str(tmp_path / NAME), "--name", NAME)
-    assert done.returncode == 0, done.stderr
-    node = Node(NAME, tmp_path / NAME)
-    node.start()
-    try:
-        node.wait_serving()
+    with restored(ARCHIVE.with_name("lines-364952f.backup"), tmp_path / NAME, NAME) as node:
         check_written_on(node)
-    finally:
-        node.kill()

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from tests.process.support.nodes import Cluster
-from tests.process.test_backup import raftberry_rows, run_command
 
 
 def rows(cluster: Cluster, *arguments: str) -> list[tuple[object, object]]:
-    found = raftberry_rows("query", *arguments, "-e", cluster.endpoints[0], "-o", "json")
+    found = cluster.rows("query", *arguments)
     return [(row["time"], row["value"]) for row in found]
 
 
 def write(cluster: Cluster, sensor: str, values: dict[str, str]) -> None:
     for time, value in values.items():
-        run_command("write", sensor, "m", value, "--time", time, "-e", cluster.endpoints[0], status=0)
+        cluster.command("write", sensor, "m", value, "--time", time)
 
 
 def test_windows_follow_the_time_zone_and_the_calendar(shared_cluster: Cluster) -> None:
@@ -40,7 +39,7 @@ def test_windows_follow_the_time_zone_and_the_calendar(shared_cluster: Cluster) 
     ]
     midnight = ("--start", "2026-03-29", "--timezone", "Europe/Rome")
     assert [value for _, value in rows(shared_cluster, "zones", "m", *midnight)] == [2.0, 4.0]
-    wrong = run_command("query", "zones", "--timezone", "Europe/Roma", status=2)
+    wrong = shared_cluster.command("query", "zones", "--timezone", "Europe/Roma", status=2)
     assert "do you mean Europe/Rome?" in wrong.stderr
 
 
@@ -51,6 +50,5 @@ def test_an_empty_result_gives_its_reason(shared_cluster: Cluster) -> None:
         ("one", "rate", "there are readings in this span, but rate and increase need two"),
         ("nan", "mean", "the readings in this span are NaN"),
     ):
-        endpoint = shared_cluster.endpoints[0]
-        done = run_command("query", sensor, "m", "--aggregate", aggregation, "-e", endpoint, status=0)
+        done = shared_cluster.command("query", sensor, "m", "--aggregate", aggregation)
         assert reason in done.stderr

@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable
-
 import grpc
 
 from appliance import features
 from raftberry.v1 import cluster_pb2, key_value_pb2, key_value_pb2_grpc
-from tests.process.support.joining import wait_role
 from tests.process.support.nodes import Cluster, Node, Program, wait_for
 from tests.process.support.upgrading import change_program, upgrade_under_load
+from tests.process.support.writers import PAUSE_S
 
-NEXT = Program("next version", command=(sys.executable, "-m", "tests.process.support.next_version"))
+NEXT = Program.variant("next_version")
 
 
 def delete_key(node: Node) -> str:
     """Delete a key, which the next version introduces. Return the refusal, or an empty text."""
     stub = key_value_pb2_grpc.KeyValueServiceStub(node.channel)
     try:
-        stub.Delete(key_value_pb2.DeleteRequest(key="nothing"), timeout=10)
+        stub.Delete(key_value_pb2.DeleteRequest(key="nothing"), timeout=60)
     except grpc.RpcError as error:
         assert isinstance(error, grpc.Call)
         return error.details() or str(error.code())
@@ -36,7 +33,7 @@ def upgrade(cluster: Cluster) -> list[str]:
         else:
             wait_for("the level to rise", lambda: not delete_key(node))
 
-    return upgrade_under_load(cluster, NEXT, check)
+    return upgrade_under_load(cluster, NEXT, check, pause_s=PAUSE_S)
 
 
 def test_a_rolling_upgrade_loses_no_write_and_ends_with_the_new_feature_level(
@@ -44,18 +41,11 @@ def test_a_rolling_upgrade_loses_no_write_and_ends_with_the_new_feature_level(
 ) -> None:
     for line in upgrade(cluster):
         print(line)
-    status = cluster.nodes[0].status(timeout_s=10)
-    assert status is not None
-    assert status.version == "99.0.0"
+    assert cluster.nodes[0].wait_status().version == "99.0.0"
 
 
-def test_a_downgraded_node_keeps_its_data_and_waits_for_the_newer_version(
-    make_cluster: Callable[..., Cluster],
-) -> None:
-    cluster = make_cluster()
-    for node in cluster:
-        node.program = NEXT
-    cluster.start()
+def test_a_downgraded_node_keeps_its_data_and_waits_for_the_newer_version(start_cluster) -> None:
+    cluster = start_cluster(program=NEXT)
     wait_for("the level to rise", lambda: not delete_key(cluster.nodes[0]))
     node = cluster.followers()[0]
     node.request_checkpoint()
@@ -63,7 +53,7 @@ def test_a_downgraded_node_keeps_its_data_and_waits_for_the_newer_version(
     before = (node.data / "identity").read_bytes()
     node.program, node.rebuild_after = Program(), "1s"
     node.start()
-    told = wait_role(node, cluster_pb2.ROLE_QUARANTINED)
+    told = node.wait_role(cluster_pb2.ROLE_QUARANTINED)
     assert "install the version of the other nodes" in told.alarms[0]
     # The node's data is sound, and as a new member it could not read the others' data either.
     assert "to be rebuilt from its peers" not in node.log

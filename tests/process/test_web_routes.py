@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import httpx
 import pytest
 
 from tests.memory_node import memory_node
-from tests.process.support.nodes import Cluster, Node
+from tests.process.support.nodes import Node
 from tests.web.web_port import routes_of
 
 SPAN = "start=1700000000000&end=1700000100000"
@@ -78,13 +78,6 @@ ODD_HEADERS = list(
         [b"http://[", b"\xfc;q=\xfc", b"Basic \xfc", b"Bearer \xfc"],
     )
 )
-
-
-@pytest.fixture
-def node(make_cluster: Callable[..., Cluster]) -> Node:
-    cluster = make_cluster(size=1)
-    cluster.start()
-    return cluster.nodes[0]
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 from pathlib import Path
 
 import grpc
@@ -17,14 +16,13 @@ from appliance.storage.directory import discard
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, join_pb2, reading_pb2, reading_pb2_grpc
 from tests.host.fake_sys import BAD_CRC, PROBE, FakeSys, w1_slave
 from tests.process.support.client import readings_of
-from tests.process.support.nodes import Cluster, wait_for
-from tests.process.support.secured import HOST, SecuredCluster, SecuredNode, token_of
+from tests.process.support.nodes import HOST, Cluster, Node, wait_for
 
 SENSOR = f"wired/{PROBE}"
 PAST = [(1_750_000_000 * 10**9 + number * 30 * 10**9, 10 + number % 160 / 16) for number in range(20_000)]
 
 
-def write_past(node: SecuredNode, rows: list[tuple[int, float]], sensor: str = SENSOR) -> None:
+def write_past(node: Node, rows: list[tuple[int, float]], sensor: str = SENSOR) -> None:
     times, values = zip(*rows, strict=True)
     readings = reading_pb2.Readings(sensor=sensor, metric="temperature", time_unix_nano=times, value=values)
     reading_pb2_grpc.ReadingServiceStub(node.channel).Write(reading_pb2.WriteRequest(readings=[readings]))
@@ -40,59 +38,53 @@ def seen_by(channel: grpc.Channel, token: str) -> list[str]:
     return [sensor.sensor for one in statuses for sensor in one.wired_sensors]
 
 
-def test_wired_readings_go_with_their_node_into_a_cluster_through_a_crash(tmp_path: Path) -> None:
+def test_wired_readings_go_with_their_node_into_a_cluster_through_a_crash(
+    make_cluster, tmp_path: Path
+) -> None:
     fake = FakeSys(tmp_path / "sys")
     fake.probe(w1_slave(23.125))
     fake.probe(BAD_CRC, "28-0000000000aa")
-    with SecuredCluster(tmp_path, size=2) as cluster:
-        first, second = cluster.nodes
-        first.settings = {"RAFTBERRY_WIRED__SYS": str(FakeSys(tmp_path / "bare").root)}
-        second.settings = {"RAFTBERRY_WIRED__SYS": str(fake.root), "RAFTBERRY_WIRED__EVERY": "1s"}
-        for node in cluster.nodes:
-            node.start()
-        for node in cluster.nodes:
-            node.wait_serving()
-        assert "no wired sensor was found" in first.command("wired").stderr
-        wait_for("a reading", lambda: readings_of(second.channel, SENSOR, "temperature"))
-        write_past(second, PAST)
-        before = readings_of(second.channel, SENSOR, "temperature")
-        assert before[len(PAST)][1] == 23.125
+    first, second = cluster = make_cluster(size=2, secured=True)
+    first.settings = {"RAFTBERRY_WIRED__SYS": str(FakeSys(tmp_path / "bare").root)}
+    second.settings = {"RAFTBERRY_WIRED__SYS": str(fake.root), "RAFTBERRY_WIRED__EVERY": "1s"}
+    cluster.start()
+    assert "no wired sensor was found" in first.command("wired", status=None).stderr
+    wait_for("a reading", lambda: readings_of(second.channel, SENSOR, "temperature"))
+    write_past(second, PAST)
+    before = readings_of(second.channel, SENSOR, "temperature")
+    assert before[len(PAST)][1] == 23.125
 
-        assert (
-            second.command("alarm", "set", "warm", f"{SENSOR}/temperature", "--above", "30").returncode == 0
-        )
-        invite = first.invite()
-        status = first.status(timeout_s=10)
-        assert status is not None
-        assert (status.series_count, status.reading_count) == (0, 0)
-        first.kill()
-        began = second.command("join", first.client_address, invite, "--advertise", HOST, "--wait", "1ms")
-        assert "goes on by itself" in began.stderr
-        assert "this node's own alarms end with the join" in began.stderr
-        second.kill()
-        second.start()
-        first.start()
-        wait_for("n2 to be a voter", lambda: second.is_voter_of(2), timeout_s=90)
-        wait_for("the file to be stored", lambda: not carried.files_in(second.data), timeout_s=90)
-        assert readings_of(first.channel, SENSOR, "temperature")[: len(before)] == before
+    second.command("alarm", "set", "warm", f"{SENSOR}/temperature", "--above", "30")
+    invite = first.invite()
+    status = first.wait_status()
+    assert (status.series_count, status.reading_count) == (0, 0)
+    first.kill()
+    began = second.join(first, invite, "--wait", "1ms", status=None)
+    assert "goes on by itself" in began.stderr
+    assert "this node's own alarms end with the join" in began.stderr
+    second.kill()
+    second.start()
+    first.start()
+    second.wait_voters(2)
+    wait_for("the file to be stored", lambda: not carried.files_in(second.data), timeout_s=90)
+    assert readings_of(first.channel, SENSOR, "temperature")[: len(before)] == before
 
-        fake.probe(w1_slave(-3))
-        wait_for("a new reading", lambda: readings_of(first.channel, SENSOR, "temperature")[-1][1] == -3)
-        rows = wait_for("n2's answer", lambda: json.loads(first.command("wired", "-o", "json").stdout))
-        assert [(row["node"], row["sensor"], row["reading"], row["problem"][:12]) for row in rows] == [
-            ("n2", "wired/28-0000000000aa", "", "its checksum"),
-            ("n2", SENSOR, "-3 °C", ""),
-        ]
-        with second.remote() as channel:
-            assert seen_by(channel, token_of(first, "one", "--read", f"{SENSOR}/*")) == [SENSOR]
-            assert seen_by(channel, token_of(first, "writer", "--write", "*")) == []
+    fake.probe(w1_slave(-3))
+    wait_for("a new reading", lambda: readings_of(first.channel, SENSOR, "temperature")[-1][1] == -3)
+    rows = wait_for("n2's answer", lambda: first.rows("wired", status=None) or None)
+    assert [(row["node"], row["sensor"], row["reading"], row["problem"][:12]) for row in rows] == [
+        ("n2", "wired/28-0000000000aa", "", "its checksum"),
+        ("n2", SENSOR, "-3 °C", ""),
+    ]
+    with second.remote() as channel:
+        assert seen_by(channel, first.token("one", "--read", f"{SENSOR}/*")) == [SENSOR]
+        assert seen_by(channel, first.token("writer", "--write", "*")) == []
 
 
-def test_readings_that_no_checkpoint_holds_are_saved_and_survive_each_step_of_a_join(tmp_path: Path) -> None:
-    with SecuredCluster(tmp_path, size=1) as cluster:
-        (node,) = cluster.nodes
-        node.start()
-        node.wait_serving()
+def test_readings_that_no_checkpoint_holds_are_saved_and_survive_each_step_of_a_join(
+    secured_node: Node, tmp_path: Path
+) -> None:
+    with secured_node as node:
         write_past(node, PAST[:15_000])
         node.checkpoint()
         write_past(node, PAST[15_000:-1])

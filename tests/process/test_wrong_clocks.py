@@ -7,24 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from appliance.times.nanoseconds import SECOND_NS
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.host.fake_sys import PROBE, FakeSys, w1_slave
-from tests.process.support.client import readings_of
-from tests.process.support.nodes import Cluster, Node, wait_for
-from tests.process.test_alarm_troubles import WRONG_CLOCK
+from tests.process.support.alarm_steps import sense, set_clock
+from tests.process.support.client import readings_of, values_of
+from tests.process.support.nodes import Cluster, wait_for
 
 DAY_S = 86_400
-
-
-def set_clock(node: Node, words: str) -> None:
-    draft = Path(node.settings["OTHER_CLOCK"]).with_suffix(".draft")
-    draft.write_text(words)
-    draft.replace(node.settings["OTHER_CLOCK"])
-
-
-def write(node: Node, value: float) -> None:
-    readings = reading_pb2.Readings(sensor="freezer", metric="temperature", value=[value])
-    reading_pb2_grpc.ReadingServiceStub(node.channel).Write(reading_pb2.WriteRequest(readings=[readings]))
 
 
 def test_readings_keep_their_order_after_a_power_cut_and_one_synchronized_clock_dates_them(
@@ -37,27 +25,25 @@ def test_readings_keep_their_order_after_a_power_cut_and_one_synchronized_clock_
     first.settings |= {"RAFTBERRY_WIRED__SYS": str(fake.root), "RAFTBERRY_WIRED__EVERY": "1h"}
 
     def wired() -> list[float]:
-        return [value for _, value in readings_of(first.channel, f"wired/{PROBE}", "temperature")]
+        return values_of(first, f"wired/{PROBE}", "temperature")
 
     cluster.start()
     wait_for("the first sample", wired)
-    write(first, -19.5)
+    sense(first, -19.5, "freezer")
     cluster.kill_all()
     fake.probe(w1_slave(1.0))
     for node in cluster:
-        node.program = WRONG_CLOCK
-        node.settings["OTHER_CLOCK"] = str(tmp_path / f"{node.name}.clock")
         set_clock(node, str(-3 * DAY_S))
     cluster.start()
     for value, node in enumerate(cluster):
-        write(node, value)
+        sense(node, value, "freezer")
     wait_for("the sample of this start", lambda: len(wired()) == 2)
     assert wired() == [-19.5, 1.0]
-    assert [value for _, value in readings_of(first.channel, "freezer", "temperature")] == [-19.5, 0, 1, 2]
+    assert values_of(first, "freezer", "temperature") == [-19.5, 0, 1, 2]
 
     set_clock(last, f"{DAY_S} synchronized")
-    wait_for("the right time", lambda: "behind a synchronised one" in str(first.status()))
+    first.wait_problem("behind a synchronised one")
     before_ns = time.time_ns() + DAY_S * SECOND_NS
-    write(first, 3)
+    sense(first, 3, "freezer")
     assert readings_of(first.channel, "freezer", "temperature")[-1][0] > before_ns - 60 * SECOND_NS
-    assert not any(f"the clock of {last.name}" in str(node.status()) for node in cluster)
+    assert not any(f"the clock of {last.name}" in node.problems() for node in cluster)

@@ -27,8 +27,7 @@ from typing import Final
 import httpx
 
 from tests.process.support.client import readings_of
-from tests.process.support.nodes import ROOT, free_port, wait_for
-from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.nodes import ROOT, Cluster, Node, free_port, wait_for
 from tests.system.home_assistant_form import Owner, values_of
 from tests.system.shared_address import Expected, SharedAddress
 
@@ -285,7 +284,7 @@ PROGRAMS: Final[dict[str, Callable[[Trial], None]]] = {
 }  # fmt: skip
 
 
-def check(expected: Expected, node: SecuredNode) -> int:
+def check(expected: Expected, node: Node) -> int:
     """Check that every reading is stored once, and return their number. A retry may repeat one without a time."""
     count = 0
     for (sensor, metric), times in expected.items():
@@ -303,12 +302,12 @@ def check(expected: Expected, node: SecuredNode) -> int:
 def main(build: Path, names: list[str]) -> None:
     work = build / "work"
     shutil.rmtree(work, ignore_errors=True)
-    with SecuredCluster(work / "cluster") as cluster:
+    with Cluster(work / "cluster", secured=True) as cluster:
         for node in cluster.nodes:
             node.web_address = node.web_address.replace("127.0.0.1", "0.0.0.0")
         cluster.form()
-        token = token_of(cluster.nodes[0], "programs", "--write", "*")
-        reading_token = token_of(cluster.nodes[0], "readers", "--read", "*")
+        token = cluster.nodes[0].token("programs", "--write", "*")
+        reading_token = cluster.nodes[0].token("readers", "--read", "*")
         authority = cluster.nodes[0].command("token", "ca").stdout
         for name in names or PROGRAMS:
             folder = work / name
@@ -323,8 +322,7 @@ def main(build: Path, names: list[str]) -> None:
                     raise
             for node in cluster.nodes:
                 if not node.is_running:
-                    node.start()
-                    node.wait_serving()
+                    node.serve()
             count = check(address.expected(), cluster.nodes[1])
             print(
                 f"{name}: {len(address.accepted)} writes with {count} readings were answered 204: all are there"

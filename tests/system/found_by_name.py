@@ -11,12 +11,11 @@ from pathlib import Path
 from typing import Final
 
 from tests.process.support.client import readings_of
-from tests.process.support.nodes import ROOT, wait_for
-from tests.process.support.secured import SecuredNode, token_of
-from tests.process.support.shared_name_trial import NAME
+from tests.process.support.network import NAME
+from tests.process.support.nodes import ROOT, Node, wait_for
 from tests.system.home_network import form_cluster, start_network
 
-Nodes = dict[str, SecuredNode]
+Nodes = dict[str, Node]
 
 WRITER: Final = """
 import os, sys, time, requests
@@ -40,7 +39,7 @@ def example_of(page: str) -> str:
     return (ROOT / page).read_text("utf-8").split("```python\n")[1].partition("```")[0]
 
 
-def resolved_leader(nodes: Nodes) -> SecuredNode | None:
+def resolved_leader(nodes: Nodes) -> Node | None:
     """Return the node that avahi-resolve names, if it leads."""
     command = ["avahi-resolve", "-4", "--name", f"{NAME}.local"]
     found = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
@@ -80,11 +79,10 @@ def move_name(nodes: Nodes, python: Path) -> None:
         stored = [value for _, value in readings_of(successor.channel, "kitchen", name)]
         assert all(stored.count(number) == 1 for number, *_ in answered(name))
         print(f"requests to {name}: wrote on after {gap_s:.1f} s; all {len(answered(name))} are there once")
-    leader.start()
-    leader.wait_serving()
+    leader.serve()
 
 
-def read_with_pandas(node: SecuredNode, python: Path) -> None:
+def read_with_pandas(node: Node, python: Path) -> None:
     count = sum(len(readings_of(node.channel, "kitchen", name)) for name in (f"{NAME}.local", NAME))
     program = example_of("docs/readings.md") + "print(len(readings), readings.time.dtype)"
     printed = subprocess.check_output([python, "-c", program], text=True).strip()
@@ -92,10 +90,10 @@ def read_with_pandas(node: SecuredNode, python: Path) -> None:
     print(f"pandas: {count} rows, with times as times")
 
 
-def restart_device(nodes: list[SecuredNode], python: Path) -> None:
+def restart_device(nodes: list[Node], python: Path) -> None:
     """Run the client's three lines before an outage of all nodes, twice during it, and after it."""
     program = example_of("clients/python/README.md").replace("/var/lib/greenhouse/", "")
-    program = program.replace("rbt1_…", token_of(nodes[0], "greenhouse", "--write", "greenhouse/*"))
+    program = program.replace("rbt1_…", nodes[0].token("greenhouse", "--write", "greenhouse/*"))
 
     def measure(value: int) -> None:
         subprocess.run([python, "-I", "-c", program.replace("21.5", str(value))], check=True)
@@ -123,7 +121,7 @@ def main(build: Path) -> None:
     start_network(folder, build / "debian")
     nodes = form_cluster(folder)
     first = next(iter(nodes.values()))
-    os.environ["RAFTBERRY_TOKEN"] = token_of(first, "programs", "--write", "*", "--read", "*")
+    os.environ["RAFTBERRY_TOKEN"] = first.token("programs", "--write", "*", "--read", "*")
     Path("raftberry-ca.pem").write_text(first.command("token", "ca").stdout)
     move_name(nodes, build / "python/bin/python")
     read_with_pandas(first, build / "python/bin/python")

@@ -10,9 +10,8 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from tests.process.support.nodes import wait_for
-from tests.process.support.secured import SecuredNode
-from tests.process.support.shared_name_trial import NAME, SUBNET, make_network
+from tests.process.support.network import NAME, SUBNET, form, make_network, make_pi
+from tests.process.support.nodes import Node, wait_for
 from tests.system.cluster.network import run
 
 HOSTS: Final = {f"{SUBNET}.{number}": f"pi-{number}" for number in (1, 2, 3)}
@@ -51,25 +50,11 @@ def start_network(folder: Path, debian: Path) -> None:
     wait_for(f"avahi-daemon; log: {log.name}", Path("/run/avahi-daemon/socket").exists, timeout_s=30)
 
 
-def form_cluster(folder: Path) -> dict[str, SecuredNode]:
+def form_cluster(folder: Path) -> dict[str, Node]:
     """Start and join the nodes, and return them by their address."""
-    nodes = {}
-    for host, name in HOSTS.items():
-        nodes[host] = SecuredNode(
-            name,
-            folder / name,
-            client_address=f"{host}:7450",
-            peer_address=f"{host}:7441",
-            web_address=f"{host}:7442",
-            prefix=("nsenter", f"--net=/run/netns/{name}", "--"),
-        )
-        nodes[host].start()
-    for node in nodes.values():
-        node.wait_serving()
-    first, *others = nodes
-    invite = nodes[first].invite("--uses", "2", "--host", first)
-    for host in others:
-        done = nodes[host].join(nodes[first], invite, "--advertise", host)
-        assert done.returncode == 0, done.stderr
-    wait_for("three voters", lambda: all(node.is_voter_of(3) for node in nodes.values()))
+    nodes = {
+        host: make_pi(folder, number, host, client_address=f"{host}:7450")
+        for number, host in enumerate(HOSTS, start=1)
+    }
+    form(list(nodes.values()))
     return nodes

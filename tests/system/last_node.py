@@ -10,10 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.process.support.client import readings_of
-from tests.process.support.mqtt import Device, answer_to_connect, serving_node
+from tests.process.support.mqtt import ACCEPTED, Device, answer_to_connect, serving_node
 from tests.process.support.nodes import Cluster, Node, wait_for
-from tests.process.test_backup import raftberry
-from tests.process.test_broker import ACCEPTED, problems_of
 
 COMMAND_COUNT = 40
 """More than a client sends without an acknowledgement."""
@@ -50,13 +48,11 @@ def state_of(level: int) -> str:
 def test_lights_work_with_one_node_and_all_that_it_acknowledged_is_stored(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start()
-        state = raftberry(
-            "mqtt", "broker", "on", "--acknowledge-alone", "-e", cluster.leader().client_address, "-o", "json"
-        )
+        state = cluster.row("mqtt", "broker", "on", "--acknowledge-alone")
         assert state["acknowledge_alone"] is True
         last = serving_node(cluster)
         assert not list(tmp_path.rglob("spool"))
-        others = [node for node in cluster if node is not last]
+        others = cluster.others(last)
         for node in others:
             node.kill()
 
@@ -67,8 +63,8 @@ def test_lights_work_with_one_node_and_all_that_it_acknowledged_is_stored(tmp_pa
                 assert switch.receive() == ("zigbee2mqtt/lamp", state_of(level))
                 # Acknowledgements keep their order, so this one also covers the lamp's state.
                 switch.publish("switch/count", str(level))
-            print(problems_of(last))
-            assert "this node acknowledges messages alone" in problems_of(last)
+            print(last.problems())
+            assert "this node acknowledges messages alone" in last.problems()
             last.kill()
 
         last.start()

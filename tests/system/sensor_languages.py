@@ -16,8 +16,8 @@ from typing import Final
 
 import google.rpc
 
-from tests.process.support.nodes import ROOT, free_port
-from tests.process.support.secured import SecuredCluster, token_of
+from tests.process.support.client import values_of
+from tests.process.support.nodes import ROOT, Cluster, free_port
 from tests.process.support.sensor_programs import (
     READINGS,
     addressed,
@@ -25,7 +25,6 @@ from tests.process.support.sensor_programs import (
     prepare,
     program,
     run_while_killing,
-    stored,
 )
 
 
@@ -37,7 +36,7 @@ def shell(command: str, folder: Path, environment: dict[str, str]) -> str:
     return done.stdout
 
 
-def go(cluster: SecuredCluster, folder: Path) -> None:
+def go(cluster: Cluster, folder: Path) -> None:
     environment = prepare(cluster, folder, "go")
     environment["GOOGLEAPIS"] = str(Path(next(iter(google.rpc.__path__))).parents[1])
     environment["GOCACHE"] = str(folder.parents[1] / "go-cache")
@@ -51,10 +50,10 @@ def go(cluster: SecuredCluster, folder: Path) -> None:
     lines = run_while_killing(["./sensor"], folder, environment, victim)
     victim.start()
     print("\n".join(f"  {line}" for line in lines))
-    assert stored(cluster.nodes[1], "greenhouse", "light") == [float(n) for n in range(1, READINGS + 1)]
+    assert values_of(cluster.nodes[1], "greenhouse", "light") == [float(n) for n in range(1, READINGS + 1)]
 
 
-def node(cluster: SecuredCluster, folder: Path) -> None:
+def node(cluster: Cluster, folder: Path) -> None:
     environment = prepare(cluster, folder, "node")
     (folder / "proto").symlink_to(ROOT / "proto")
     page = (ROOT / "docs" / "sensors.md").read_text("utf-8")
@@ -64,22 +63,22 @@ def node(cluster: SecuredCluster, folder: Path) -> None:
         text.replace(cluster.nodes[0].client_address, cluster.nodes[1].client_address)
     )
     print(f"  {shell('node write.js', folder, environment).strip()}")
-    assert stored(cluster.nodes[1], "greenhouse", "humidity") == [61.5]
+    assert values_of(cluster.nodes[1], "greenhouse", "humidity") == [61.5]
 
 
-def micropython(cluster: SecuredCluster, folder: Path) -> None:
+def micropython(cluster: Cluster, folder: Path) -> None:
     """Run the MicroPython program. The first node that it knows does not exist."""
     root, host = folder.parents[1] / "micropython", cluster.nodes[1]
-    token = token_of(host, "board", "--write", "balcony/*")
+    token = host.token("board", "--write", "balcony/*")
     port = host.settings["RAFTBERRY_DEVICES__ADDRESS"]
     (root / "device.py").write_text(board_program(f"127.0.0.1:{free_port()}", port, token))
     for command in ("micropython -c 'import sys; print(sys.version)'", "micropython /device.py"):
         output = shell(f"chroot {root} {command}", folder, dict(os.environ))
         print("\n".join(f"  {line}" for line in output.splitlines()))
-    assert stored(host, "balcony", "temperature") == [21.75] * READINGS
+    assert values_of(host, "balcony", "temperature") == [21.75] * READINGS
 
 
-def plain_http(cluster: SecuredCluster, folder: Path) -> None:
+def plain_http(cluster: Cluster, folder: Path) -> None:
     """Check the answer of a client port to a device that speaks HTTP/1.1."""
     address = cluster.nodes[1].client_address
     for scheme in ("http", "https"):
@@ -91,14 +90,14 @@ def plain_http(cluster: SecuredCluster, folder: Path) -> None:
         assert done.returncode != 0
 
 
-PROGRAMS: Final[dict[str, Callable[[SecuredCluster, Path], None]]] = {
+PROGRAMS: Final[dict[str, Callable[[Cluster, Path], None]]] = {
     "node": node, "go": go, "plain_http": plain_http, "micropython": micropython,
 }  # fmt: skip
 
 
 def main(build: Path, names: list[str]) -> None:
     work = build / f"work-{os.getpid()}"
-    with SecuredCluster(work / "cluster") as cluster:
+    with Cluster(work / "cluster", secured=True) as cluster:
         cluster.nodes[1].settings["RAFTBERRY_DEVICES__ADDRESS"] = f"127.0.0.1:{free_port()}"
         cluster.form()
         for name in names or PROGRAMS:

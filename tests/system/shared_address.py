@@ -18,8 +18,7 @@ from typing import Final
 import httpx
 
 from appliance.names.from_tags import series_name
-from tests.process.support.nodes import free_port
-from tests.process.support.secured import SecuredCluster, SecuredNode
+from tests.process.support.nodes import Cluster, Node, free_port
 
 UNITS_NS: Final = {"": 1, "ns": 1, "n": 1, "us": 1000, "u": 1000, "ms": 10**6, "s": 10**9, "nanosecond": 1}
 LINE: Final = re.compile(
@@ -35,7 +34,7 @@ Expected = dict[tuple[str, str], dict[int | None, list[float]]]
 class SharedAddress:
     """A server that runs within its `with` block. `accepted` has URL and body of each write that was answered 204."""
 
-    def __init__(self, cluster: SecuredCluster, authority: Path) -> None:
+    def __init__(self, cluster: Cluster, authority: Path) -> None:
         self.nodes = list(cluster.nodes)
         self.accepted: list[tuple[httpx.URL, str]] = []
         self.port = free_port()
@@ -48,7 +47,7 @@ class SharedAddress:
         self._thread = threading.Thread(target=self._server.serve_forever, daemon=True)
 
     @property
-    def node(self) -> SecuredNode:
+    def node(self) -> Node:
         """The node to which the address leads now."""
         return self.nodes[0]
 

@@ -1,30 +1,37 @@
-"""Steps of the tests of alarms on real nodes: commands, readings and waits for messages."""
+"""Steps of the tests of alarms on real nodes: commands, readings, wrong clocks and waits for messages."""
 
 from __future__ import annotations
 
+import itertools
 import os
 import time
 from collections.abc import Iterable
 
 from raftberry.v1 import reading_pb2
-from tests.process.support.client import RotatingClient
-from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, wait_for
+from tests.process.support.client import send
+from tests.process.support.nodes import Endpoints, Node, Program, wait_for
 from tests.process.support.webhooks import Receiver
-from tests.process.test_backup import raftberry
 
 IS_COMPLETE = "RAFTBERRY_ALARMS_COMPLETE" in os.environ
 """Whether troubles last for minutes, as in practice, and not for seconds."""
 
 
-def alarm(cluster: Cluster, *words: str, status: int = 0) -> dict[str, object]:
-    """Run `raftberry alarm` against any node that answers."""
-    endpoints = [word for node in cluster if node.is_running for word in ("-e", node.client_address)]
-    return raftberry("alarm", *words, *endpoints, "-o", "jsonl", status=status)
+WRONG_CLOCK = Program.variant("other_clock")
 
 
-def set_target(cluster: Cluster, url: str) -> None:
-    socket = cluster.nodes[0].data / "raftberry.sock"
-    raftberry("alarm", "target", "set", "phone", url, "-e", f"unix:{socket}", "-o", "jsonl")
+def set_clock(node: Node, words: str) -> None:
+    """Give the node a wrong clock from its next start, or change the error of one that has it. See other_clock.py."""
+    file = node.data.with_suffix(".clock")
+    node.program, node.settings["OTHER_CLOCK"] = WRONG_CLOCK, str(file)
+    file.parent.mkdir(exist_ok=True)
+    # The node must never read a file that is half written.
+    file.with_suffix(".draft").write_text(words)
+    file.with_suffix(".draft").replace(file)
+
+
+def set_target(node: Node, url: str, *, status: int | None = 0) -> str:
+    """Set the target `phone`, and return what the command says."""
+    return node.command("alarm", "target", "set", "phone", url, "-e", node.socket, status=status).stderr
 
 
 def texts(receiver: Receiver, count: int) -> list[str]:
@@ -33,28 +40,17 @@ def texts(receiver: Receiver, count: int) -> list[str]:
     return [str(message["text"]) for message in receiver.messages]
 
 
-def is_settled(endpoint: str) -> bool:
-    return raftberry("alarm", "target", "list", "-e", endpoint, "-o", "jsonl")["waiting"] == 0
+def wait_settled(node: Node) -> None:
+    wait_for("no message to wait", lambda: node.row("alarm", "target", "list")["waiting"] == 0)
 
 
-class Sensors:
-    """Sensors that send a temperature without a time. The node that receives it sets the time."""
+def sense(target: Endpoints, value: float, *sensors: str) -> None:
+    """Send a temperature without a time. The node that receives it sets the time."""
+    send(target, *(reading_pb2.Readings(sensor=one, metric="temperature", value=[value]) for one in sensors))
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._client = RotatingClient(cluster.endpoints)
 
-    def close(self) -> None:
-        self._client.close()
-
-    def read(self, value: float, *names: str) -> None:
-        readings = [reading_pb2.Readings(sensor=name, metric="temperature", value=[value]) for name in names]
-        request = reading_pb2.WriteRequest(readings=readings)
-        self._client.write(request, end=time.monotonic() + READY_TIMEOUT_S)
-
-    def go_on(self, seconds: float, values: Iterable[float], *names: str) -> None:
-        """Send these values in turn, twice per second, beginning again after the last."""
-        listed, number, end = list(values), 0, time.monotonic() + seconds
-        while time.monotonic() < end:
-            self.read(listed[number % len(listed)], *names)
-            number += 1
-            time.sleep(0.5)
+def keep_sensing(target: Endpoints, seconds: float, values: Iterable[float], sensor: str) -> None:
+    """Send these values in turn, twice per second, beginning again after the last."""
+    for value in itertools.islice(itertools.cycle(values), int(2 * seconds)):
+        sense(target, value, sensor)
+        time.sleep(0.5)

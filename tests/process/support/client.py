@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import logging
 import time
+import uuid
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 from typing import Any, Final
 
 import grpc
 
 from appliance.model import NODE_HOST
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
-from tests.process.support.nodes import CHANNEL_OPTIONS
+from tests.process.support.nodes import CHANNEL_OPTIONS, READY_TIMEOUT_S, Endpoints, Node, plain_channel
 
 log = logging.getLogger(__name__)
 
@@ -39,10 +41,6 @@ REFUSALS: Final = {
 
 BySeries = dict[str, dict[str, str]]
 """Values by series and time. They are texts, so that NaN equals itself, and 1 differs from 1.0."""
-
-
-def plain_channel(endpoint: str) -> grpc.Channel:
-    return grpc.insecure_channel(endpoint, options=CHANNEL_OPTIONS)
 
 
 def secured_channel(endpoint: str, *, authority_pem: bytes, token: str) -> grpc.Channel:
@@ -114,6 +112,25 @@ class RotatingClient:
         return answer
 
 
+def send(target: Endpoints, *readings: reading_pb2.Readings) -> None:
+    """Write readings exactly once, also through an election."""
+    request = reading_pb2.WriteRequest(readings=readings, producer_id=uuid.uuid4().hex, sequence=1)
+    with closing(RotatingClient(target.endpoints)) as client:
+        client.write(request, end=time.monotonic() + READY_TIMEOUT_S)
+
+
+def write(
+    target: Endpoints, sensor: str, metric: str, values: Iterable[float], times: Iterable[int] = ()
+) -> None:
+    """Write numbers to one series. A single one needs no time."""
+    send(target, *write_request(sensor, metric, times, values).readings)
+
+
+def put(target: Endpoints, key: str, value: bytes = b"1") -> None:
+    with closing(RotatingClient(target.endpoints)) as client:
+        client.put(key_value_pb2.PutRequest(key=key, value=value), end=time.monotonic() + READY_TIMEOUT_S)
+
+
 def check_retryable(error: grpc.RpcError) -> None:
     """Raise the error again if a retry cannot help."""
     if error.code() in REFUSALS:
@@ -135,6 +152,32 @@ def readings_of(
         for readings in response.readings
         for reading in zip(readings.time_unix_nano, readings.value or readings.int_value, strict=True)
     ]
+
+
+def values_of(node: Node, sensor: str, metric: str) -> list[float]:
+    return [value for _, value in readings_of(node.channel, sensor, metric)]
+
+
+def texts_of(node: Node, sensor: str, metric: str) -> dict[int, str]:
+    """Read the texts of one series by their times."""
+    request = reading_pb2.QueryRequest(sensor=sensor, metric=metric, include_text=True)
+    return {
+        time_ns: text
+        for response in reading_pb2_grpc.ReadingServiceStub(node.channel).Query(request, timeout=60)
+        for readings in response.readings
+        if readings.text_value
+        for time_ns, text in zip(readings.time_unix_nano, readings.text_value, strict=True)
+    }
+
+
+def latest_of(node: Node, sensor: str) -> dict[str, object]:
+    """Read the last number or text of each series of the matching sensors."""
+    request = reading_pb2.QueryRequest(sensor=sensor, metric="*", include_text=True)
+    return {
+        f"{readings.sensor}/{readings.metric}": (readings.value or readings.text_value)[-1]
+        for response in reading_pb2_grpc.ReadingServiceStub(node.channel).Query(request, timeout=60)
+        for readings in response.readings
+    }
 
 
 def by_series(messages: Iterable[reading_pb2.Readings]) -> BySeries:
@@ -163,7 +206,7 @@ def key_of(channel: grpc.Channel, key: str, *, is_local: bool = False) -> key_va
             key=key,
             consistency=reading_pb2.CONSISTENCY_LOCAL if is_local else reading_pb2.CONSISTENCY_LINEARIZABLE,
         ),
-        timeout=10,
+        timeout=60,
     )
     return answer.key_value
 

@@ -1,6 +1,6 @@
 """Starts nodes and commands as forks of an interpreter that has imported them. Imports are most of a start's work.
 
-Invariant: a fork server has one child at a time. So the nodes of a cluster differ in their hash seeds, as real ones do.
+Invariant: no child outlives its fork server, and no fork server outlives the process that started it.
 """
 
 from __future__ import annotations
@@ -14,50 +14,32 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any, Final
-
-
-class ForkServer:
-    """A process that runs fork_server.py."""
-
-    def __init__(self, root: Path, environment: Mapping[str, str]) -> None:
-        self.control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        command = (sys.executable, "-u", "-m", "tests.process.support.fork_server")
-        with theirs:
-            self._process = subprocess.Popen(
-                command, cwd=root, env=environment, stdin=theirs.fileno(), stdout=subprocess.DEVNULL
-            )
-
-    def read_number(self) -> int:
-        answer = self.control.recv(32)
-        assert answer, "the fork server ended"
-        return int(answer)
-
-    def close(self) -> None:
-        self.control.close()
-        self._process.wait()
 
 
 class Fork:
     """The child of a fork server, with the methods of subprocess.Popen that tests use. Any thread."""
 
-    def __init__(self, server: ForkServer, idle: list[ForkServer]) -> None:
-        self._server = server
-        self._idle = idle
+    def __init__(self, answers: socket.socket) -> None:
+        self._answers = answers
         self._lock = threading.Lock()
         self._status: int | None = None
-        self.pid = server.read_number()
+        pid, pidfds, _, _ = socket.recv_fds(answers, 32, 1)
+        assert pid, "the fork server ended"
+        # Unlike the id, a pidfd cannot come to mean another process.
+        self.pid, self._pidfd = int(pid), pidfds[0]
 
     def poll(self, timeout_s: float = 0) -> int | None:
         with self._lock:
             if self._status is None:
                 poller = select.poll()
-                poller.register(self._server.control, select.POLLIN)
+                poller.register(self._answers, select.POLLIN)
                 if poller.poll(timeout_s * 1_000):
-                    self._status = self._server.read_number()
-                    self._idle.append(self._server)
+                    self._status = int(self._answers.recv(32))
+                    self._answers.close()
+                    os.close(self._pidfd)
             return self._status
 
     def wait(self, timeout: float) -> int:
@@ -68,7 +50,8 @@ class Fork:
 
     def send_signal(self, number: signal.Signals) -> None:
         if self._status is None:
-            os.kill(self.pid, number)
+            with suppress(ProcessLookupError):
+                signal.pidfd_send_signal(self._pidfd, number)
 
 
 class Forks:
@@ -76,29 +59,53 @@ class Forks:
 
     def __init__(self) -> None:
         self.is_open = False
-        self._idle: list[ForkServer] = []
+        self._controls: dict[tuple[str, int], socket.socket] = {}
+        self._closing = ExitStack()
+        self._lock = threading.Lock()
 
     @contextmanager
     def opened(self) -> Iterator[None]:
         self.is_open = True
-        try:
-            yield
-        finally:
-            self.is_open = False
-            while self._idle:
-                self._idle.pop().close()
+        with self._closing:
+            try:
+                yield
+            finally:
+                self.is_open = False
+                self._controls.clear()
 
     def start(
-        self, arguments: Sequence[str], root: Path, environment: Mapping[str, str], outputs: Sequence[IO[Any]]
+        self,
+        words: Sequence[str],
+        root: Path,
+        environment: Mapping[str, str],
+        outputs: Sequence[IO[Any]],
+        server: int,
     ) -> Fork:
-        """Start `raftberry ARGUMENTS`. outputs: the files for stdout and stderr."""
-        try:
-            server = self._idle.pop()
-        except IndexError:
-            server = ForkServer(root, environment)
-        request = json.dumps([arguments, environment]).encode()
-        socket.send_fds(server.control, [request], [file.fileno() for file in outputs])
-        return Fork(server, self._idle)
+        """Start `python -m WORDS`. outputs: the files for stdout and stderr.
+
+        Children with the same module and `server` have the same hash seed.
+        """
+        module, *arguments = words
+        with self._lock:
+            if (module, server) not in self._controls:
+                self._controls[module, server] = self._start_server(module, root)
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with theirs:
+            request = json.dumps([arguments, environment]).encode()
+            descriptors = [theirs.fileno(), *(file.fileno() for file in outputs)]
+            socket.send_fds(self._controls[module, server], [request], descriptors)
+        return Fork(ours)
+
+    def _start_server(self, module: str, root: Path) -> socket.socket:
+        control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        command = (sys.executable, "-u", "-m", "tests.process.support.fork_server", module)
+        environment = os.environ | {"PYTHONPATH": f"{root}:{root / 'generated'}"}
+        with theirs:
+            process = subprocess.Popen(
+                command, cwd=root, env=environment, stdin=theirs.fileno(), stdout=subprocess.DEVNULL
+            )
+        self._closing.callback(process.wait)
+        return self._closing.enter_context(control)
 
 
 FORKS: Final = Forks()

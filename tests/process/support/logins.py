@@ -8,15 +8,14 @@ import grpc
 import httpx
 
 from raftberry.v1 import login_pb2, login_pb2_grpc
-from tests.process.support.nodes import READY_TIMEOUT_S, Node, wait_for
+from tests.process.support.nodes import READY_TIMEOUT_S, Node, plain_channel, wait_for
 
 CALL = "/api/v1/call/"
 
 
 def new_link(node: Node, *, read_only: bool = False) -> str:
     """Return a link, as soon as the cluster has the feature level for it."""
-    options = [("grpc.default_authority", "localhost")]
-    with grpc.insecure_channel(f"unix:{node.data}/raftberry.sock", options=options) as channel:
+    with plain_channel(node.socket) as channel:
 
         def create() -> str | None:
             request = login_pb2.CreateLoginRequest(read_only=read_only)
@@ -37,8 +36,21 @@ def secret_of(link: str) -> str:
 def page_of(node: Node, **headers: str) -> httpx.Client:
     """Return a client that sends what the node's own page sends."""
     origin = f"http://{node.web_address}"
+    # The port is plain. To verify, each client would first load all authorities.
     return httpx.Client(
-        base_url=origin, headers={"origin": origin, **headers}, trust_env=False, timeout=READY_TIMEOUT_S
+        base_url=origin,
+        verify=False,
+        headers={"origin": origin, **headers},
+        trust_env=False,
+        timeout=READY_TIMEOUT_S,
+    )
+
+
+def fetch(node: Node, path: str, content: str | None = None, **headers: str) -> httpx.Response:
+    """Send one request as a program does: a GET, or a POST of the content."""
+    method, url = "GET" if content is None else "POST", f"http://{node.web_address}{path}"
+    return httpx.request(
+        method, url, content=content, headers=headers, verify=False, trust_env=False, timeout=READY_TIMEOUT_S
     )
 
 

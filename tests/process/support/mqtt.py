@@ -21,6 +21,9 @@ from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, wait_for
 CONNECT = b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01c"
 """The CONNECT of a client of MQTT 3.1.1 without a login."""
 
+ACCEPTED = b"\x20\x02\x00\x00"
+UNAVAILABLE = b"\x20\x02\x00\x03"
+
 
 class Refused(Exception):
     """The broker refused a connection. The text is paho's name for the reason."""
@@ -105,6 +108,12 @@ def serving_node(cluster: Cluster) -> Node:
         return cluster[state.node] if state.status.serving else None
 
     return wait_for("a node to serve the broker", find)
+
+
+def start_broker(cluster: Cluster, **settings: Any) -> Node:
+    """Switch the broker on, and return the node that serves it."""
+    set_broker(cluster.leader(), on=True, **settings)
+    return serving_node(cluster)
 
 
 def answer_to_connect(address: str) -> bytes | None:

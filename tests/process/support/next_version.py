@@ -5,8 +5,6 @@ It has another version number and one feature level more, which deleting keys re
 
 from __future__ import annotations
 
-import sys
-
 import appliance
 from appliance import features
 
@@ -15,7 +13,7 @@ features.LEVEL += 1  # type: ignore[misc]
 features.REQUIRED = {"delete": features.LEVEL}  # type: ignore[misc]
 
 # Imported after the change, because the state machine takes the level as a default when it is imported.
-from appliance.cli.main import run  # noqa: E402
+from appliance.__main__ import main  # noqa: E402
 
 if __name__ == "__main__":
-    sys.exit(run(sys.argv[1:]))
+    main()

@@ -1,4 +1,9 @@
-"""Real node processes on loopback: start, wait until ready, kill, stop, continue, restart.
+"""The one harness for real processes: a Program runs as a Command or as a Node, and nodes form a Cluster.
+
+    with Cluster(folder, size=3, secured=True) as cluster:
+        cluster.form()
+        cluster.leader().command("write", "hall", "temperature", "21.5")
+        cluster.leader().kill()
 
 Invariant: close() leaves no process behind, whatever the test did. The benchmarks use this module too.
 
@@ -7,6 +12,7 @@ The code is synchronous on purpose: a test reads from top to bottom, and its cli
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
@@ -14,21 +20,26 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import IO, Any, Final, TypeVar
+from typing import IO, Any, Final, Self, TypeVar
 
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from appliance.client.credentials import ClientCredentials
 from appliance.rpc.channels import connect_timeout
+from appliance.security.keyring import Keyring
 from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, maintenance_pb2, maintenance_pb2_grpc
 from tests.process.support.forks import FORKS, Fork
 
 ROOT: Final = Path(__file__).resolve().parents[3]
+
+HOST: Final = "127.0.0.1"
 
 READY_TIMEOUT_S: Final = 120.0
 """How long a node may take to serve. Starting Python and an election take two seconds, and many more on a busy CI
@@ -46,6 +57,12 @@ CHANNEL_OPTIONS: Final = (
     ("grpc.enable_http_proxy", 0),
 )
 
+STEADY: Final = {
+    "RAFTBERRY_CLUSTER__ELECTION_TIMEOUT_MIN": "8s",
+    "RAFTBERRY_CLUSTER__ELECTION_TIMEOUT_MAX": "10s",
+}
+"""Settings for a test in which a busy machine must not cause an election. The first election takes as long."""
+
 Value = TypeVar("Value")
 PORTS_PER_WORKER: Final = 1_500
 PORTS_PER_RESERVATION: Final = 50
@@ -53,6 +70,10 @@ PORTS_PER_RESERVATION: Final = 50
 _base_port = int(os.environ.get("RAFTBERRY_TEST_BASE_PORT", "17800"))
 _worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 _ports: dict[str, int] = {"next": _base_port + _worker * PORTS_PER_WORKER}
+
+
+def free_address() -> str:
+    return f"{HOST}:{free_port()}"
 
 
 def free_port() -> int:
@@ -69,7 +90,7 @@ def free_port() -> int:
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
-                probe.bind(("127.0.0.1", port))
+                probe.bind((HOST, port))
             except OSError:
                 continue
         return port
@@ -85,6 +106,12 @@ def _reservation(block: int) -> socket.socket | None:
         holder.close()
         return None
     return holder
+
+
+def plain_channel(endpoint: str) -> grpc.Channel:
+    # A socket's path is no valid authority.
+    local = [("grpc.default_authority", "localhost")] if endpoint.startswith("unix:") else []
+    return grpc.insecure_channel(endpoint, options=[*CHANNEL_OPTIONS, *local])
 
 
 def wait_for(what: str, probe: Callable[[], Value | None], *, timeout_s: float = READY_TIMEOUT_S) -> Value:
@@ -110,12 +137,22 @@ class Program:
     root: Path = ROOT
     command: tuple[str, ...] = (sys.executable, "-m", "appliance")
     may_fork: bool = True
-    """False for a test that measures memory: a fork maps its libraries only when it uses them."""
+    """False for a test that measures memory or imports: a fork maps its libraries only when it uses them."""
+
+    @classmethod
+    def variant(cls, module: str, *words: str) -> Program:
+        """Return this tree as a module of this package changes it. The module's `main` gets the words first."""
+        return cls(
+            " ".join((module, *words)), command=(sys.executable, "-m", f"{__package__}.{module}", *words)
+        )
 
     @property
     def environment(self) -> dict[str, str]:
-        """The environment of the process, without the RAFTBERRY_ variables of the shell that runs the tests."""
-        kept = {key: value for key, value in os.environ.items() if not key.startswith("RAFTBERRY_")}
+        """The environment of the process, without the settings of the shell that runs the tests."""
+        # Loading a bundle of authorities would also be a sixth of a fork's start.
+        kept = {
+            key: value for key, value in os.environ.items() if not key.startswith(("RAFTBERRY_", "SSL_CERT_"))
+        }
         return kept | {"PYTHONPATH": os.pathsep.join([str(self.root), str(self.root / "generated")])}
 
     def start(
@@ -124,10 +161,14 @@ class Program:
         environment: dict[str, str],
         outputs: tuple[IO[Any], IO[Any]],
         prefix: Sequence[str] = (),
+        server: int = 0,
     ) -> subprocess.Popen[bytes] | Fork:
-        """Start a node or a command. outputs: the files for stdout and stderr."""
-        if FORKS.is_open and self == Program(may_fork=True) and not prefix:
-            return FORKS.start(arguments, self.root, environment, outputs)
+        """Start a node or a command. outputs: the files for stdout and stderr. server: see Forks.start."""
+        if FORKS.is_open and self.may_fork and self.root == ROOT and not prefix:
+            if self.command[1:] == ("-m", "appliance"):
+                return FORKS.start(("appliance.__main__", *arguments), ROOT, environment, outputs, server)
+            if self.command[2].startswith(f"{__package__}."):
+                return FORKS.start((*self.command[2:], *arguments), ROOT, environment, outputs, 0)
         return subprocess.Popen(
             [*prefix, *self.command, *arguments],
             cwd=self.root,
@@ -137,37 +178,98 @@ class Program:
             stderr=outputs[1],
         )
 
-    def run(self, *arguments: str, timeout_s: float = READY_TIMEOUT_S) -> subprocess.CompletedProcess[str]:
-        """Run a command to its end."""
-        with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err:
-            process = self.start(arguments, self.environment, (out, err))
-            try:
-                status = process.wait(timeout_s)
-            finally:
-                process.send_signal(signal.SIGKILL)
-                process.wait(READY_TIMEOUT_S)
-            out.seek(0)
-            err.seek(0)
-            return subprocess.CompletedProcess(arguments, status, out.read(), err.read())
+
+THIS_TREE: Final = Program()
 
 
-@dataclass
-class Node:
+class Command:
+    """A command that runs beside the test, at most until the end of its `with` block."""
+
+    def __init__(self, *words: str, program: Program = THIS_TREE, settings: Mapping[str, str] = {}) -> None:
+        self._words = words
+        self._outputs = (tempfile.TemporaryFile("ab+"), tempfile.TemporaryFile("ab+"))  # noqa: SIM115
+        self.process = program.start(words, {**program.environment, **settings}, self._outputs)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.process.send_signal(signal.SIGKILL)
+        self.process.wait(READY_TIMEOUT_S)
+        for file in self._outputs:
+            file.close()
+
+    @property
+    def stderr(self) -> str:
+        """What the command has said so far."""
+        return self._read(self._outputs[1])
+
+    def wait(self, *, status: int | None = 0) -> subprocess.CompletedProcess[str]:
+        """Wait for the end, and check the exit status. None: any."""
+        ended = self.process.wait(3 * READY_TIMEOUT_S)
+        done = subprocess.CompletedProcess(self._words, ended, self._read(self._outputs[0]), self.stderr)
+        assert status in (None, ended), done
+        assert "Traceback" not in done.stderr, done
+        return done
+
+    @staticmethod
+    def _read(file: IO[bytes]) -> str:
+        return os.pread(file.fileno(), os.fstat(file.fileno()).st_size, 0).decode()
+
+
+def raftberry(
+    *words: str, status: int | None = 0, program: Program = THIS_TREE
+) -> subprocess.CompletedProcess[str]:
+    """Run a command to its end, and check its exit status. None: any."""
+    with Command(*words, program=program) as command:
+        return command.wait(status=status)
+
+
+class Endpoints(ABC):
+    """A node or a cluster, as commands and clients reach it."""
+
+    @property
+    @abstractmethod
+    def endpoints(self) -> list[str]: ...
+
+    def command(self, *words: str, status: int | None = 0) -> subprocess.CompletedProcess[str]:
+        """Run a command with these endpoints, unless it names its own, and check its exit status. None: any."""
+        if "-e" not in words:
+            words += tuple(word for endpoint in self.endpoints for word in ("-e", endpoint))
+        # The default of 10 s is too short for a busy machine.
+        if status == 0 and "--timeout" not in words:
+            words += ("--timeout", f"{READY_TIMEOUT_S:.0f}s")
+        return raftberry(*words, status=status)
+
+    def rows(self, *words: str, status: int | None = 0) -> list[Any]:
+        """Run a command and return the rows of its result."""
+        return [*map(json.loads, self.command(*words, "-o", "jsonl", status=status).stdout.splitlines())]
+
+    def row(self, *words: str) -> Any:
+        """Run a command and return the only row of its result."""
+        (row,) = self.rows(*words)
+        return row
+
+
+@dataclass(eq=False)
+class Node(Endpoints):
     """One node: its addresses, its directory and, while it runs, its process."""
 
     name: str
     data: Path
     initial_members: str = ""
-    client_address: str = field(default_factory=lambda: f"127.0.0.1:{free_port()}")
-    peer_address: str = field(default_factory=lambda: f"127.0.0.1:{free_port()}")
-    web_address: str = field(default_factory=lambda: f"127.0.0.1:{free_port()}")
-    broker_address: str = field(default_factory=lambda: f"127.0.0.1:{free_port()}")
-    broker_tls_address: str = field(default_factory=lambda: f"127.0.0.1:{free_port()}")
+    client_address: str = field(default_factory=free_address)
+    peer_address: str = field(default_factory=free_address)
+    web_address: str = field(default_factory=free_address)
+    broker_address: str = field(default_factory=free_address)
+    broker_tls_address: str = field(default_factory=free_address)
     prefix: tuple[str, ...] = ()
     """Words before the command line, such as `nsenter` and its options for a node in its own network namespace."""
 
-    program: Program = field(default_factory=Program)
-    flags: tuple[str, ...] = ("--insecure",)
+    program: Program = THIS_TREE
+    secured: bool = False
+    """Whether the node runs without --insecure. Tests then reach it through its local socket."""
+
     rebuild_after: str = "0s"
     """The setting cluster.rebuild_after. With 0s, a quarantined node waits and does not rebuild itself."""
 
@@ -176,6 +278,24 @@ class Node:
 
     process: subprocess.Popen[bytes] | Fork | None = None
     _channel: grpc.Channel | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    @property
+    def socket(self) -> str:
+        return f"unix:{self.data}/raftberry.sock"
+
+    @property
+    def endpoints(self) -> list[str]:
+        return [self.socket if self.secured else self.client_address]
+
+    @property
+    def keyring(self) -> Keyring:
+        return Keyring(self.data)
 
     @property
     def log_path(self) -> Path:
@@ -197,8 +317,15 @@ class Node:
     @property
     def channel(self) -> grpc.Channel:
         if self._channel is None:
-            self._channel = grpc.insecure_channel(self.client_address, options=CHANNEL_OPTIONS)
+            self._channel = plain_channel(self.endpoints[0])
         return self._channel
+
+    def remote(self, *, send_bytes_max: int = 64 << 20) -> grpc.Channel:
+        """Open a channel as another machine would: with TLS, checked against the cluster's CA."""
+        authority = self.keyring.authority
+        assert authority is not None
+        options = dict(CHANNEL_OPTIONS) | {"grpc.max_send_message_length": send_bytes_max}
+        return ClientCredentials(authority_pem=authority.pem).channel(self.client_address, [*options.items()])
 
     def start(self, *, failpoint: str = "", arguments: Sequence[str] = ()) -> None:
         """Start the process and return at once. A failpoint reads like `journal.before_commit:kill:0.01`."""
@@ -215,7 +342,7 @@ class Node:
             environment["RAFTBERRY_FAILPOINT"] = failpoint
         command = [
             "serve",
-            *("--name", self.name, "--data", str(self.data), *self.flags),
+            *("--name", self.name, "--data", str(self.data), *(() if self.secured else ("--insecure",))),
             *("--client-address", self.client_address, "--peer-address", self.peer_address),
             *("--web-address", self.web_address),
             *(("--initial-members", self.initial_members) if self.initial_members else ()),
@@ -225,7 +352,14 @@ class Node:
         with self.log_path.open("ab") as log:
             log.write(f"--- start {time.time():.3f} {self.program.name} {failpoint}\n".encode())
             log.flush()
-            self.process = self.program.start(command, environment, (log, log), self.prefix)
+            # Real nodes differ in their hash seeds, so the second node of a cluster has its own fork server.
+            server = int(self.name.endswith("2"))
+            self.process = self.program.start(command, environment, (log, log), self.prefix, server)
+
+    def serve(self) -> None:
+        """Start the process and wait until it serves."""
+        self.start()
+        self.wait_serving()
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the process."""
@@ -275,6 +409,55 @@ class Node:
             return None
         return answer
 
+    def wait_status(
+        self,
+        what: str = "answer",
+        holds: Callable[[cluster_pb2.GetStatusResponse], object] = lambda _: True,
+        *,
+        timeout_s: float = READY_TIMEOUT_S,
+    ) -> cluster_pb2.GetStatusResponse:
+        """Wait for a status of which something holds, and return it."""
+
+        def probe() -> cluster_pb2.GetStatusResponse | None:
+            assert self.is_running, f"{self.name} ended:\n{self.log[-4000:]}"
+            status = self.status(timeout_s=10)
+            return status if status is not None and holds(status) else None
+
+        return wait_for(f"{self.name} to {what}; log: {self.log_path}", probe, timeout_s=timeout_s)
+
+    def wait_role(self, role: cluster_pb2.Role) -> cluster_pb2.GetStatusResponse:
+        return self.wait_status(f"be {cluster_pb2.Role.Name(role)}", lambda status: status.role == role)
+
+    def wait_problem(self, text: str) -> cluster_pb2.GetStatusResponse:
+        return self.wait_status(f"say {text!r}", lambda status: text in "\n".join(status.alarms))
+
+    def problems(self) -> str:
+        return "\n".join(self.wait_status().alarms)
+
+    def wait_voters(self, count: int) -> cluster_pb2.GetStatusResponse:
+        """Wait until the node has a majority in a cluster of so many voters."""
+        return self.wait_status(
+            f"be one of {count} voters",
+            lambda status: status.has_quorum and sum(peer.voter for peer in status.peers) == count,
+        )
+
+    def invite(self, *options: str, host: str = HOST) -> str:
+        """Create an invite and return its token."""
+        *words, invite = self.command("invite", "--host", host, *options).stdout.split()[:5]
+        assert words == ["sudo", "raftberry", "join", f"{host}:{self.client_address.rpartition(':')[2]}"]
+        return invite
+
+    def join(
+        self, member: Node, invite: str, *options: str, status: int | None = 0
+    ) -> subprocess.CompletedProcess[str]:
+        """Join the cluster of a member on loopback. The options override the defaults."""
+        defaults = ("--advertise", HOST, "--wait", "90s", "--timeout", "60s")
+        return self.command("join", member.client_address, invite, *defaults, *options, status=status)
+
+    def token(self, name: str, *rights: str) -> str:
+        """Create a token and return its text."""
+        return str(self.row("token", "create", name, *rights)["token"])
+
     def verify(self) -> maintenance_pb2.VerifyResponse:
         """Return the hash of this node's state."""
         stub = maintenance_pb2_grpc.MaintenanceServiceStub(self.channel)
@@ -313,16 +496,35 @@ class Node:
             self._channel = None
 
 
-class Cluster:
-    """Founders of one cluster, each a Node with its directory under one folder."""
+class Cluster(Endpoints):
+    """Nodes n1, n2, ..., each with its directory under one folder.
 
-    def __init__(self, folder: Path, *, size: int = 3) -> None:
-        self.nodes = [Node(name=f"n{number}", data=folder / f"n{number}") for number in range(1, size + 1)]
-        members = ",".join(f"{node.name}={node.peer_address}" for node in self.nodes)
+    Without `secured`, they found one cluster together. With it, each starts alone, as an installed node does, and
+    `form` joins them. Each node gets the program, and a copy of the settings.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        size: int = 3,
+        secured: bool = False,
+        program: Program = THIS_TREE,
+        settings: Mapping[str, str] = {},
+    ) -> None:
+        self.nodes = [
+            Node(f"n{number}", folder / f"n{number}", program=program, secured=secured, settings={**settings})
+            for number in range(1, size + 1)
+        ]
+        self.invite = ""
+        """The invite that `form` has used up."""
+
         for node in self.nodes:
-            node.initial_members = members
+            node.initial_members = (
+                "" if secured else ",".join(f"{one.name}={one.peer_address}" for one in self)
+            )
 
-    def __enter__(self) -> Cluster:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -336,7 +538,7 @@ class Cluster:
 
     @property
     def endpoints(self) -> list[str]:
-        return [node.client_address for node in self.nodes]
+        return [node.endpoints[0] for node in self.nodes]
 
     def start(self) -> None:
         """Start all nodes that are not running and wait until all serve."""
@@ -346,13 +548,25 @@ class Cluster:
         for node in self.nodes:
             node.wait_serving()
 
-    def close(self) -> None:
-        """Kill every process, those that SIGSTOP holds included."""
+    def form(self) -> None:
+        """Start all nodes of a secured cluster, then join all others to the first."""
+        self.start()
+        first, *others = self.nodes
+        self.invite = first.invite("--uses", str(len(others) or 1))
+        for node in others:
+            node.join(first, self.invite)
+        self.wait_voters()
+
+    def wait_voters(self) -> None:
+        """Wait until every node knows that all vote."""
         for node in self.nodes:
-            node.kill()
+            node.wait_voters(len(self.nodes))
+
+    def close(self) -> None:
+        self.kill_all()
 
     def kill_all(self) -> None:
-        """Kill all nodes at once with SIGKILL."""
+        """Kill all nodes at once with SIGKILL, also those that SIGSTOP holds."""
         for node in self.nodes:
             if node.is_running:
                 node.signal(signal.SIGKILL)
@@ -374,26 +588,20 @@ class Cluster:
 
     def followers(self) -> list[Node]:
         """Return all nodes except the leader."""
-        leader = self.leader()
-        return [node for node in self.nodes if node is not leader]
+        return self.others(self.leader())
+
+    def others(self, *nodes: Node) -> list[Node]:
+        return [node for node in self.nodes if node not in nodes]
 
     def wait_following(self, node: Node, *, timeout_s: float = READY_TIMEOUT_S) -> None:
         """Wait until the node follows the present leader and has applied what the leader had committed at this call."""
-        leader = self.leader(timeout_s=timeout_s)
-        at_leader = leader.status()
-        goal = at_leader.commit_index if at_leader else 0
-
-        def is_following() -> bool:
-            assert node.is_running, f"{node.name} ended:\n{node.log[-4000:]}"
-            status = node.status()
-            return bool(
-                status
-                and status.role in (cluster_pb2.ROLE_FOLLOWER, cluster_pb2.ROLE_LEADER)
-                and status.leader
-                and status.applied_index >= goal
-            )
-
-        wait_for(f"{node.name} to follow", is_following, timeout_s=timeout_s)
+        goal = self.leader().wait_status().commit_index
+        roles = (cluster_pb2.ROLE_FOLLOWER, cluster_pb2.ROLE_LEADER)
+        node.wait_status(
+            "follow",
+            lambda status: status.role in roles and status.leader and status.applied_index >= goal,
+            timeout_s=timeout_s,
+        )
 
     def wait_equal_state(self, *, timeout_s: float = READY_TIMEOUT_S) -> bytes:
         """Wait until all nodes have applied the same index, assert that their states are equal and return the hash."""

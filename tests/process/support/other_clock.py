@@ -7,14 +7,11 @@ keeps the clock. The file may change at any time; while it is missing, the clock
 from __future__ import annotations
 
 import os
-import sys
 import time
 from pathlib import Path
 
 from appliance.host import kernel
 from appliance.times.clock import SystemClock
-
-FILE = Path(os.environ["OTHER_CLOCK"])
 
 
 def wrong_ns(_: SystemClock) -> int:
@@ -23,14 +20,15 @@ def wrong_ns(_: SystemClock) -> int:
 
 
 def _words() -> list[str]:
-    return FILE.read_text().split() if FILE.exists() else ["0"]
+    file = Path(os.environ["OTHER_CLOCK"])
+    return file.read_text().split() if file.exists() else ["0"]
 
 
 SystemClock.wall_ns = wrong_ns  # type: ignore[method-assign]
 kernel.is_clock_synchronized = lambda: "synchronized" in _words()
 
 # Imported after the change, so that modules that keep a reference to the function get this one.
-from appliance.cli.main import run  # noqa: E402
+from appliance.__main__ import main  # noqa: E402
 
 if __name__ == "__main__":
-    sys.exit(run(sys.argv[1:]))
+    main()

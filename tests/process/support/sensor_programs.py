@@ -12,9 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.support.nodes import ROOT
-from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.nodes import ROOT, Cluster, Node
 
 PROGRAMS: Final = ROOT / "docs" / "programs"
 READINGS: Final = 5
@@ -26,7 +24,7 @@ def program(name: str) -> str:
     return (PROGRAMS / name).read_text("utf-8")
 
 
-def addressed(text: str, cluster: SecuredCluster) -> str:
+def addressed(text: str, cluster: Cluster) -> str:
     """Replace pi-1.local:7440, pi-2.local:7440 and so on by the addresses of the cluster's nodes."""
     for number, node in enumerate(cluster.nodes, start=1):
         text = text.replace(f"pi-{number}.local:7440", node.client_address)
@@ -42,13 +40,11 @@ def board_program(first: str, second: str, token: str) -> str:
     return text
 
 
-def prepare(cluster: SecuredCluster, folder: Path, name: str) -> dict[str, str]:
+def prepare(cluster: Cluster, folder: Path, name: str) -> dict[str, str]:
     """Write raftberry-ca.pem to the folder and return an environment with a token that may write to greenhouse."""
     node = cluster.nodes[-1]
-    authority = node.command("token", "ca")
-    assert authority.returncode == 0, authority.stderr
-    (folder / "raftberry-ca.pem").write_text(authority.stdout)
-    token = token_of(node, name, "--write", "greenhouse/*")
+    (folder / "raftberry-ca.pem").write_text(node.command("token", "ca").stdout)
+    token = node.token(name, "--write", "greenhouse/*")
     return {
         **os.environ,
         "RAFTBERRY_TOKEN": token,
@@ -58,7 +54,7 @@ def prepare(cluster: SecuredCluster, folder: Path, name: str) -> dict[str, str]:
 
 
 def run_while_killing(
-    command: Sequence[str], folder: Path, environment: Mapping[str, str], victim: SecuredNode
+    command: Sequence[str], folder: Path, environment: Mapping[str, str], victim: Node
 ) -> list[str]:
     """Run the command and return its lines of output. Kill the victim after the second line."""
     lines: list[str] = []
@@ -72,11 +68,3 @@ def run_while_killing(
                 victim.kill()
     assert process.returncode == 0, lines
     return lines
-
-
-def stored(node: SecuredNode, sensor: str, metric: str) -> list[float]:
-    """Read every value of a series in order, with a linearizable read."""
-    query = reading_pb2_grpc.ReadingServiceStub(node.channel).Query
-    request = reading_pb2.QueryRequest(sensor=sensor, metric=metric)
-    answers = query(request, timeout=60)
-    return [value for answer in answers for readings in answer.readings for value in readings.value]

@@ -25,8 +25,7 @@ from appliance.tsdb.format.segments import read_segments
 from appliance.tsdb.options import SegmentSizes
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.support.client import BySeries, all_readings, by_series, write_request
-from tests.process.support.nodes import Node, Program
-from tests.process.support.secured import SecuredNode
+from tests.process.support.nodes import Node, Program, raftberry
 from tests.process.support.stored_content import describe, numbered_list, write_blocks, write_content
 from tests.process.support.upgrading import program_in
 from tests.process.support.writers import FIRST_TIME
@@ -53,10 +52,8 @@ TABLES: Final = {
 
 def make(program: Program, folder: Path, archive: Path) -> None:
     """Write to a node and kill it. Pack its directory, a backup and its answers, but not its private keys."""
-    node = SecuredNode(NAME, folder / NAME, program=program)
-    node.start()
-    try:
-        node.wait_serving()
+    with Node(NAME, folder / NAME, program=program, secured=True) as node:
+        node.serve()
         node.invite()
         write_blocks(node)
         write_content(node, PARTS[0])
@@ -75,15 +72,11 @@ def make(program: Program, folder: Path, archive: Path) -> None:
                 (path,) = node.data.glob(pattern)
                 packed.add(path, f"{NAME}/{path.name}")
             # A backup causes a checkpoint, so it comes second.
-            node.start()
-            node.wait_serving()
-            done = program.run("backup", str(folder / "backup"), "--endpoint", node.socket)
-            assert done.returncode == 0, done.stderr
+            node.serve()
+            raftberry("backup", str(folder / "backup"), "--endpoint", node.socket, program=program)
             (folder / "answers.json").write_text(json.dumps(answers))
             for name in ("backup", "answers.json"):
                 packed.add(folder / name, name)
-    finally:
-        node.kill()
 
 
 def check_directory(archive: Path, folder: Path) -> str:
@@ -113,10 +106,7 @@ def check_directory(archive: Path, folder: Path) -> str:
 def check_backup(archive: Path, folder: Path) -> str:
     """Restore the backup of an archive and check it. Return a readable line."""
     answers = _unpack(archive, folder)
-    done = Program().run(
-        "restore", str(folder / "backup"), "--data", str(folder / "restored"), "--name", NAME
-    )
-    assert done.returncode == 0, done.stderr
+    raftberry("restore", str(folder / "backup"), "--data", str(folder / "restored"), "--name", NAME)
     return f"backup: {_check_node(folder / 'restored', answers)}"
 
 
@@ -131,11 +121,9 @@ def _open(data: Path) -> DataDirectory:
 
 def _check_node(data: Path, answers: Any) -> str:
     """Compare a node's answers with the kept ones: at once, and after checkpoints, merges and a restart."""
-    node = Node(NAME, data)
     expected = answers["readings"]
-    node.start()
-    try:
-        node.wait_serving()
+    with Node(NAME, data) as node:
+        node.serve()
         assert describe(node.channel) == answers["lists"]
         assert all_readings(node.channel, "*", "*") == expected
         found = f"{sum(map(len, expected.values()))} readings of {len(expected)} series"
@@ -147,14 +135,11 @@ def _check_node(data: Path, answers: Any) -> str:
         with _open(data) as directory, directory.store.snapshot() as reader:
             assert StateMachine.restore(reader, StateOptions()).feature_level == features.LEVEL
             assert any(segment.level for segment in read_segments(reader)), "nothing was merged"
-        node.start()
-        node.wait_serving()
+        node.serve()
         for part in PARTS:
             assert reading_pb2_grpc.ReadingServiceStub(node.channel).Write(numbered_list(part)).duplicate
         assert describe(node.channel) == lists
         assert all_readings(node.channel, "*", "*") == expected
-    finally:
-        node.kill()
     return f"{found} and all lists are equal, also after merges at feature level {features.LEVEL}"
 
 

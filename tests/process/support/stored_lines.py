@@ -11,11 +11,13 @@ import sys
 import tempfile
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlencode
 
 import httpx
 
 from tests.process.support.client import all_readings
-from tests.process.support.nodes import Node, Program, wait_for
+from tests.process.support.logins import fetch
+from tests.process.support.nodes import Node, Program, raftberry
 from tests.process.support.upgrading import program_in
 
 NAME: Final = "n1"
@@ -33,17 +35,13 @@ def write_round(node: Node, number: int) -> None:
         f"procstat,host=pi,command={LONG_TAG},user=root cpu.usage={number}.5",
     ]
     body = "".join(f"{line} {FIRST_SECOND + 60 * number}\n" for line in lines)
-    answer = httpx.post(
-        f"http://{node.web_address}/write?precision=s", content=body, trust_env=False, timeout=30
-    )
+    answer = fetch(node, "/write?precision=s", body)
     assert answer.status_code == httpx.codes.NO_CONTENT, answer.text
 
 
 def ask(node: Node, statement: str) -> list[tuple[dict[str, str], list[Any]]]:
     """Return the tags of each table of an answer, and its last column."""
-    answer = httpx.get(
-        f"http://{node.web_address}/query", params={"q": statement}, trust_env=False, timeout=30
-    )
+    answer = fetch(node, f"/query?{urlencode({'q': statement})}")
     (result,) = answer.json()["results"]
     assert "error" not in result, result
     return [
@@ -55,7 +53,7 @@ def check_written_on(node: Node) -> str:
     """Write a third round to a running node that has two old ones, and check it. Return a readable line."""
     before = all_readings(node.channel, "*", "*")
     assert sorted(map(len, before.values())) == [2] * 5
-    wait_for("text to be stored", lambda: (status := node.status()) and status.stores_text)
+    node.wait_status("store text", lambda status: status.stores_text)
     write_round(node, 2)
     for _ in range(2):
         after = all_readings(node.channel, "*", "*")
@@ -71,31 +69,26 @@ def check_written_on(node: Node) -> str:
         statement = f"SELECT \"cpu.usage\" FROM procstat WHERE command = '{LONG_TAG}' AND \"user\" = 'root'"
         assert ask(node, statement) == [({}, [0.5, 1.5, 2.5])]
         node.kill()
-        node.start()
-        node.wait_serving()
+        node.serve()
     return f"lines: {len(before)} series go on under their names, and their tags find their first readings"
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory(prefix="raftberry-lines-") as folder:
-        old = program_in(Path(sys.argv[1]).resolve())
-        node = Node(NAME, Path(folder) / NAME, program=old)
-        node.start()
-        try:
-            node.wait_serving()
-            write_round(node, 0)
-            node.checkpoint()
-            write_round(node, 1)
-            for backup in sys.argv[2:]:
-                done = old.run("backup", str(Path(backup).resolve()), "--endpoint", node.client_address)
-                assert done.returncode == 0, done.stderr
-            node.kill()
-            node.program = Program()
-            node.start()
-            node.wait_serving()
-            print(check_written_on(node))
-        finally:
-            node.kill()
+    old = program_in(Path(sys.argv[1]).resolve())
+    with (
+        tempfile.TemporaryDirectory(prefix="raftberry-lines-") as folder,
+        Node(NAME, Path(folder) / NAME, program=old) as node,
+    ):
+        node.serve()
+        write_round(node, 0)
+        node.checkpoint()
+        write_round(node, 1)
+        for backup in sys.argv[2:]:
+            raftberry("backup", str(Path(backup).resolve()), "--endpoint", node.client_address, program=old)
+        node.kill()
+        node.program = Program()
+        node.serve()
+        print(check_written_on(node))
 
 
 if __name__ == "__main__":

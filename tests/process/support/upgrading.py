@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import sys
 import tempfile
-import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -22,8 +21,6 @@ from appliance import features
 from appliance.state import StateMachine, StateOptions
 from appliance.storage.lmdb_store import LmdbStore
 from raftberry.v1 import (
-    cluster_pb2,
-    cluster_pb2_grpc,
     maintenance_pb2,
     maintenance_pb2_grpc,
     policy_pb2,
@@ -31,6 +28,7 @@ from raftberry.v1 import (
 )
 from tests.process.support.bulk_writers import BacklogWriter, ColumnWriter, ListWriter
 from tests.process.support.client import check_retryable, readings_of
+from tests.process.support.membership import lead
 from tests.process.support.nodes import ROOT, Cluster, Node, Program, wait_for
 from tests.process.support.writers import Writer, check_all, start_writers, wait_more
 
@@ -52,34 +50,22 @@ def change_program(cluster: Cluster, node: Node, program: Program) -> None:
     cluster.wait_following(node)
 
 
-def lead(cluster: Cluster, node: Node) -> None:
-    """Make this node the leader. While it lags, the transfer is refused and requested again."""
-
-    def leads() -> bool:
-        leader = cluster.leader()
-        if leader is node:
-            return True
-        stub = cluster_pb2_grpc.ClusterServiceStub(leader.channel)
-        request = cluster_pb2.TransferLeadershipRequest(target=node.name)
-        stub.TransferLeadership(request, timeout=CALL_TIMEOUT_S)
-        return False
-
-    wait_for(f"{node.name} to lead", leads)
-
-
 def upgrade_under_load(
-    cluster: Cluster, program: Program, after_each: Callable[[Node], None] = lambda _: None
+    cluster: Cluster,
+    program: Program,
+    after_each: Callable[[Node], None] = lambda _: None,
+    *,
+    pause_s: float = 0,
 ) -> list[str]:
     """Upgrade the nodes of a running cluster one after another. Return a readable line for each step."""
-    bulk = [
+    writers = start_writers(
+        cluster.endpoints,
         ListWriter("lists", cluster.endpoints, first=1),
         ColumnWriter("columns", cluster.endpoints, first=2),
         BacklogWriter("backlog", cluster.endpoints, first=0),
-    ]
-    for one in bulk:
-        one.start()
-    writers = [*start_writers(cluster.endpoints), *bulk]
-    story, begun = [], time.monotonic()
+        pause_s=pause_s,
+    )
+    story = []
     try:
         wait_more(writers, "before the upgrade")
         for node in cluster.nodes:
@@ -89,7 +75,7 @@ def upgrade_under_load(
         for writer in writers:
             writer.stop()
         raise
-    story.append(check_all(cluster, writers, begun=begun))
+    story.append(check_all(cluster, writers))
     return story
 
 
@@ -178,9 +164,10 @@ def _check_refusal(node: Node, old: Program) -> str:
 def main() -> None:
     other = program_in(Path(sys.argv[1]).resolve())
     old, new = (program_in(ROOT), other) if "--reverse" in sys.argv else (other, program_in(ROOT))
-    with tempfile.TemporaryDirectory(prefix="raftberry-nodes-") as folder, Cluster(Path(folder)) as cluster:
-        for node in cluster:
-            node.program = old
+    with (
+        tempfile.TemporaryDirectory(prefix="raftberry-nodes-") as folder,
+        Cluster(Path(folder), program=old) as cluster,
+    ):
         cluster.start()
         _roll_up_columns(cluster.leader())
         for line in upgrade_under_load(cluster, new):

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import sys
-
 from appliance import features
 
 features.LEVEL = features.ALARMS - 1  # type: ignore[misc]
 
 # Imported after the change, because the state machine takes the level as a default when it is imported.
-from appliance.cli.main import run  # noqa: E402
+from appliance.__main__ import main  # noqa: E402
 
 if __name__ == "__main__":
-    sys.exit(run(sys.argv[1:]))
+    main()

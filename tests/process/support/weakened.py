@@ -10,17 +10,17 @@ import os
 import pickle
 import ssl
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from appliance.cli import main
+from appliance.cli import main as cli
 
 TLS_1_2_CIPHERS: Final = "ECDHE-ECDSA-AES128-GCM-SHA256"
 
 if "speak_tls_1_2" in sys.argv[1:2]:
-    main.RESTRICTED_CIPHERS = TLS_1_2_CIPHERS  # type: ignore[misc]
+    cli.RESTRICTED_CIPHERS = TLS_1_2_CIPHERS  # type: ignore[misc]
 # gRPC reads the variable when it is imported, which happens below. `raftberry` sets it at the same point.
-os.environ[main.CIPHERS_VARIABLE] = main.RESTRICTED_CIPHERS
+os.environ[cli.CIPHERS_VARIABLE] = cli.RESTRICTED_CIPHERS
 
 # ruff: noqa: E402
 import grpc
@@ -83,7 +83,7 @@ def give_removed_members_the_ca_key(patch: Patch) -> None:
 
 def speak_tls_1_2(_patch: Patch) -> None:
     """Check that the variable is set. The top of this file sets it, because gRPC reads it at its import."""
-    assert os.environ[main.CIPHERS_VARIABLE] == TLS_1_2_CIPHERS
+    assert os.environ[cli.CIPHERS_VARIABLE] == TLS_1_2_CIPHERS
 
 
 def take_lanes_over_tls_1_2(patch: Patch) -> None:
@@ -220,10 +220,10 @@ def open_the_socket_to_all(patch: Patch) -> None:
     patch.setattr(client_port, "SOCKET_MODE", 0o666)
 
 
-def run(defence: str, arguments: Sequence[str]) -> int:
-    globals()[defence](pytest.MonkeyPatch())
-    return main.run(arguments)
+def main() -> None:
+    globals()[sys.argv[1]](pytest.MonkeyPatch())
+    sys.exit(cli.run(sys.argv[2:]))
 
 
 if __name__ == "__main__":
-    sys.exit(run(sys.argv[1], sys.argv[2:]))
+    main()

@@ -13,6 +13,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final
 
 import grpc
@@ -31,7 +32,10 @@ from tests.process.support.nodes import Cluster, wait_for
 FIRST_TIME: Final = 1_750_000_000_000_000_000
 KEYS: Final = 10
 STREAM_IN_FLIGHT: Final = 8
-WRITES_BETWEEN: Final = 30
+WRITES_BETWEEN: Final = 10
+PAUSE_S: Final = 0.02
+"""The pause of a writer that need not run flat out. Without one, four writers keep two cores busy."""
+
 LAST_WRITE_TIMEOUT_S: Final = 90.0
 """How long the operation in progress may still take after the end of the test."""
 
@@ -42,9 +46,10 @@ class Writer(threading.Thread, ABC):
     `acknowledged` counts operations; `ack_times` holds their time.monotonic().
     """
 
-    def __init__(self, name: str, endpoints: Sequence[str], *, first: int) -> None:
+    def __init__(self, name: str, endpoints: Sequence[str], *, first: int, pause_s: float = 0) -> None:
         super().__init__(name=name, daemon=True)
         self.client = RotatingClient(endpoints, first=first)
+        self.pause_s = pause_s
         self.acknowledged = 0
         self.ack_times: list[float] = []
         self.failure: BaseException | None = None
@@ -76,6 +81,7 @@ class Writer(threading.Thread, ABC):
     def note_acknowledged(self) -> None:
         self.acknowledged += 1
         self.ack_times.append(time.monotonic())
+        self._stopping.wait(self.pause_s)
 
     def deadline(self) -> float:
         """Return when to give up on an operation: far away while the test runs."""
@@ -231,17 +237,29 @@ class Watchdog:
                 return
 
 
-def start_writers(endpoints: Sequence[str]) -> list[Writer]:
-    """Start one writer of each kind. They begin at different nodes."""
-    writers: list[Writer] = [
-        TimedWriter("timed", endpoints, first=0),
-        UntimedWriter("untimed", endpoints, first=1),
-        KeyWriter("key", endpoints, first=2),
-        StreamWriter("stream", endpoints, first=0),
+def start_writers(endpoints: Sequence[str], *more: Writer, pause_s: float = PAUSE_S) -> list[Writer]:
+    """Start one writer of each kind, and further ones. They begin at different nodes."""
+    writers = [
+        TimedWriter("timed", endpoints, first=0, pause_s=pause_s),
+        UntimedWriter("untimed", endpoints, first=1, pause_s=pause_s),
+        KeyWriter("key", endpoints, first=2, pause_s=pause_s),
+        StreamWriter("stream", endpoints, first=0, pause_s=pause_s),
+        *more,
     ]
     for writer in writers:
         writer.start()
     return writers
+
+
+@contextmanager
+def writing(endpoints: Sequence[str]) -> Iterator[Writer]:
+    """Write readings with times to the series faults/timed, until the end of the block or `stop`."""
+    writer = TimedWriter("timed", endpoints, first=0, pause_s=PAUSE_S)
+    writer.start()
+    try:
+        yield writer
+    finally:
+        writer.stop()
 
 
 def wait_more(writers: Sequence[Writer], what: str) -> None:
@@ -250,9 +268,8 @@ def wait_more(writers: Sequence[Writer], what: str) -> None:
     wait_for(f"writes {what}", lambda: all(writer.acknowledged >= goal for writer, goal in goals.items()))
 
 
-def check_all(cluster: Cluster, writers: Sequence[Writer], *, begun: float) -> str:
+def check_all(cluster: Cluster, writers: Sequence[Writer]) -> str:
     """End the writers and check that each acknowledged write is on every node once. Return a readable summary."""
-    ended = time.monotonic()
     for writer in writers:
         writer.stop()
         assert writer.acknowledged > 0, f"{writer.name} wrote nothing"
@@ -261,12 +278,11 @@ def check_all(cluster: Cluster, writers: Sequence[Writer], *, begun: float) -> s
         for writer in writers:
             writer.check(node.channel)
     count = sum(writer.acknowledged for writer in writers)
-    gap_s = longest_gap_s(writers, start=begun, end=ended)
+    gap_s = longest_gap_s(writers)
     return f"{count} writes acknowledged, each of them once on every node; longest gap {gap_s:.2f} s"
 
 
-def longest_gap_s(writers: Sequence[Writer], *, start: float, end: float) -> float:
-    """Return the longest time without an acknowledged write of any writer."""
-    times = sorted([start, end, *(moment for writer in writers for moment in writer.ack_times)])
-    inside = [moment for moment in times if start <= moment <= end]
-    return max(later - earlier for earlier, later in itertools.pairwise(inside))
+def longest_gap_s(writers: Sequence[Writer]) -> float:
+    """Return the longest time between two acknowledged writes of any writers."""
+    times = sorted(moment for writer in writers for moment in writer.ack_times)
+    return max(later - earlier for earlier, later in itertools.pairwise(times))

@@ -16,7 +16,6 @@ from typing import Final
 
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import Cluster, Node, Program
-from tests.process.support.secured import SecuredNode, token_of
 from tests.system.browser.prometheus import DOCS, Prometheus, wait_for
 
 SCALED: Final = (
@@ -105,8 +104,7 @@ def lose_nodes(cluster: Cluster, watch: Watch, folder: Path) -> None:
     lost = cluster.followers()[0]
     lost.terminate()
     shutil.copytree(lost.data, folder / "image")
-    lost.start()
-    lost.wait_serving()
+    lost.serve()
     write(cluster.leader(), request_count=50)
     cluster.wait_following(lost)
     print(f"{lost.name} is killed, and the others write on", flush=True)
@@ -161,7 +159,9 @@ def main(build: Path) -> None:
         prefix=("unshare", "--mount", "sh", "-c", SMALL_DISK, str(disk)),
         program=Program(command=(sys.executable, "-c", UNSET_CLOCK)),
     )
-    slow = SecuredNode(name="slow", data=folder / "slow", settings={"RAFTBERRY_STORAGE__SIZE_MAX": "64MiB"})
+    slow = Node(
+        name="slow", data=folder / "slow", secured=True, settings={"RAFTBERRY_STORAGE__SIZE_MAX": "64MiB"}
+    )
     with Cluster(folder) as cluster:
         try:
             small.start()
@@ -169,7 +169,7 @@ def main(build: Path) -> None:
             cluster.start()
             slow.wait_serving()
             slow.invite()
-            jobs = JOBS % (small.web_address, token_of(slow, "prometheus", "--read", "*"), slow.web_address)
+            jobs = JOBS % (small.web_address, slow.token("prometheus", "--read", "*"), slow.web_address)
             targets = [node.web_address for node in cluster]
             prometheus = Prometheus(folder / "prometheus", targets, rules=scaled_rules(), jobs=jobs)
             try:

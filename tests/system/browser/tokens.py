@@ -18,7 +18,7 @@ from typing import Final
 from playwright.sync_api import Browser, Page, expect
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.nodes import Cluster, Node
 
 WAIT_MS: Final = 60_000
 NASTY: Final = "<script>alert(1)<img>"
@@ -37,7 +37,7 @@ document.addEventListener("securitypolicyviolation", (event) => {
 class Desk:
     """A secured cluster, its tokens, and a browser that has none of them yet."""
 
-    def __init__(self, browser: Browser, node: SecuredNode, pictures: Path) -> None:
+    def __init__(self, browser: Browser, node: Node, pictures: Path) -> None:
         self.browser, self.node, self.pictures = browser, node, pictures
         self.troubles: list[str] = []
 
@@ -97,12 +97,12 @@ def refused(desk: Desk) -> None:
     cases = {
         "no-token": ("rbt1_nonsense", "not known here"),
         "another-cluster": (f"rbt1_{secrets.token_urlsafe(32)}", "not known here"),
-        "write-only": (token_of(desk.node, "pump", "--write", "*"), "token pump may not read every series"),
+        "write-only": (desk.node.token("pump", "--write", "*"), "token pump may not read every series"),
         "scoped": (
-            token_of(desk.node, "greenhouse", "--read", "greenhouse/*", "--write", "greenhouse/*"),
+            desk.node.token("greenhouse", "--read", "greenhouse/*", "--write", "greenhouse/*"),
             "token greenhouse may not read every series",
         ),
-        "operator": (token_of(desk.node, "anna", "--operator"), "token anna may not read every series"),
+        "operator": (desk.node.token("anna", "--operator"), "token anna may not read every series"),
     }
     with desk.page() as page:
         expect(page.get_by_label("Token")).to_be_visible()
@@ -118,12 +118,11 @@ def refused(desk: Desk) -> None:
 
 def read_only(desk: Desk) -> None:
     """Visit every page by keyboard. Check that neither a script nor the address bar can reveal the token."""
-    token = token_of(desk.node, "display", "--read", "*")
+    token = desk.node.token("display", "--read", "*")
     with desk.page() as page:
         desk.log_in(page, token)
         desk.shoot(page, "cluster-secured")
-        done = desk.node.command("alarm", "set", "warm", "*/temperature", "--above", "0")
-        assert done.returncode == 0, done.stderr
+        desk.node.command("alarm", "set", "warm", "*/temperature", "--above", "0")
         write(desk.node, NASTY, 22.5)
         tab_to(page, "Home")
         page.keyboard.press("Enter")
@@ -152,11 +151,10 @@ def read_only(desk: Desk) -> None:
 
 def revoked(desk: Desk) -> None:
     """Check that an open page hides its data and returns to the login when its token is revoked."""
-    token = token_of(desk.node, "visitor", "--read", "*")
+    token = desk.node.token("visitor", "--read", "*")
     with desk.page() as page:
         desk.log_in(page, token)
-        done = desk.node.command("token", "revoke", "visitor")
-        assert done.returncode == 0, done.stderr
+        desk.node.command("token", "revoke", "visitor")
         expect(page.get_by_label("Token")).to_be_visible()
         expect(page.locator("li.node")).to_have_count(0)
         desk.shoot(page, "login-revoked")
@@ -166,7 +164,7 @@ def revoked(desk: Desk) -> None:
 
 def ended(desk: Desk) -> None:
     """Let a token with --expires run out while the page is open."""
-    token = token_of(desk.node, "guest", "--read", "*", "--expires", "20s")
+    token = desk.node.token("guest", "--read", "*", "--expires", "20s")
     with desk.page() as page:
         desk.log_in(page, token)
         expect(page.get_by_label("Token")).to_be_visible()
@@ -176,7 +174,7 @@ def ended(desk: Desk) -> None:
 
 def slow_token(desk: Desk) -> None:
     """Check that a low rate limit suffices for an open page under load: its stream counts as one request."""
-    token = token_of(desk.node, "clock", "--read", "*", "--rate", "3/s")
+    token = desk.node.token("clock", "--read", "*", "--rate", "3/s")
     with desk.page() as page:
         desk.log_in(page, token)
         for value in range(60):
@@ -186,7 +184,7 @@ def slow_token(desk: Desk) -> None:
         expect(page.locator("#link")).to_contain_text("connected to n")
 
 
-def write(node: SecuredNode, sensor: str, value: float) -> None:
+def write(node: Node, sensor: str, value: float) -> None:
     readings = reading_pb2.Readings(sensor=sensor, metric="temperature", value=[value])
     reading_pb2_grpc.ReadingServiceStub(node.channel).Write(
         reading_pb2.WriteRequest(readings=[readings]), timeout=60
@@ -196,7 +194,7 @@ def write(node: SecuredNode, sensor: str, value: float) -> None:
 def tour(browser: Browser, build: Path, pictures: Path) -> list[str]:
     """Run all checks and return the failures."""
     expect.set_options(timeout=WAIT_MS)
-    with SecuredCluster(build / "cluster" / f"secured-{os.getpid()}") as cluster:
+    with Cluster(build / "cluster" / f"secured-{os.getpid()}", secured=True) as cluster:
         cluster.form()
         write(cluster.nodes[0], NASTY, 21.5)
         desk = Desk(browser, cluster.nodes[1], pictures)

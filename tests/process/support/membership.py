@@ -1,14 +1,16 @@
-"""Changes of membership as an operator makes them: with the real calls, and a new data directory that joins."""
+"""Changes of membership as an operator makes them: a node joins, leads, leaves, is rebuilt or is restored."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId, Configuration, Member, MemberId
 from appliance.storage.directory import DataDirectory
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
-from tests.process.support.nodes import Cluster, Node, wait_for
+from tests.process.support.nodes import Cluster, Node, raftberry, wait_for
 
 CALL_TIMEOUT_S = 60.0
 
@@ -18,7 +20,7 @@ def stub_of(node: Node) -> cluster_pb2_grpc.ClusterServiceStub:
 
 
 def join(cluster: Cluster, through: Node, name: str, data: Path) -> Node:
-    """Add a node to an insecure cluster and start it. `raftberry join` does the same where there are certificates."""
+    """Add a node to an insecure cluster, and wait until it votes. `raftberry join` needs certificates."""
     node = Node(name=name, data=data)
     with open_directory(node, draw=int.from_bytes(name.encode().rjust(8, b"#")[-8:], "big")) as directory:
         member_id = directory.identity.member_id
@@ -31,6 +33,7 @@ def join(cluster: Cluster, through: Node, name: str, data: Path) -> Node:
         directory.join(ClusterId(int(added.cluster_id, 16)), configuration)
     cluster.nodes.append(node)
     node.start()
+    node.wait_voters(len(cluster.nodes))
     return node
 
 
@@ -40,27 +43,41 @@ def open_directory(node: Node, *, draw: int) -> DataDirectory:
     )
 
 
-def remove(through: Node, name: str, *, force: bool = False) -> None:
-    request = cluster_pb2.RemoveMemberRequest(member=name, force=force)
-    stub_of(through).RemoveMember(request, timeout=CALL_TIMEOUT_S)
+def remove(through: Node, name: str) -> None:
+    stub_of(through).RemoveMember(cluster_pb2.RemoveMemberRequest(member=name), timeout=CALL_TIMEOUT_S)
 
 
-def wait_voter(cluster: Cluster, name: str) -> None:
-    """Wait until the leader lists the member as a voter."""
+def lead(cluster: Cluster, node: Node) -> None:
+    """Make this node the leader. While it lags, the transfer is refused and requested again."""
 
-    def is_voter() -> bool:
-        status = cluster.leader().status()
-        return status is not None and any(peer.name == name and peer.voter for peer in status.peers)
+    def leads() -> bool:
+        leader = cluster.leader()
+        if leader is not node:
+            leader.command("transfer", node.name, status=None)
+        return leader is node
 
-    wait_for(f"{name} to vote", is_voter, timeout_s=120)
+    wait_for(f"{node.name} to lead", leads)
 
 
-def wait_role(node: Node, role: cluster_pb2.Role) -> cluster_pb2.GetStatusResponse:
-    def has_role() -> cluster_pb2.GetStatusResponse | None:
-        status = node.status()
-        return status if status is not None and status.role == role else None
+def rebuild(node: Node, old_id: str) -> cluster_pb2.GetStatusResponse:
+    """Start a node that cannot vote with its data, and wait until it has become a new one of three voters."""
+    node.rebuild_after = "1ms"
+    node.start()
+    return wait_rebuilt(node, old_id)
 
-    return wait_for(f"{node.name} to be {cluster_pb2.Role.Name(role)}", has_role, timeout_s=120)
+
+def wait_rebuilt(node: Node, old_id: str) -> cluster_pb2.GetStatusResponse:
+    node.wait_status("be a new member", lambda status: status.member_id not in ("", old_id))
+    return node.wait_voters(3)
+
+
+@contextmanager
+def restored(backup: Path, data: Path, name: str = "n9") -> Iterator[Node]:
+    """Restore a backup, and serve it as a cluster of one."""
+    raftberry("restore", str(backup), "--data", str(data), "--name", name)
+    with Node(name, data) as node:
+        node.serve()
+        yield node
 
 
 def _listed(through: Node, version: int) -> cluster_pb2.ListMembersResponse | None:

@@ -1,7 +1,4 @@
-"""Datagrams to the machine's own port 5353 reach its responder, whichever part of Raftberry uses mDNS beside it.
-
-tests/process/test_shared_name.py runs this in a sandbox (tests/system/cluster/sandbox.py).
-"""
+"""Datagrams to the machine's own port 5353 reach its responder, whichever part of Raftberry uses mDNS beside it."""
 
 from __future__ import annotations
 
@@ -20,8 +17,8 @@ from appliance.host.shared_name import Announcement, RivalListener, service_info
 from appliance.model import ClusterId, Member, MemberId
 from appliance.node.membership.hints import Hints
 from appliance.node.membership.search import PeerSearch
+from tests.process.support.network import HUB, NAME, in_network
 from tests.process.support.nodes import wait_for
-from tests.process.support.shared_name_trial import HUB, NAME, make_network
 
 
 def check_unicast(responder: socket.socket) -> None:
@@ -72,8 +69,8 @@ async def check_search() -> None:
     assert hints.of(other) == [f"{HUB}:7000"]
 
 
-def main() -> None:
-    make_network()
+@in_network
+def test_the_responder_of_the_machine_keeps_its_unicast_queries(tmp_path: Path) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as responder:
         # As Avahi binds it.
         responder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -85,7 +82,3 @@ def main() -> None:
             assert discovery.discover(b"ca", timeout_s=60) == f"{HUB}:7440"
         check_calls(responder)
     asyncio.run(check_search())
-
-
-if __name__ == "__main__":
-    main()
