@@ -33,7 +33,7 @@ from typing import Final, Self
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, OnOtherMachine
 from appliance.limits import SUPERSEDED_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId, Position, ReturnedMember, hex_id
-from appliance.storage.files import file_errors, remove, sync_directory, write_file
+from appliance.storage.files import file_errors, make_directory, remove, sync_directory, write_file
 from appliance.storage.identity import RING_FORMAT, Identity, decode_identity, encode_identity
 from appliance.storage.lmdb_files import DATA_FILE, page_bytes_of_file
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES, LmdbJournal
@@ -401,9 +401,7 @@ def _ensure_directory(path: Path) -> None:
     if path.exists() and not path.is_dir():
         raise DataDirectoryRefused(f"{path} is a file, a directory is expected; name another with --data")
     try:
-        if not path.exists():
-            path.mkdir(mode=0o700, parents=True)
-            sync_directory(path.parent)
+        make_directory(path)
     except OSError as error:
         raise DataDirectoryRefused(
             f"{path} cannot be created: {error.strerror}; create it, owned by the user that runs "

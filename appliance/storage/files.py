@@ -66,6 +66,14 @@ def sync_directory(path: Path) -> None:
             os.close(descriptor)
 
 
+def make_directory(path: Path) -> None:
+    """Create a directory that only its owner may enter, and its missing parents. Raises OSError, StorageFailed."""
+    missing = [one for one in (path, *path.parents) if not one.exists()]
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for one in missing:
+        sync_directory(one.parent)
+
+
 def remove(path: Path) -> None:
     """Remove a file or a directory with all it holds, if it is there."""
     with file_errors(f"removing {path}"):

@@ -10,7 +10,7 @@ from typing import Final
 from appliance.errors import DataDirectoryRefused, StorageFailed
 from appliance.node.core import NodeCore
 from appliance.security.keyring import Keyring
-from appliance.storage.files import write_file
+from appliance.storage.files import make_directory, write_file
 
 OWN_KEYS: Final = "broker"
 """The folder in `security/` for the broker's own CA, in a cluster that has none."""
@@ -57,8 +57,8 @@ class BrokerCertificate:
     def _issue(self, folder: Path, hosts: list[str]) -> Keyring:
         """Return the keys in a folder. Make those that are missing or out of date."""
         me = self._core.me
-        folder.parent.mkdir(mode=0o700, exist_ok=True)
-        folder.mkdir(mode=0o700, exist_ok=True)
+        make_directory(folder.parent)
+        make_directory(folder)
         keyring = Keyring(folder)
         keyring.found(me.cluster_id)
         is_new = keyring.ensure(
