@@ -1,0 +1,36 @@
+"""Who may call each method. The tests of the ports take the rights from the product's table, so this one pins that."""
+
+from __future__ import annotations
+
+from appliance.rpc.methods import METHODS, Page, Token
+
+RIGHTS = {
+    (Token.NONE, Page.NONE): "GetAuthority Join",
+    (Token.ANY, Page.NONE): "Write StreamWrite Query Watch GetProducer Put Get Delete List WatchEvents Set",
+    (Token.ANY, Page.READER): """
+        GetLatest ListSeries ListDescriptions ListDevices ListAlarms ListCorrections ListViews ListPrices GetStatus
+        ListMembers GetAddress
+    """,
+    (Token.ANY, Page.OWNER): "SetSeries",
+    (Token.OPERATOR, Page.NONE): """
+        DeleteReadings PreviewDelete ListDeviceChanges AddTimeZone TransferLeadership AddMember UpdateMember Checkpoint
+        Verify Backup StartJoin GetJoin CancelJoin ConfirmMove GetNewestStored StartBackups StopBackups CreateLogin
+    """,
+    (Token.OPERATOR, Page.OWNER): """
+        DeleteSeries SetDescription SetDevice PreviewReplacement ReplaceDevice ApplyDeviceChange UndoDeviceChange
+        SetAlarm PreviewAlarm DeleteAlarm MuteAlarm TestAlarmTarget SetAlarmTarget DeleteAlarmTarget
+        SetPolicy GetPolicyForecast ListPolicies DeletePolicy ConfirmTime
+        AddCorrection DeleteCorrection SetView DeleteView SetPrices
+        SetBroker GetBroker SetMqttUsers ListMqttUsers DeleteMqttUser ListMqttClients DeleteMqttClients ListRetained
+        DeleteRetained SetMqttSource GetMqttSource DeleteMqttSource SetDiscoveryPrefix GetDiscoveryPrefix
+        AddIgnoreRule ListIgnoreRules DeleteIgnoreRule PreviewIgnoreRule GetIgnoreProposal DeleteIgnoredSeries
+        RemoveMember PromoteMember DemoteMember ListArrivals SetAddress DeleteAddress Open
+        RecordBackup GetBackups SetBackupReminder
+        CreateToken ListTokens RevokeToken CreateInvite GetDashboard CreateDisplayLogin ListLogins EndLogin
+    """,
+}
+
+
+def test_each_method_has_the_rights_of_its_line() -> None:
+    expected = {(name, *rights) for rights, names in RIGHTS.items() for name in names.split()}
+    assert {(method.descriptor.name, method.token, method.page) for method in METHODS} == expected
