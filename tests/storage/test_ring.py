@@ -35,6 +35,7 @@ from appliance.storage.ring_file import FILE_BYTES, PAGE_COUNT, STRIDE_BYTES
 from appliance.storage.ring_pages import RING_PAGE_BYTES, RingPage, blank_page, encode_page, pages_of_lap
 
 PEERS = {MemberId(9): PeerMemory(boot_count=2, high_index=3)}
+SHOWN_PEERS = {MemberId(n): PeerMemory(2, 3, shown_boot_count=1, shown_high_index=2) for n in range(1, 7)}
 COMMAND_BYTES_MAX = 3_962
 
 
@@ -154,6 +155,7 @@ def test_every_byte_of_a_new_ring_is_written(tmp_path: Path) -> None:
         ([Append(((bytes(COMMAND_BYTES_MAX - 1), 6, 1),))], "ring"),
         ([Append(((bytes(COMMAND_BYTES_MAX), 6, 1),))], "ring"),
         ([Append(((bytes(COMMAND_BYTES_MAX + 1), 6, 1),))], "data.mdb"),
+        ([Append(((bytes(COMMAND_BYTES_MAX), 6, 1),)), SetPeers(PEERS)], "data.mdb"),
         ([SetHardState(HardState(commit_index=4)), SetPeers(PEERS)], "ring"),
         ([TrimTo(4, 1)], "data.mdb"),
         ([SetHardState(HardState(term=1))], "data.mdb"),
@@ -179,6 +181,22 @@ def test_a_commit_goes_to_one_file_and_has_the_effect_that_it_has_without_a_ring
             expected.peers,
         )
         card.journal.begin_boot()
+
+
+@pytest.mark.parametrize("excess_bytes", [-1, 0, 1])
+@pytest.mark.parametrize("entry_count", [1, 7])
+@pytest.mark.parametrize("peers", [None, {}, PEERS, SHOWN_PEERS])
+def test_all_that_a_page_holds_counts_against_its_size(peers, entry_count: int, excess_bytes: int) -> None:
+    peers_bytes = 0 if peers is None else len(layout.encode_peers(peers))
+    # Each further entry takes 10 bytes for its term and length, and has one byte.
+    first_bytes = COMMAND_BYTES_MAX - peers_bytes - 11 * (entry_count - 1) + excess_bytes
+    commands = [b"\xff" * first_bytes, *[b"\xff"] * (entry_count - 1)]
+    page = RingPage(7, 8, tuple((command, 9 + n, 1) for n, command in enumerate(commands)), peers)
+    content = encode_page(0, page)
+    if excess_bytes > 0:
+        assert content is None
+    else:
+        assert (len(content), pages_of_lap([content], 7)) == (RING_PAGE_BYTES, ([page], []))
 
 
 def test_entries_that_no_peer_would_miss_go_to_lmdb(card: Card) -> None:
