@@ -1,4 +1,4 @@
-// @ts-nocheck
+// @partly-typed
 // uPlot in our colours: sized by its box, redrawn when the theme changes.
 
 import uPlot from "./vendor/uPlot.js";
@@ -20,6 +20,7 @@ export const plainColour = (reference) => cssColour(reference.slice(4, -1));
 // paint(plot): draws in place of lines. overlay(plot): draws over them.
 // Without `format` there is no value axis. ticks(width): [[time_s, label]].
 export class Plot {
+  /** @param {any} [options] */
   constructor(box, series, options = {}) {
     this.box = box;
     this.options = { height: HEIGHT, limits: [], gutter: { width: 0 }, ...options, series };

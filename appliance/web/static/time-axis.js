@@ -1,4 +1,4 @@
-// @ts-nocheck
+// @partly-typed
 // The words below a time axis, by the browser's language and zone; the day or year stands below where it begins.
 
 const looks = [

@@ -1,4 +1,4 @@
-// @ts-nocheck
+// @partly-typed
 // The spans that a chart can show: the last minutes to years, or a day, week, month or year of the calendar.
 
 const HOUR = 3600e3;

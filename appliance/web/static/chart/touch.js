@@ -1,4 +1,4 @@
-// @ts-nocheck
+// @partly-typed
 // Fingers on a chart. One finger reads values, or drags the time axis. Two fingers zoom and pan.
 // A finger that moves up or down is left to the browser, which scrolls the page.
 
@@ -14,6 +14,9 @@ export class Touch {
     this.phase = "none";
     this.range = null;
     this.waiting = null;
+    this.area = null;
+    this.target = null;
+    this.first = [];
     box.addEventListener("touchstart", (event) => this.onStart(event), { passive: false });
     box.addEventListener("touchmove", (event) => this.onMove(event), { passive: false });
     box.addEventListener("touchend", (event) => this.onEnd(event));

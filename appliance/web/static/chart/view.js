@@ -1,4 +1,4 @@
-// @ts-nocheck
+// @partly-typed
 // The part of time that a chart shows, how it shows meters and states, and with what it compares.
 // It lives in the page's address.
 

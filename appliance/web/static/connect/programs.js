@@ -1,11 +1,13 @@
-// @ts-nocheck
+// @partly-typed
 // The programs that the page knows, and the values for the form or the file of each.
 
 /**
  * @typedef {string | symbol | { label: string, value?: string, hint?: string, choice?: string }} Step
  *   A sentence, a `value` to copy, a `choice` in a box or a list, or CERTIFICATE.
+ * @typedef {{ [name in "name" | "secret" | "host" | "port" | "url" | "plainUrl" | "grpc" | "isEncrypted" |
+ *   "certificate"]?: any }} Values
  * @typedef {{ title: string, about: string, icon: string, way: string, rights: { publish?: string[], read?: string[] },
- *   filter?: string, checkName?: (name: string) => string, steps: (values: object) => Step[] }} Program
+ *   filter?: string, checkName?: (name: string) => string, steps: (values: Values) => Step[] }} Program
  *   `way`: how it comes in. `rights`: of its new MQTT user or token. An MQTT user without any may use all topics.
  */
 
