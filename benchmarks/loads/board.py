@@ -37,7 +37,7 @@ from benchmarks.loads.large_queries import fill
 from benchmarks.loads.line_protocol import cpu_of
 from raftberry.internal.v1 import wire_pb2
 from tests.process.support.nodes import ROOT, Cluster, Node, Program
-from tests.system.browser.pages import launch
+from tests.system.browser.tour import launch
 
 Row = tuple[str, Sequence[float]]
 """A title, and the figure of each version."""

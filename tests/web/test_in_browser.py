@@ -6,19 +6,23 @@ import re
 
 import httpx
 import pytest
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
 from appliance.web.views.static_files import load_static
-from tests.system.browser.alarms import card, field, press, receiving, submit
+from tests.system.browser.alarms import card, receiving, submit
 from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, figure, route, swipe
-from tests.system.browser.cluster import dev_cluster
 from tests.system.browser.connect import row, run, shown
 from tests.system.browser.home import save
 from tests.system.browser.house import write_house
 from tests.system.browser.mending import YEAR_DAYS, Thumb, show_struck
-from tests.system.browser.pages import Tour, launch
-from tests.system.browser.readings import card_of
-from tests.system.browser.settings import answer_of, part
+from tests.system.browser.settings import part
+from tests.system.browser.tour import (
+    ONE_EMPTY_NODE,
+    card_of,
+    field,
+    press,
+    touring,
+)
 
 pytestmark = pytest.mark.process
 
@@ -26,13 +30,8 @@ pytestmark = pytest.mark.process
 @pytest.fixture(scope="module")
 def house(tmp_path_factory):
     folder = tmp_path_factory.mktemp("pages")
-    with (
-        dev_cluster(folder, series=(), own_sensors=False, node_count=1) as dev,
-        sync_playwright() as playwright,
-        launch(playwright) as browser,
-    ):
-        write_house(dev.web(1))
-        tour = Tour(browser, dev, folder)
+    with touring(folder, folder, **ONE_EMPTY_NODE) as tour:
+        write_house(tour.dev.web(1))
         # A fault that stops all pages fails here, once.
         with tour.owner_page("#/home"):
             assert tour.troubles == []
@@ -260,7 +259,7 @@ def test_a_delete_takes_the_roll_ups_and_leaves_a_name_that_only_looks_like_one(
         press(page, "Delete")
         expect(page.locator(".toast")).to_contain_text("is deleted")
     # The page's own list of names may be some seconds old.
-    left = answer_of("series", "list", "pond", "-e", tour.dev.endpoints)
+    left = tour.dev.rows("series", "list", "pond")
     assert [each["metric"] for each in left] == ["depth@2x.mean"]
 
 

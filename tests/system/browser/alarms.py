@@ -9,19 +9,15 @@ import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import httpx
 from playwright.sync_api import Locator, Page, expect
 
 from tests.process.support.nodes import free_port
 from tests.system.browser.chart import FREEZER, WINDOW, route
-from tests.system.browser.readings import check_width
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.tour import LOOKS, Tour, field, press
 
 SCRIPT: Final = "<script>alert(1)</script>"
 FORMULA: Final = "=1+1"
@@ -75,32 +71,21 @@ def receiving() -> Iterator[Receiver]:
 
 def visit_all(tour: Tour) -> None:
     with receiving() as receiver:
-        for visit in (first_alarm, targets):
-            tour.attempt(visit.__name__, partial(visit, tour, receiver))
-        for other in (
+        tour.attempt(first_alarm, targets, given=receiver)
+        tour.attempt(
             wrong_input,
             states_and_text,
             counts_and_quiet_hours,
             editing_loses_nothing,
             looks,
             muting_and_deleting,
-        ):
-            tour.attempt(other.__name__, partial(other, tour))
+        )
 
 
 def stored(tour: Tour, kind: str = "alarms") -> dict[str, Any]:
     """Return the alarms or the targets that the node has, by name."""
     listed = httpx.get(f"{tour.dev.web(1)}/api/v1/alarms").json()[kind]
     return {each["name"]: each for each in (state.get("alarm", state) for state in listed)}
-
-
-def field(page: Page, label: str) -> Locator:
-    """Return a visible field of the topmost dialog."""
-    return page.get_by_role("dialog").last.get_by_label(label, exact=True).filter(visible=True)
-
-
-def press(page: Page, name: str) -> None:
-    page.get_by_role("button", name=name, exact=True).last.click()
 
 
 def submit(page: Page, name: str = "Save") -> None:
@@ -120,8 +105,7 @@ def first_alarm(tour: Tour, receiver: Receiver) -> None:
         field(page, "Limit").fill("-10,5")
         expect(page.locator(".preview")).to_contain_text("would ring")
         expect(page.get_by_text("Nobody would be told")).to_be_visible()
-        tour.shoot(page, "alarm-form")
-        tour.check_accessibility(page, "the form of an alarm")
+        tour.inspect(page, "alarm-form")
         press(page, "Add a target")
         topic = field(page, "Topic").input_value()
         field(page, "Server").fill(receiver.url)
@@ -270,8 +254,7 @@ def counts_and_quiet_hours(tour: Tour) -> None:
         expect(page.get_by_role("dialog")).to_contain_text("Choose another time.")
         field(page, "Quiet until").fill("06:30")
         field(page, "Time zone").fill("Europe/Rome")
-        tour.shoot(page, "alarm-form-quiet")
-        tour.check_accessibility(page, "the quiet hours of an alarm")
+        tour.inspect(page, "alarm-form-quiet")
         submit(page)
         expect(card(page, "hungry")).to_contain_text(re.compile(r"counts above 2000.* within 6.h\."))
         expect(card(page, "hungry")).to_contain_text("Quiet from 22:00 to 06:30 (Europe/Rome).")
@@ -292,12 +275,10 @@ def editing_loses_nothing(tour: Tour) -> None:
 
 
 def looks(tour: Tour) -> None:
-    for look in ("desktop", "dark", "phone"):
+    for look in LOOKS:
         with tour.owner_page("#/alarms", look) as page:
             expect(page.locator(".item").first).to_contain_text("Ringing")
-            check_width(page)
-            tour.shoot(page, f"alarms-{look}", full=True)
-            tour.check_accessibility(page, f"alarms {look}")
+            tour.inspect(page, f"alarms-{look}", full=True)
     with tour.page(f"{tour.dev.web(1)}/#/alarms", "phone") as page:
         expect(card(page, FORMULA)).to_be_visible()
         expect(page.locator(".notice")).to_contain_text("sudo raftberry login")

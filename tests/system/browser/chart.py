@@ -6,17 +6,13 @@ Run by script/check web chart.
 from __future__ import annotations
 
 import re
-from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import urlencode
 
 from playwright.sync_api import Locator, Page, expect
 
 from tests.system.browser.house import METER
-from tests.system.browser.readings import check_width
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.tour import LOOKS, Tour, check_width
 
 DAY_MS: Final = 86_400_000
 FREEZER: Final = "zigbee2mqtt/Freezer\ntemperature"
@@ -33,10 +29,9 @@ def route(*names: str, **more: object) -> str:
 
 
 def visit_all(tour: Tour) -> None:
-    for look in ("desktop", "dark", "phone"):
-        tour.attempt(f"all kinds {look}", partial(all_kinds, tour, look))
-    for visit in (meter, state, mouse_and_keys, fingers, picker, renaming, following, nothing_there):
-        tour.attempt(visit.__name__, partial(visit, tour))
+    for look in LOOKS:
+        tour.attempt(all_kinds, given=look)
+    tour.attempt(meter, state, mouse_and_keys, fingers, picker, renaming, following, nothing_there)
 
 
 def figure(page: Page, name: str) -> Locator:
@@ -56,9 +51,7 @@ def all_kinds(tour: Tour, look: str) -> None:
         expect(page.locator(".series-card h2").first).to_have_text("Freezer Temperature")
         expect(page.locator(".series-card .own-name").first).to_have_text("zigbee2mqtt/Freezer temperature")
         assert len({(box.bounding_box() or {})["x"] for box in page.locator(".u-over").all()}) == 1
-        check_width(page)
-        tour.shoot(page, f"chart-{look}", full=True)
-        tour.check_accessibility(page, f"chart {look}")
+        tour.inspect(page, f"chart-{look}", full=True)
         with page.expect_download() as download:
             page.get_by_role("link", name="Readings as CSV: Freezer Temperature").click()
         assert "zigbee2mqtt/Freezer" in download.value.path().read_text("utf-8")

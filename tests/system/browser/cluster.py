@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import shutil
 import signal
+import socket
 import subprocess
-import sys
-import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import httpx
 
-from tests.process.support.nodes import free_port
+from tests.process.support.nodes import ROOT, Program, free_port, wait_for
 
-ROOT: Final = Path(__file__).resolve().parents[3]
 DATA: Final = ROOT / "tests" / "data" / "real-sensors"
-WAIT_S: Final = 90.0
 LOGIN_LINK: Final = re.compile(r"http://\S+#/?login=\S+")
 
 SERIES: Final = (
@@ -59,6 +58,26 @@ class Dev:
     def endpoints(self) -> str:
         return ",".join(f"127.0.0.1:{self.base + 10 * number}" for number in range(self.node_count))
 
+    def start(self, *arguments: str, **options: Any) -> subprocess.Popen[str]:
+        """Start a command that talks to these nodes, with the options of Popen."""
+        environment = Program().environment | {"RAFTBERRY_ENDPOINTS": self.endpoints}
+        return subprocess.Popen(
+            [*Program().command, *arguments], env=environment, cwd=ROOT, text=True, **options
+        )
+
+    def command(self, *arguments: str) -> str:
+        """Run a command that must succeed, and return its output."""
+        process = self.start(*arguments, stdout=subprocess.PIPE)
+        try:
+            output, _ = process.communicate(timeout=120)
+        finally:
+            process.kill()
+        assert process.returncode == 0, f"{arguments}: status {process.returncode}"
+        return output
+
+    def rows(self, *arguments: str) -> Any:
+        return json.loads(self.command(*arguments, "-o", "json"))
+
     def pid(self, name: str) -> int:
         """Return the id of the node's latest process."""
         found = re.findall(rf"^{name} +\| started as process (\d+)$", self.log.read_text(), re.MULTILINE)
@@ -66,7 +85,7 @@ class Dev:
 
     def login_link(self) -> str:
         """Return the link that `raftberry dev` prints. It makes one browser the owner."""
-        wait_for("the link to log in", lambda: len(LOGIN_LINK.findall(self.log.read_text())))
+        wait_for("the link to log in", lambda: LOGIN_LINK.search(self.log.read_text()))
         return str(LOGIN_LINK.findall(self.log.read_text())[-1])
 
     def leader(self) -> int:
@@ -83,18 +102,9 @@ class Dev:
         return wait_for("a leader", find)
 
 
-def wait_for(what: str, probe: Callable[[], int | None]) -> int:
-    end = time.monotonic() + WAIT_S
-    while time.monotonic() < end:
-        found = probe()
-        if found:
-            return found
-        time.sleep(0.1)
-    raise AssertionError(f"waited {WAIT_S:.0f} s for {what}")
-
-
-def raftberry(*arguments: str) -> list[str]:
-    return [sys.executable, "-m", "appliance", *arguments]
+def is_open(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def free_base() -> int:
@@ -113,33 +123,28 @@ def dev_cluster(
     own_sensors: bool = True,
     node_count: int = 3,
 ) -> Iterator[Dev]:
-    """Run nodes with real series. This machine's own sensors write four times per second."""
-    folder.mkdir(parents=True, exist_ok=True)
+    """Run nodes with real series, in a folder that is emptied first.
+
+    This machine's own sensors write four times per second.
+    """
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
     base = free_base()
     dev = Dev(base, folder / "dev.log", node_count=node_count)
-    environment = {
-        **os.environ,
-        "RAFTBERRY_ENDPOINTS": dev.endpoints,
-        "PYTHONPATH": f"{ROOT}:{ROOT / 'generated'}",
-    }
-    processes: list[subprocess.Popen[bytes]] = []
+    processes: list[subprocess.Popen[str]] = []
 
     def start(*arguments: str) -> None:
         with dev.log.open("ab") as log:
-            processes.append(
-                subprocess.Popen(raftberry(*arguments), env=environment, cwd=ROOT, stdout=log, stderr=log)
-            )
+            processes.append(dev.start(*arguments, stdout=log, stderr=log))
 
     try:
         start("dev", "--nodes", str(node_count), "--data", str(folder / "data"), "--base-port", str(base))
         dev.supervisor_pid = processes[0].pid
         dev.leader()
         for file, sensor, metric in series:
-            command = raftberry("import", str(DATA / file), "--sensor", sensor, "--metric", metric)
-            subprocess.run(command, env=environment, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
+            dev.command("import", str(DATA / file), "--sensor", sensor, "--metric", metric)
             # These readings are years old, and Home folds such a device away unless the owner has edited it.
-            command = raftberry("device", "set", sensor, "--name", sensor)
-            subprocess.run(command, env=environment, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
+            dev.command("device", "set", sensor, "--name", sensor)
         if own_sensors:
             start("sensor", "--name", "pi-1", "--interval", "250ms")
         yield dev

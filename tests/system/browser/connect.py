@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import os
-import socket
 import subprocess
 import sys
 import tempfile
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from playwright.sync_api import Locator, Page, expect
 
 from tests.process.support.nodes import free_port, wait_for
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.cluster import is_open
+from tests.system.browser.tour import LOOKS, Tour, check_width
 
 PATH: Final = f"{sys.prefix}/bin:/usr/sbin:{os.environ['PATH']}"
 ODD_NAME: Final = "<script>=1+1 it's $(x)"
@@ -27,19 +25,11 @@ OTHERS: Final = (
 
 
 def visit_all(tour: Tour) -> None:
-    for visit in (mqtt_device, own_program, own_broker, without_login):
-        tour.attempt(f"connect {visit.__name__}", partial(visit, tour))
-    tour.attempt("connect programs", partial(programs, tour))
-    for look in ("desktop", "dark", "phone"):
+    tour.attempt(mqtt_device, own_program, own_broker, without_login, programs)
+    for look in LOOKS:
         with tour.owner_page("#/connect", look) as page:
             expect(page.locator(".arrival").first).to_be_visible()
-            look_at(tour, page, f"connect-{look}")
-
-
-def look_at(tour: Tour, page: Page, name: str) -> None:
-    assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), name
-    tour.shoot(page, name, full=True)
-    tour.check_accessibility(page, name)
+            tour.inspect(page, f"connect-{look}", full=True)
 
 
 def shown(within: Page | Locator, label: str) -> str:
@@ -73,14 +63,14 @@ def mqtt_device(tour: Tour) -> None:
         expect(row(page, "Arrived")).to_contain_text(ODD_NAME)
         expect(row(page, "Arrived")).to_contain_text("12.5")
         expect(row(page, "Login refused")).to_have_count(0)
-        look_at(tour, page, "connect-device-phone")
+        tour.inspect(page, "connect-device-phone", full=True)
         password = shown(page, "Password")
         page.reload()
         expect(page.get_by_text("exists already")).to_contain_text(ODD_NAME)
         assert shown(page, "Command") == command.replace(password, "YOUR_PASSWORD")
         assert password not in page.content() + page.evaluate("JSON.stringify(localStorage)")
         expect(row(page, "Arrived")).to_contain_text(ODD_NAME)
-        look_at(tour, page, "connect-again-phone")
+        tour.inspect(page, "connect-again-phone", full=True)
         page.get_by_role("button", name="Make another").tap()
         page.get_by_label("Name").fill(ODD_NAME)
         page.get_by_role("button", name="Make the user").tap()
@@ -95,7 +85,7 @@ def own_program(tour: Tour) -> None:
         expect(row(page, "Unreadable")).to_contain_text("A line does not parse")
         assert run(command) == 0
         expect(row(page, "Arrived")).to_contain_text("12.5")
-        look_at(tour, page, "connect-program-dark")
+        tour.inspect(page, "connect-program-dark", full=True)
         row(page, "Arrived").get_by_role("link").first.click()
         expect(page.get_by_role("heading", name="cellar").first).to_be_visible()
 
@@ -126,23 +116,18 @@ def own_broker(tour: Tour) -> None:
         )
         with subprocess.Popen(["mosquitto", "-c", configuration], env={"PATH": PATH}) as broker:
             try:
-                wait_for("Mosquitto", partial(_is_open, port))
+                wait_for("Mosquitto", partial(is_open, port))
                 expect(row(page, "Connected")).to_be_visible()
                 expect(row(page, "No connection")).to_have_count(0)
                 message = """-t tele/porch/SENSOR -m '{"AM2301": {"Temperature": 7.5}}'"""
                 assert run(f"mosquitto_pub -h 127.0.0.1 -p {port} {login} {message}") == 0
                 expect(row(page, "Arrived")).to_contain_text("7.5")
-                look_at(tour, page, "connect-mosquitto-phone")
+                tour.inspect(page, "connect-mosquitto-phone", full=True)
                 page.get_by_role("button", name="Stop reading").tap()
                 page.get_by_role("dialog").get_by_role("button", name="Stop reading").tap()
                 expect(page.get_by_role("button", name="Read this broker")).to_be_visible()
             finally:
                 broker.terminate()
-
-
-def _is_open(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def programs(tour: Tour) -> None:
@@ -153,7 +138,7 @@ def programs(tour: Tour) -> None:
             page.get_by_role("button", name="Make the").tap()
             expect(page.locator(".copyable").first).to_be_visible()
             assert ".local" not in page.locator("main").inner_text()
-            assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), name
+            check_width(page)
             tour.shoot(page, f"connect-{name}-phone", full=True)
         page.goto(f"{tour.dev.web(1)}/#/connect?with=tasmota")
         login = "-h {} -p {} -u {} -P {}".format(
@@ -173,9 +158,9 @@ def without_login(tour: Tour) -> None:
         page.goto(f"{tour.dev.web(1)}/#/connect?with=files")
         page.get_by_label("Name of the file").fill("-it's.csv")
         assert shown(page, "Store it") == "sudo raftberry import './-it'\\''s.csv'"
-        look_at(tour, page, "connect-files-phone")
+        tour.inspect(page, "connect-files-phone", full=True)
         page.goto(f"{tour.dev.web(1)}/#/connect?with=wired")
         page.get_by_label("Sensor").select_option("BME280")
         expect(page.locator(".copyable code")).to_contain_text("dtoverlay=i2c-sensor,bme280")
         expect(page.locator(".arrival")).to_contain_text("node-1")
-        look_at(tour, page, "connect-wired-phone")
+        tour.inspect(page, "connect-wired-phone", full=True)

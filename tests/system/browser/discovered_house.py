@@ -10,19 +10,20 @@ from __future__ import annotations
 
 import json
 import math
-import socket
-import subprocess
+import os
 import sys
 import time
 from collections.abc import Iterator
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final
 
 import httpx
 from paho.mqtt import publish
 
 from appliance.mqtt.messages.reader import read_message
-from tests.system.browser.cluster import raftberry, wait_for
+from tests.process.support.nodes import wait_for
+from tests.system.browser.cluster import Dev, is_open
 
 DAYS: Final = 14
 STEP_S: Final = 1_800
@@ -40,35 +41,22 @@ CONTACTS: Final = {"Entrance door": "Hall", "Terrace door": "Living room"}
 PLANT: Final = "C47C8D6A1B2C"
 
 
-def write_discovered_house(base_port: int) -> None:
+def write_discovered_house(dev: Dev) -> None:
     """Switch on the broker of `raftberry dev --nodes 1`, and write the house. Return when it is described."""
-    web = f"http://127.0.0.1:{base_port + 2}"
-    endpoint = "-e", f"127.0.0.1:{base_port}"
-    subprocess.run(raftberry("mqtt", "broker", "on", *endpoint), check=True, capture_output=True)
+    dev.command("mqtt", "broker", "on")
     now_s = int(time.time())
     times = range(now_s - DAYS * 86_400, now_s, STEP_S)
     lines = (line for step, at_s in enumerate(times) for line in _lines(states(step, at_s, now_s), at_s))
     while part := list(islice(lines, LINES_AT_ONCE)):
-        httpx.post(f"{web}/write?precision=s", content="\n".join(part), timeout=60).raise_for_status()
+        httpx.post(f"{dev.web(1)}/write?precision=s", content="\n".join(part), timeout=60).raise_for_status()
     messages = [(topic, payload_of(content), 1, True) for topic, content in configs()]
     messages += [
         (topic, payload_of(content), 1, False) for topic, content in states(len(times), now_s, now_s)
     ]
-
-    def is_open() -> int | None:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", base_port + 3)) == 0 or None
-
-    wait_for("the broker", is_open)
-    publish.multiple(list(messages), hostname="127.0.0.1", port=base_port + 3)
-
-    def is_described() -> int | None:
-        listed = subprocess.run(
-            raftberry("device", "list", *endpoint), check=True, capture_output=True, text=True
-        )
-        return ("Fig tree" in listed.stdout and "Meters" in listed.stdout) or None
-
-    wait_for("the descriptions", is_described)
+    wait_for("the broker", lambda: is_open(dev.base + 3))
+    publish.multiple(list(messages), hostname="127.0.0.1", port=dev.base + 3)
+    for name in ("Fig tree", "Meters"):
+        wait_for(f"the description of {name}", lambda n=name: n in dev.command("device", "list"))
 
 
 def payload_of(content: Any) -> bytes:
@@ -289,4 +277,4 @@ def _meters() -> Iterator[Message]:
 
 
 if __name__ == "__main__":
-    write_discovered_house(int(sys.argv[1]))
+    write_discovered_house(Dev(int(sys.argv[1]), Path(os.devnull), node_count=1))

@@ -6,17 +6,13 @@ Run by script/check web home.
 from __future__ import annotations
 
 import re
-from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Page, expect
 
 from tests.system.browser.alarms import receiving
 from tests.system.browser.discovered_house import write_discovered_house
-from tests.system.browser.readings import card_of, check_width
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.tour import LOOKS, Tour, card_of, press, sheet
 
 SCRIPT: Final = "<script>alert(1)</script>"
 SET_TARGET: Final = """async (target) => {
@@ -45,17 +41,7 @@ BROKEN_WORDS: Final = r"""() => {
 
 def visit_all(tour: Tour) -> None:
     tour.command("alarm", "set", "freezer", "zigbee2mqtt/Freezer/temperature", "--above=-10")
-    for visit in (cards, device_form, series_form, hiding, pins, rooms, going_back, twins, long_words):
-        tour.attempt(visit.__name__, partial(visit, tour))
-
-
-def sheet(page: Page) -> Locator:
-    """Return the dialog on top."""
-    return page.locator("dialog[open]").last
-
-
-def press(within: Page | Locator, name: str) -> None:
-    within.get_by_role("button", name=name, exact=True).click()
+    tour.attempt(cards, device_form, series_form, hiding, pins, rooms, going_back, twins, long_words)
 
 
 def save(page: Page) -> None:
@@ -64,10 +50,8 @@ def save(page: Page) -> None:
 
 
 def check_look(tour: Tour, page: Page, name: str, *, full: bool = False) -> None:
-    tour.shoot(page, name, full=full)
-    check_width(page)
+    tour.inspect(page, name, full=full)
     assert not (broken := page.evaluate(BROKEN_WORDS)), f"{name}: broken or cut off: {broken}"
-    tour.check_accessibility(page, name)
 
 
 def cards(tour: Tour) -> None:
@@ -207,8 +191,8 @@ def pins(tour: Tour) -> None:
 
 
 def rooms(tour: Tour) -> None:
-    write_discovered_house(tour.dev.base)
-    for look in ("desktop", "dark", "phone"):
+    write_discovered_house(tour.dev)
+    for look in LOOKS:
         with tour.owner_page("#/home", look) as page:
             expect(page.locator(".room h2")).to_have_count(7)
             expect(page.locator(".room h2").last).to_have_text("Other devices")

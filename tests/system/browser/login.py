@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 import json
-import subprocess
-from typing import TYPE_CHECKING
 
 from playwright.sync_api import Page, expect
 
-from tests.system.browser.cluster import raftberry
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.tour import Tour, check_width
 
 ROLE = "async () => (await import('/session.js')).session.role"
 MAKE_TOKEN = """async () => {
@@ -23,10 +18,7 @@ MAKE_TOKEN = """async () => {
 def login(tour: Tour, *arguments: str) -> str:
     """Run `raftberry login` as the output of `raftberry dev` advises, and return its last line."""
     socket = tour.dev.log.read_text().partition("raftberry login -e ")[2].split()[0]
-    done = subprocess.run(
-        raftberry("login", *arguments, "-e", socket), capture_output=True, text=True, check=True
-    )
-    return done.stdout.splitlines()[-1]
+    return tour.dev.command("login", *arguments, "-e", socket).splitlines()[-1]
 
 
 def expect_role(page: Page, role: str | None) -> None:
@@ -62,7 +54,7 @@ def visit_all(tour: Tour) -> None:
 
         with tour.page(link, "phone", troubles_allowed=True) as second:
             expect(second.get_by_role("alert")).to_contain_text("was used already")
-            assert second.evaluate("document.documentElement.scrollWidth <= innerWidth")
+            check_width(second)
             tour.shoot(second, "login-used-phone")
             second.goto(login(tour, "--read-only"))
             expect_role(second, "read-only")

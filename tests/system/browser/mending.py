@@ -9,8 +9,7 @@ import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import httpx
 from playwright.sync_api import Locator, Page, expect
@@ -19,10 +18,7 @@ from tests.system.browser import old_house as old
 from tests.system.browser.chart import DAY_MS, route, swipe
 from tests.system.browser.login import expect_role, login
 from tests.system.browser.old_house import DAY_S, Name, OldHouse
-from tests.system.browser.readings import check_width
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.tour import Tour, check_width
 
 YEAR_DAYS: Final = 365
 
@@ -100,7 +96,7 @@ def check_mended(tour: Tour, house: OldHouse, name: Name) -> None:
 def visit_all(tour: Tour) -> None:
     house = OldHouse(int(time.time()))
     house.write(tour.dev.web(1))
-    for visit in (
+    tour.attempt(
         healthy,
         blinded_alarm,
         probe,
@@ -110,8 +106,8 @@ def visit_all(tour: Tour) -> None:
         new_sensor,
         spans_and_undoing,
         read_only,
-    ):
-        tour.attempt(visit.__name__, partial(visit, tour, house))
+        given=house,
+    )
 
 
 def healthy(tour: Tour, house: OldHouse) -> None:
@@ -123,12 +119,10 @@ def follow_suspect(tour: Tour, house: OldHouse, name: Name, suspect: str, offer:
     picture = f"mending-{name[0].split('/')[-1].lower().replace(' ', '-')}"
     with chart_of(tour, house, name) as thumb:
         expect(thumb.suspect(suspect)).to_be_visible()
-        tour.shoot(thumb.page, f"{picture}-suspect")
-        tour.check_accessibility(thumb.page, picture)
+        tour.inspect(thumb.page, f"{picture}-suspect")
         thumb.tap(offer, thumb.suspect(suspect))
         thumb.see(result)
-        tour.shoot(thumb.page, f"{picture}-preview")
-        tour.check_accessibility(thumb.page, f"{picture} preview")
+        tour.inspect(thumb.page, f"{picture}-preview")
         thumb.save()
         expect(thumb.suspect(suspect)).to_have_count(0)
         expect(thumb.page.get_by_text("1 correction applies")).to_be_visible()
@@ -165,16 +159,14 @@ def spikes(tour: Tour, house: OldHouse) -> None:
         thumb.tap("Correct")
         thumb.mark(90)
         expect(thumb.sheet.locator(".marked")).to_contain_text("655.35")
-        tour.shoot(thumb.page, "mending-garden-marked")
-        tour.check_accessibility(thumb.page, "a marked reading")
+        tour.inspect(thumb.page, "mending-garden-marked")
         thumb.tap("This reading is wrong")
         thumb.see("The reading at")
         tour.shoot(thumb.page, "mending-garden-preview")
         thumb.save()
         thumb.page.get_by_text("2 corrections apply").tap()
         show_struck(thumb.page)
-        tour.shoot(thumb.page, "mending-garden-struck", full=True)
-        tour.check_accessibility(thumb.page, "the list of corrections")
+        tour.inspect(thumb.page, "mending-garden-struck", full=True)
     check_mended(tour, house, old.GARDEN)
 
 
@@ -224,8 +216,7 @@ def spans_and_undoing(tour: Tour, house: OldHouse) -> None:
         thumb.taps.append("a drag")
         thumb.tap("These readings are wrong")
         thumb.see(f"(in {' '.join(old.OLD_STUDY)})")
-        tour.shoot(thumb.page, "mending-span-preview")
-        tour.check_accessibility(thumb.page, "a marked span")
+        tour.inspect(thumb.page, "mending-span-preview")
         thumb.save()
     assert len(before["times_ms"]) - len(ask(tour, house, "chart", old.STUDY)["times_ms"]) > 40
     with chart_of(tour, house, old.STUDY) as thumb:

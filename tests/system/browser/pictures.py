@@ -13,13 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from PIL import Image
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from playwright.sync_api import Page, expect
 
-from tests.system.browser.cluster import ROOT, dev_cluster
-from tests.system.browser.home import press, sheet
+from tests.process.support.nodes import ROOT
 from tests.system.browser.house import write_house
-from tests.system.browser.pages import Tour, launch
-from tests.system.browser.readings import card_of
+from tests.system.browser.tour import Tour, card_of, press, sheet, touring
 
 PICTURES: Final = ROOT / "docs" / "pictures"
 COLOURS: Final = 256
@@ -45,19 +43,15 @@ CURVES_DRAWN: Final = """() => [...document.querySelectorAll(".curve")]
 
 
 def main(build: Path) -> int:
-    with sync_playwright() as playwright:
-        browser = launch(playwright)
-        troubles = take_house(browser, build) + take_cluster(browser, build)
-        browser.close()
+    troubles = take_house(build) + take_cluster(build)
     for trouble in troubles:
         print(f"TROUBLE {trouble}")
     return 1 if troubles else 0
 
 
-def take_house(browser: Browser, build: Path) -> list[str]:
+def take_house(build: Path) -> list[str]:
     """Take the pictures of Home and Chart. Return the browser's errors."""
-    with dev_cluster(build / "house", series=(), own_sensors=False) as dev:
-        tour = Tour(browser, dev, build)
+    with touring(build / "house", build, series=(), own_sensors=False) as tour:
         furnish(tour)
         with tour.owner_page("#/home") as page:
             page.set_viewport_size({"width": 1200, "height": 900})
@@ -80,19 +74,18 @@ def take_house(browser: Browser, build: Path) -> list[str]:
     return tour.troubles
 
 
-def take_cluster(browser: Browser, build: Path) -> list[str]:
+def take_cluster(build: Path) -> list[str]:
     """Take the pictures of Cluster and of an election. Return the browser's errors."""
-    with dev_cluster(build / "cluster", series=()) as dev:
-        tour = Tour(browser, dev, build)
+    with touring(build / "cluster", build, series=()) as tour:
         with tour.owner_page("#/cluster") as page:
             expect(page.locator("li.node")).to_have_count(3)
             page.wait_for_timeout(HISTORY_MS)
             keep("cluster-desktop", shot(page))
-        leader = dev.leader()
-        with tour.page(f"{dev.web(leader % 3 + 1)}/#/raft") as page, dev.no_restarts():
+        leader = tour.dev.leader()
+        with tour.page(f"{tour.dev.web(leader % 3 + 1)}/#/raft") as page, tour.dev.no_restarts():
             expect(page.locator(".stage .lead")).to_have_count(1)
             page.wait_for_timeout(DRAWING_MS)
-            os.kill(dev.pid(f"node-{leader}"), signal.SIGKILL)
+            os.kill(tour.dev.pid(f"node-{leader}"), signal.SIGKILL)
             expect(page.locator(".steps li").nth(3)).to_contain_text("Writes go on")
             page.locator(".story li", has_text="gives its vote").first.get_by_role("button").click()
             expect(page.locator(".explain")).to_contain_text("one vote in a term")

@@ -11,12 +11,11 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from playwright.sync_api import Error, Locator, Page, expect
 
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.tour import Tour, card_of
 
 CLICKS_MAX: Final = 3
 STEP_S: Final = 1_800
@@ -46,11 +45,7 @@ class Owner:
 
     def row(self, sensor: str, metric: str) -> Locator:
         """Return the link to a series."""
-        return self.group(sensor).get_by_role("link", name=metric).first
-
-    def group(self, sensor: str) -> Locator:
-        heading = self.page.get_by_role("heading", name=sensor, exact=True)
-        return self.page.locator("section.group", has=heading)
+        return card_of(self.page, sensor).get_by_role("link", name=metric).first
 
     def button(self, name: str) -> Locator:
         return self.page.get_by_role("button", name=name, exact=True)
@@ -61,7 +56,7 @@ class Owner:
 
 
 def how_cold_is_the_freezer(owner: Owner) -> None:
-    expect(owner.group("freezer")).to_contain_text(re.compile(r"-1\d(\.\d+)?\s°C"))
+    expect(card_of(owner.page, "freezer")).to_contain_text(re.compile(r"-1\d(\.\d+)?\s°C"))
 
 
 def which_sensor_is_dead(owner: Owner) -> None:
@@ -131,12 +126,8 @@ QUESTIONS: Final[tuple[Callable[[Owner], None], ...]] = (
 )
 
 
-def ask_all(tour: Tour) -> None:
+def visit_all(tour: Tour) -> None:
     live_in(tour)
-    ask_questions(tour)
-
-
-def ask_questions(tour: Tour) -> None:
     for question in QUESTIONS:
         name = question.__name__.replace("_", " ")
         with tour.page(f"{tour.dev.web(1)}/") as page:

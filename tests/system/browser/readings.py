@@ -8,14 +8,12 @@ from __future__ import annotations
 import re
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from playwright.sync_api import Locator, Page, Route, expect
+from playwright.sync_api import Page, Route, expect
 
-from tests.system.browser.cluster import wait_for
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.process.support.nodes import wait_for
+from tests.system.browser.tour import Tour, card_of, check_width
 
 NASTY: Final = "<script>alert(1)</script>".ljust(200, "x")
 PEOPLE: Final = {
@@ -33,12 +31,7 @@ SHOWN: Final = {
 
 
 def visit_all(tour: Tour) -> None:
-    for visit in (languages, strange_readings, texts, zoomed, slow_answers):
-        tour.attempt(visit.__name__, partial(visit, tour))
-
-
-def card_of(page: Page, device: str) -> Locator:
-    return page.locator("section.group", has=page.get_by_role("heading", name=device, exact=True))
+    tour.attempt(languages, strange_readings, texts, zoomed, slow_answers)
 
 
 def languages(tour: Tour) -> None:
@@ -54,8 +47,7 @@ def languages(tour: Tour) -> None:
     for look in ("phone", "dark"):
         with tour.page(f"{tour.dev.web(2)}/", look) as page:
             expect(page.get_by_role("region", name="Alarms")).to_be_visible()
-            tour.shoot(page, f"home-alarm-{look}")
-            tour.check_accessibility(page, f"home with an alarm {look}")
+            tour.inspect(page, f"home-alarm-{look}")
     tour.command("alarm", "delete", "freezer")
 
 
@@ -89,7 +81,7 @@ def slow_answers(tour: Tour) -> None:
             held: list[Route] = []
             page.route(f"**/api/v1/{path}?*", partial(hold, held))
             page.goto(f"{tour.dev.web(2)}/#/{name}")
-            wait_for("the page's request", partial(count_held, page, held))
+            wait_for("the page's request", partial(is_held, page, held))
             # Real time must pass. After a jump of its clock, the page takes its node for lost and asks again.
             page.wait_for_timeout(6_000)
             next(route for route in held if not route.request.failure).continue_()
@@ -101,10 +93,10 @@ def hold(held: list[Route], route: Route) -> None:
     held.append(route)
 
 
-def count_held(page: Page, held: list[Route]) -> int:
+def is_held(page: Page, held: list[Route]) -> bool:
     # Playwright calls its handlers only during a call.
     page.title()
-    return len(held)
+    return bool(held)
 
 
 def zoomed(tour: Tour) -> None:
@@ -121,11 +113,6 @@ def visit_pages(tour: Tour, page: Page, look: str) -> None:
         expect(page.locator(shown).first).to_be_visible()
         check_width(page)
         tour.shoot(page, f"{name}-{look}")
-
-
-OVERFULL_CARDS: Final = """() => [...document.querySelectorAll(".group")]
-  .filter((card) => card.scrollWidth > card.offsetWidth)
-  .map((card) => card.querySelector("h3").textContent)"""
 
 
 def texts(tour: Tour) -> None:
@@ -157,9 +144,7 @@ def texts(tour: Tour) -> None:
             group.get_by_role("link", name="program").click()
             shown = [written[-1], written[-2], "a\\nb\\u202ec", "“”", "“007”", written[0]]
             expect(page.locator(".changes bdi")).to_have_text(shown)
-            check_width(page)
-            tour.check_accessibility(page, f"text {look}")
-            tour.shoot(page, f"history-{look}", full=True)
+            tour.inspect(page, f"history-{look}", full=True)
             page.goto(f"{tour.dev.web(2)}/#/chart?s=washer%0Aprogram&s=washer%0Apower")
             expect(page.locator(".changes:visible")).to_have_count(2)
             expect(page.locator(".u-over")).to_have_count(3)
@@ -169,9 +154,3 @@ def texts(tour: Tour) -> None:
             expect(page.locator("tbody tr").last).to_contain_text(written[-1])
             check_width(page)
             tour.shoot(page, f"sensors-text-{look}")
-
-
-def check_width(page: Page) -> None:
-    wide = page.evaluate("document.documentElement.scrollWidth - innerWidth")
-    assert wide <= 0, f"{page.url} is {wide} px too wide"
-    assert not (found := page.evaluate(OVERFULL_CARDS)), f"{page.url}: wider than their cards: {found}"

@@ -2,26 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import re
-import subprocess
 import tempfile
-from functools import partial
-from typing import TYPE_CHECKING
 
 from playwright.sync_api import Locator, Page, expect
 
 from tests.process.support.mqtt import Device
-from tests.system.browser.cluster import raftberry
-from tests.system.browser.connect import ODD_NAME, look_at, shown
-
-if TYPE_CHECKING:
-    from tests.system.browser.pages import Tour
+from tests.system.browser.connect import ODD_NAME, shown
+from tests.system.browser.tour import LOOKS, Tour
 
 
 def visit_all(tour: Tour) -> None:
-    for visit in (backup, keeping, credentials, leftovers, ignored, refusals, looks, logins):
-        tour.attempt(f"settings {visit.__name__}", partial(visit, tour))
+    tour.attempt(backup, keeping, credentials, leftovers, ignored, refusals, looks, logins)
 
 
 def part(page: Page, name: str) -> Locator:
@@ -33,11 +25,6 @@ def press(page: Page, name: str) -> None:
     page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
-def answer_of(*arguments: str) -> object:
-    done = subprocess.run(raftberry(*arguments, "-o", "json"), capture_output=True, check=True, timeout=120)
-    return json.loads(done.stdout)
-
-
 def backup(tour: Tour) -> None:
     with tour.owner_page("#/settings") as page, tempfile.TemporaryDirectory() as folder:
         with page.expect_download() as download:
@@ -47,10 +34,8 @@ def backup(tour: Tour) -> None:
         tour.shoot(page, "settings-backup-saved")
         press(page, "It is saved")
         expect(part(page, "Backup")).to_contain_text("Last backup:", timeout=30_000)
-        restored = answer_of(
-            "restore", str(download.value.path()), "--data", f"{folder}/data", "--name", "new"
-        )
-        assert isinstance(restored, dict)
+        restore = ("restore", str(download.value.path()), "--data", f"{folder}/data", "--name", "new")
+        restored = tour.dev.rows(*restore)
         expect(part(page, "Keeping readings")).to_contain_text(f"holds {restored['readings']:,} readings")
 
 
@@ -67,7 +52,7 @@ def keeping(tour: Tour) -> None:
         expect(page.get_by_role("dialog")).to_contain_text("up to 6 days longer")
         tour.shoot(page, "settings-delete-phone")
         press(page, "Cancel")
-        assert answer_of("policy", "list", "-e", tour.dev.endpoints) == []
+        assert tour.dev.rows("policy", "list") == []
         for choice, action in (("for 100 years", "Set the rule"), ("for ever", "")):
             page.get_by_role("button", name="Change All readings").tap()
             page.get_by_label("Keep readings").select_option(label=choice)
@@ -148,7 +133,7 @@ def leftovers(tour: Tour) -> None:
         page.get_by_role("button", name="Show clients").tap()
         expect(matched).to_have_text("41 clients")
         expect(dialog).to_contain_text(ODD_NAME)
-        look_at(tour, page, "settings-clients-phone")
+        tour.inspect(page, "settings-clients-phone", full=True)
         press(page, "Next")
         press(page, "Delete script_39")
         press(page, "Delete")
@@ -164,7 +149,7 @@ def leftovers(tour: Tour) -> None:
         press(page, "Close")
         page.get_by_role("button", name="Show retained messages").tap()
         expect(matched).to_contain_text("2,101 messages")
-        look_at(tour, page, "settings-retained-phone")
+        tour.inspect(page, "settings-retained-phone", full=True)
         press(page, "home/# 2,100")
         press(page, "Delete these 2,100")
         tour.shoot(page, "settings-retained-delete-phone")
@@ -188,7 +173,7 @@ def ignored(tour: Tour) -> None:
         press(page, "Ignore devices like this")
         expect(page.get_by_label("Topics", exact=True)).to_have_value("rtl_433/pi/events/Toyota/#")
         page.get_by_label("Delete these 1 series").check()
-        look_at(tour, page, "home-ignore-phone")
+        tour.inspect(page, "home-ignore-phone", full=True)
         press(page, "Ignore and delete")
         expect(page.get_by_text("This device has no series any more.")).to_be_visible()
     with tour.owner_page("#/settings", "phone", troubles_allowed=True) as page:
@@ -230,11 +215,11 @@ def refusals(tour: Tour) -> None:
 
 
 def looks(tour: Tour) -> None:
-    for look in ("desktop", "dark", "phone"):
+    for look in LOOKS:
         with tour.owner_page("#/settings", look) as page:
             expect(part(page, "Logins")).to_contain_text("This browser")
             expect(page.get_by_text("Loading …")).to_have_count(0)
-            look_at(tour, page, f"settings-{look}")
+            tour.inspect(page, f"settings-{look}", full=True)
 
 
 def logins(tour: Tour) -> None:

@@ -21,7 +21,7 @@ from appliance.node.status.observing import LEASE_NS
 from benchmarks.harness.timed_turns import turns_since
 from tests.process.support.nodes import ROOT, Cluster, Node
 from tests.system.browser import loads
-from tests.system.browser.pages import LOOKS, launch
+from tests.system.browser.tour import LOOKS, launch
 from tests.system.browser.turns import is_for_pages, time_turns
 
 BROWSER_START_MS: Final = 5_000

@@ -5,9 +5,7 @@ from __future__ import annotations
 import argparse
 import random
 import re
-import shutil
 import statistics
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -17,15 +15,14 @@ from pathlib import Path
 from typing import Any, Final
 
 import httpx
-from playwright.sync_api import Page, expect, sync_playwright
+from playwright.sync_api import Page, expect
 
 from appliance.limits import PERSISTENT_SESSIONS_MAX, QUEUED_BYTES_MAX, SERIES_MAX
 from appliance.state.broker.bounds import PLACE_BYTES
 from tests.process.support.mqtt import Device, answer_to_connect
-from tests.system.browser.cluster import Dev, dev_cluster, raftberry, wait_for
-from tests.system.browser.pages import Tour, launch
-from tests.system.browser.readings import card_of
-from tests.system.browser.settings import answer_of, part, press
+from tests.process.support.nodes import Program, wait_for
+from tests.system.browser.cluster import Dev
+from tests.system.browser.settings import part, press
 from tests.system.browser.street_traffic import (
     BLUETOOTH,
     REPORT_S,
@@ -36,6 +33,7 @@ from tests.system.browser.street_traffic import (
     house,
     passer,
 )
+from tests.system.browser.tour import ONE_EMPTY_NODE, Tour, card_of, touring
 
 HOURS: Final = 7 * 24
 MEMORY_MB_MAX: Final = 300
@@ -125,9 +123,7 @@ def check_new_sensor(dev: Dev, port: int) -> None:
     with Device(f"127.0.0.1:{port}", "zigbee2mqtt", is_persistent=True) as zigbee:
         zigbee.publish(LEAK, '{"water_leak": true}')
     assert get(dev, f"readings?sensor={LEAK}&metric=water_leak&format=json"), "the new sensor is not stored"
-    status = subprocess.run(
-        raftberry("status", "-e", dev.endpoints), capture_output=True, text=True, check=False
-    )
+    status = Program().run("status", "-e", dev.endpoints)
     print(status.stderr, end="")
     assert "alarm rooms does not watch" not in status.stderr, "the new sensor is not watched"
     if get(dev, "cluster")["status"]["series_count"] >= SERIES_MAX * 0.8:
@@ -215,7 +211,7 @@ def check_quiet(dev: Dev, port: int) -> None:
         expected = {message.topic for message in passing}
         while expected:
             expected.discard(listener.receive()[0])
-    series: Any = answer_of("series", "list", "-e", dev.endpoints)
+    series = dev.rows("series", "list")
     assert {each["sensor"] for each in series} == {LEAK, *(message.topic for message in house(0))}
     problems = get(dev, "cluster")["status"]["problems"]
     # The status names the sessions that gave way for an hour.
@@ -228,24 +224,17 @@ def main() -> None:
     parser.add_argument("--devices", type=int, default=200_000)
     parser.add_argument("--sessions", type=int, default=5_000)
     options = parser.parse_args()
-    shutil.rmtree(options.folder / "data", ignore_errors=True)
-    (options.folder / "dev.log").unlink(missing_ok=True)
-    with (
-        dev_cluster(options.folder, series=(), own_sensors=False, node_count=1) as dev,
-        sync_playwright() as playwright,
-        launch(playwright) as browser,
-        bounded_memory(dev),
-    ):
-        tour = Tour(browser, dev, options.folder)
+    folder = options.folder
+    with touring(folder, folder, **ONE_EMPTY_NODE) as tour, bounded_memory(dev := tour.dev):
         # The link to log in expires after ten minutes, which the week may outlast.
         with tour.owner_page("#/home"):
             pass
-        answer_of("mqtt", "broker", "on", "-e", dev.endpoints)
+        dev.rows("mqtt", "broker", "on")
         port = int(re.findall(r"mqtt 127\.0\.0\.1:(\d+)", dev.log.read_text())[0])
         wait_for("the broker", lambda: bool(answer_to_connect(f"127.0.0.1:{port}")))
         # The second alarm is meant for the thermometers, and also watches each phone.
         for name, sensors in (("rooms", "zigbee2mqtt/*/*"), ("outdoors", f"{BLUETOOTH}/*/*")):
-            answer_of("alarm", "set", name, sensors, "--silent", "2h", "-e", dev.endpoints)
+            dev.rows("alarm", "set", name, sensors, "--silent", "2h")
         say(dev, "sending the week")
         send_week(dev, port, options.devices, options.sessions)
         check_new_sensor(dev, port)
