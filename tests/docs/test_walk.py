@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.system.walk.page import PAGE, is_as_shown, steps_of
+from tests.system.house.page import GETTING_STARTED, is_as_shown, steps_of
 
 
 def test_four_commands_lead_to_the_alarm_and_every_command_of_the_page_is_typed() -> None:
-    page = PAGE.read_text("utf-8")
+    page = GETTING_STARTED.read_text("utf-8")
     *steps, program = steps_of(page)
     assert [(command.host, command.text.split()[1]) for step in steps for command in step.commands] == [
         ("pi-1", "raftberry/script/install"),

@@ -1,22 +1,45 @@
-# Functions that make the machines of the checks system, address, walk, years and install. Results stay in build/debian.
+# Functions for the checks on machines. What they build stays in build/debian and dist, for all checks to use.
+
+version=$(sed -n 's/^version = "\(.*\)"$/\1/p' pyproject.toml | head -n 1)
+
+# Sets $package to this tree's package. All checks pack it alike, so that it is built once for each state of the sources.
+build_package() {
+  script/build-deb "$@"
+  package=$PWD/dist/raftberry_${version}_$(dpkg --print-architecture).deb
+}
+
+# in_house COMMAND...: runs a check that uses tests/system/house, on machines made from $base.
+# Its processes, mounts and networks are in namespaces that end with it, and it has no way out to other machines.
+# systemd-nspawn and crun need cgroup2 alone. Bash stays as process 1, to reap the orphans.
+in_house() {
+  RAFTBERRY_BASE=$base PYTHONPATH=$PWD:$PWD/generated unshare --mount --net --pid --fork --kill-child --mount-proc bash -c '
+    set -e
+    ip link set lo up
+    umount -R /sys/fs/cgroup
+    mount -t cgroup2 cgroup2 /sys/fs/cgroup
+    mount -t tmpfs tmpfs /run
+    echo 127.0.0.1 localhost >/run/hosts
+    mount --bind /run/hosts /etc/hosts
+    "$@"
+    exit' in_house "$@"
+}
 
 # unpack_debian RELEASE KIND: sets $base to a Debian with systemd.
 #   bare   has no Python: the package must bring all that it needs
-#   pi     has sudo, mDNS and Python as Raspberry Pi OS does, what script/install would fetch with apt, and mosquitto_pub
+#   pi     has sudo, mDNS and Python as Raspberry Pi OS does, what script/install would fetch with apt, mosquitto_pub,
+#          and a DHCP server that does not start by itself
 #   others has the databases that script/check system --compare measures
 #   house  has sudo and mDNS, and what the package needs to hold the shared address
 #   devices has Mosquitto, its clients and MicroPython
-#   years  is pi with a DHCP server in place of mosquitto_pub
 #   plain  has no systemd, as the base of a container image
 unpack_debian() {
   local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
   case "$2" in
     bare) packages+=,bash-completion,libfaketime,iputils-arping ;;
-    pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,mosquitto-clients ;;
+    pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,mosquitto-clients,dnsmasq-base ;;
     others) packages+=,etcd-server,nats-server,influxdb,mosquitto,iputils-arping ;;
     house) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;
-    years) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,dnsmasq-base ;;
     plain) packages=apt ;;
   esac
   base=$PWD/build/debian/$1-$2

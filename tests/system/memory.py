@@ -7,19 +7,13 @@ unpacked executable. Pages of files are left out, because the kernel takes them 
 from __future__ import annotations
 
 import json
-import re
 import sys
-import tempfile
 from collections.abc import Sequence
-from contextlib import closing
-from pathlib import Path
 from typing import Final
 
-from tests.system.machines import Machine, Network, run, wait_until
+from tests.system.house.house import House
+from tests.system.house.machines import Machine, curl, in_network, run, wait_until
 
-PREFIX: Final = "rbm-"
-NAME: Final = "pi-1"
-IN_NETWORK: Final = ("ip", "netns", "exec", f"{PREFIX}{NAME}")
 MEMORY_MB_MAX: Final = 200
 HOUSE: Final = (
     sys.executable,
@@ -36,11 +30,7 @@ PUBLISH: Final = (
 
 def memory_mb(machine: Machine, when: str) -> float:
     """Print and return the memory of the service."""
-    unit = machine.unit("MainPID", "ControlGroup")
-    pids = machine.sh("cat", f"/sys/fs/cgroup{unit['ControlGroup']}/cgroup.procs").split()
-    statuses = machine.sh("cat", *(f"/proc/{pid}/status" for pid in pids))
-    own = sum(map(int, re.findall(r"RssAnon:\s+(\d+) kB", statuses))) * 1_024 / 1e6
-    unpacked = int(machine.sh("du", "-sB1", f"/proc/{unit['MainPID']}/root/dev/shm").split()[0]) / 1e6
+    own, unpacked = machine.memory_bytes()["RssAnon"] / 1e6, machine.unpacked_bytes() / 1e6
     print(
         f"{when}: {own + unpacked:.0f} MB, of which the unpacked executable takes {unpacked:.0f}", flush=True
     )
@@ -49,12 +39,11 @@ def memory_mb(machine: Machine, when: str) -> float:
 
 def load_pages(machine: Machine) -> None:
     """Ask for the data of Home and of a chart of each series, as a browser does."""
-    token = re.findall(r"rbt1_\S+", machine.sh("raftberry", "token", "create", "display", "--read", "*"))[0]
-    curl = ("curl", "-fsSkG", "--noproxy", "*", "-H", f"Authorization: Bearer {token}")
+    login = ("--insecure", "--header", f"Authorization: Bearer {machine.token('display', '--read', '*')}")
 
     def get(path: str, *parameters: str) -> str:
         encoded = [word for one in parameters for word in ("--data-urlencode", one)]
-        return run(*IN_NETWORK, *curl, *encoded, f"https://127.0.0.1:7442/api/v1/{path}")
+        return curl(machine.name, f"https://127.0.0.1:7442/api/v1/{path}", "--get", *login, *encoded)
 
     get("home")
     for row in json.loads(get("series", "limit=200"))["series"]:
@@ -62,20 +51,16 @@ def load_pages(machine: Machine) -> None:
         get("chart", f"sensor={row['sensor']}", f"metric={row['metric']}")
 
 
-def main(base: Path, package: Path, house: Sequence[str]) -> None:
-    with (
-        tempfile.TemporaryDirectory(dir=base.parent) as folder,
-        closing(Network([NAME], prefix=PREFIX)),
-        closing(Machine(NAME, base, Path(folder), package.parent, prefix=PREFIX)) as machine,
-    ):
-        machine.boot()
-        machine.sh("apt-get", "install", "-q", "-y", f"/srv/repository/{package.name}")
+def main(package: str, write_house: Sequence[str]) -> None:
+    with House("memory", ["pi-1"]) as house:
+        (machine,) = house.boot("pi-1")
+        machine.install(house.offer(package))
         wait_until("the service is active", machine.is_active)
         sizes = [memory_mb(machine, "as installed")]
-        print(run(*IN_NETWORK, *house), end="")
+        print(run(*in_network("pi-1", *write_house)), end="")
         machine.sh("raftberry", "mqtt", "broker", "on")
         wait_until("the broker listens", lambda: ":1883 " in machine.sh("ss", "-ltn"))
-        run(*IN_NETWORK, *PUBLISH)
+        run(*in_network("pi-1", *PUBLISH))
         sizes.append(memory_mb(machine, "with the house and the broker"))
         machine.sh("raftberry", "login", "--yes")
         load_pages(machine)
@@ -84,4 +69,4 @@ def main(base: Path, package: Path, house: Sequence[str]) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3:] or HOUSE)
+    main(sys.argv[1], sys.argv[2:] or HOUSE)

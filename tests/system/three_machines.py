@@ -7,39 +7,65 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-from pathlib import Path
+import time
+from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
-from tests.process.support.nodes import ROOT
-from tests.system.conftest import NAMES, Sensor, Site
-from tests.system.machines import Machine, wait_until
+from tests.system.house.devices import ask_sensor
+from tests.system.house.house import PIS, House, program
+from tests.system.house.machines import Machine, curl, run, wait_until
 
 pytestmark = pytest.mark.timeout(1_800)
 
-BACK_S = 300.0
-"""The longest wait for a node. On an idle host it is back after seconds, but the test runs beside other work too."""
-SOURCES = """\
-Types: deb
-URIs: file:/srv/repository
-Suites: bookworm
-Components: main
-Signed-By: /etc/apt/keyrings/raftberry.gpg
-"""
+FULL_DISK_BYTES = 640 << 20
+"""The size of a data disk: above storage.disk_free_min, below which a node takes no writes."""
 A_YEAR_S = 365 * 24 * 3_600
 
 
-def install(machine: Machine, what: str = "raftberry") -> str:
-    return machine.sh("apt-get", "install", "-y", "-q", what, timeout_s=900)
+@pytest.fixture(scope="module")
+def house() -> Iterator[House]:
+    with House(f"system/{os.environ['RAFTBERRY_RELEASE']}", [*PIS, "sensor"]) as house:
+        for name in PIS:
+            house.add(name)
+        disk = house.folder / "disk"
+        disk.mkdir()
+        run("mount", "-t", "tmpfs", "-o", f"size={FULL_DISK_BYTES},mode=0755", "tmpfs", disk)
+        house.callback(run, "umount", disk)
+        (disk / "raftberry").mkdir()
+        house.machines["pi-3"].bind(disk / "raftberry", "/var/lib/raftberry")
+        house.switch_on(*PIS)
+        yield house
 
 
-def use_repository(machine: Machine, key: Path) -> None:
-    """Make the repository apt's only source. `key` is the keyring that script/build repo has put beside it."""
-    (machine.root / "etc/apt/keyrings").mkdir(parents=True, exist_ok=True)
-    (machine.root / "etc/apt/keyrings/raftberry.gpg").write_bytes(key.read_bytes())
-    machine.write("/etc/apt/sources.list", "")
-    machine.write("/etc/apt/sources.list.d/raftberry.sources", SOURCES)
+def endpoint(house: House, name: str) -> str:
+    return f"{house.network.addresses[name]}:7440"
+
+
+def writes(house: House, seconds: float = 0.0) -> dict[str, Any]:
+    """Return the sensor's counts, after a wait of `seconds`."""
+    time.sleep(seconds)
+    return ask_sensor(house.devices["sensor"], "counts")
+
+
+def wait_for_writes(house: House) -> None:
+    """Wait until writes that begin now are acknowledged: more than can be under way already."""
+    wanted = writes(house)["acknowledged"] + 50
+    wait_until("writes are acknowledged", lambda: writes(house)["acknowledged"] >= wanted)
+
+
+def leader(house: House) -> Machine:
+    return next((pi for pi in house.pis if pi.leads()), house.pis[0])
+
+
+def status_of_node(machine: Machine) -> str:
+    """Return the node's status as JSON, or nothing if it does not answer."""
+    return curl(machine.name, "http://127.0.0.1:7442/api/v1/cluster", is_checked=False)
+
+
+def restarts(machine: Machine) -> int:
+    return int(machine.unit("NRestarts")["NRestarts"])
 
 
 def wait_until_back(machine: Machine) -> float:
@@ -53,20 +79,18 @@ def wait_until_back(machine: Machine) -> float:
             and "term" in text["StatusText"]
         )
 
-    return wait_until(f"{machine.name} is back", is_back, BACK_S)
+    return wait_until(f"{machine.name} is back", is_back)
 
 
-def test_apt_installs_by_name_from_the_signed_repository(site: Site) -> None:
-    for machine in site.machines.values():
-        site.note(f"{machine.name} booted in {machine.boot():.1f} s")
-        use_repository(machine, Path(os.environ["RAFTBERRY_REPOSITORY"]) / "raftberry-archive-keyring.gpg")
-        machine.sh("apt-get", "update", "-q")
-        install(machine, f"raftberry={os.environ['RAFTBERRY_VERSION']}")
+def test_apt_installs_by_name_from_the_signed_repository(house: House) -> None:
+    house.publish(os.environ["RAFTBERRY_PACKAGE"])
+    for machine in house.pis:
+        machine.install(f"raftberry={os.environ['RAFTBERRY_VERSION']}")
         assert machine.is_active()
 
 
-def test_a_fresh_installation_is_a_usable_cluster_of_one(site: Site) -> None:
-    machine = site.machines["pi-1"]
+def test_a_fresh_installation_is_a_usable_cluster_of_one(house: House) -> None:
+    machine = house.machines["pi-1"]
     wait_until_back(machine)
     machine.sh("raftberry", "write", "kitchen", "temperature", "21.5")
     assert "21.5" in machine.sh("raftberry", "latest")
@@ -80,54 +104,50 @@ def test_a_fresh_installation_is_a_usable_cluster_of_one(site: Site) -> None:
     assert machine.sh("stat", "-c", "%a %U", "/var/lib/raftberry").strip() == "700 raftberry"
 
 
-def test_a_command_leaves_nothing_and_writes_nothing_to_the_card(site: Site) -> None:
-    machine = site.machines["pi-1"]
+def test_a_command_leaves_nothing_and_writes_nothing_to_the_card(house: House) -> None:
+    machine = house.machines["pi-1"]
     assert machine.sh("sh", "-c", "stat -f -c %T /dev/shm").strip() == "tmpfs"
     machine.sh("raftberry", "version")
     assert machine.sh("find", "/dev/shm", "/tmp", "/var/tmp", "-name", "_MEI*").strip() == ""
 
 
-def test_the_unit_is_locked_down(site: Site) -> None:
-    shown = site.machines["pi-1"].sh("systemd-analyze", "security", "raftberry", "--no-pager")
-    exposure = float(shown.rsplit("raftberry.service: ", 1)[1].split()[0])
-    site.note(f"systemd-analyze security: exposure {exposure}")
+def test_the_unit_is_locked_down(house: House) -> None:
+    exposure = house.machines["pi-1"].exposure()
+    print(f"systemd-analyze security: exposure {exposure}")
     assert exposure <= 1.6
 
 
-def test_the_unit_hides_nothing_that_the_node_reports(site: Site) -> None:
-    machine = site.machines["pi-1"]
-    resources = json.loads(machine.get("/api/v1/cluster"))["status"]["resources"]
+def test_the_unit_hides_nothing_that_the_node_reports(house: House) -> None:
+    resources = json.loads(status_of_node(house.machines["pi-1"]))["status"]["resources"]
     assert {"load_1m", "clock_synchronized"} <= resources.keys()
     assert None not in resources.values(), resources
-    names = {line.partition(" ")[0] for line in machine.get("/metrics").splitlines()}
+    names = {line.partition(" ")[0] for line in curl("pi-1", "http://127.0.0.1:7442/metrics").splitlines()}
     assert {"raftberry_clock_synchronized", "process_start_time_seconds", "process_open_fds"} <= names
 
 
-def test_the_unpacked_executable_takes_at_most_70_mb(site: Site) -> None:
-    machine = site.machines["pi-1"]
-    process = machine.unit("MainPID")["MainPID"]
-    size_bytes = int(machine.sh("du", "-sB1", f"/proc/{process}/root/dev/shm").split()[0])
-    site.note(f"unpacked: {size_bytes / 1e6:.1f} MB")
+def test_the_unpacked_executable_takes_at_most_70_mb(house: House) -> None:
+    size_bytes = house.machines["pi-1"].unpacked_bytes()
+    print(f"unpacked: {size_bytes / 1e6:.1f} MB")
     assert 0 < size_bytes <= 70_000_000
 
 
-def test_the_executables_libraries_do_not_break_the_programs_that_it_calls(site: Site) -> None:
-    machine = site.machines["pi-1"]
+def test_the_executables_libraries_do_not_break_the_programs_that_it_calls(house: House) -> None:
+    machine = house.machines["pi-1"]
     machine.sh("raftberry", "doctor", "--bundle", "/root/support.tar.gz", is_checked=False)
     assert "became_leader" in machine.sh("tar", "-xOf", "/root/support.tar.gz", "raftberry-support/log.txt")
 
 
-def test_log_lines_have_fields(site: Site) -> None:
-    found = site.machines["pi-1"].sh(
+def test_log_lines_have_fields(house: House) -> None:
+    found = house.machines["pi-1"].sh(
         "journalctl", "-u", "raftberry", "RAFTBERRY_EVENT=became_leader", "-o", "cat", "--no-pager"
     )
     assert found.startswith("became_leader term=1")
 
 
-def test_three_machines_found_a_cluster(site: Site) -> None:
-    addresses = site.network.addresses
-    members = ", ".join(f'{name} = "{addresses[name]}:7441"' for name in NAMES)
-    for name, machine in site.machines.items():
+def test_three_machines_found_a_cluster(house: House) -> None:
+    addresses = house.network.addresses
+    members = ", ".join(f'{name} = "{addresses[name]}:7441"' for name in PIS)
+    for name, machine in house.machines.items():
         machine.sh("systemctl", "stop", "raftberry")
         machine.sh("sh", "-c", "rm -rf /var/lib/raftberry/*")
         machine.write(
@@ -137,78 +157,82 @@ def test_three_machines_found_a_cluster(site: Site) -> None:
             "[security]\ninsecure = true\n",
         )
     # No quorum yet: ready is about this node, not about the others.
-    site.machines["pi-1"].sh("systemctl", "start", "raftberry")
-    assert site.machines["pi-1"].is_active()
+    house.machines["pi-1"].sh("systemctl", "start", "raftberry")
+    assert house.machines["pi-1"].is_active()
     for name in ("pi-2", "pi-3"):
-        site.machines[name].sh("systemctl", "start", "raftberry")
-    for machine in site.machines.values():
+        house.machines[name].sh("systemctl", "start", "raftberry")
+    for machine in house.pis:
         wait_until_back(machine)
-    site.sensor = Sensor([site.endpoint(name) for name in NAMES])
-    site.wait_for_writes()
-    site.note(site.machines["pi-1"].sh("systemctl", "status", "raftberry", "--no-pager"))
+    house.start("sensor", program("sensor", "sensor", *(endpoint(house, name) for name in PIS)))
+    wait_for_writes(house)
+    print(house.machines["pi-1"].sh("systemctl", "status", "raftberry", "--no-pager"))
 
 
-def test_a_killed_node_comes_back_by_itself(site: Site) -> None:
-    for machine in site.machines.values():
-        before = int(machine.unit("NRestarts")["NRestarts"])
+def test_a_killed_node_comes_back_by_itself(house: House) -> None:
+    for machine in house.pis:
+        before = restarts(machine)
         machine.sh("systemctl", "kill", "-s", "KILL", "raftberry")
-        wait_until(
-            "systemd restarts it", lambda m=machine, n=before: int(m.unit("NRestarts")["NRestarts"]) > n
-        )
+        wait_until("systemd restarts it", lambda m=machine, n=before: restarts(m) > n)
         took = wait_until_back(machine)
-        site.note(f"{machine.name}: SIGKILL, back {took:.1f} s after the restart; {site.writes(1)}")
+        print(f"{machine.name}: SIGKILL, back {took:.1f} s after the restart; {writes(house, 1)}")
         process = machine.unit("MainPID")["MainPID"]
         unpacked = machine.sh("ls", f"/proc/{process}/root/dev/shm").split()
         assert len(unpacked) == 1, f"what the killed process had unpacked is still there: {unpacked}"
 
 
-def test_a_frozen_process_is_restarted_by_the_watchdog(site: Site) -> None:
-    machine = site.machines["pi-2"]
-    before = machine.unit("NRestarts")
+def test_a_frozen_process_is_restarted_by_the_watchdog(house: House) -> None:
+    machine = house.machines["pi-2"]
+    before = restarts(machine)
     machine.sh("systemctl", "kill", "-s", "STOP", "raftberry")
-    took = wait_until(
-        "the watchdog restarts it",
-        lambda: int(machine.unit("NRestarts")["NRestarts"]) > int(before["NRestarts"]),
-    )
+    took = wait_until("the watchdog restarts it", lambda: restarts(machine) > before)
     wait_until_back(machine)
     journal = machine.sh("journalctl", "-u", "raftberry", "--no-pager", "-n", "120", "-o", "cat")
     assert "Watchdog timeout" in journal
     assert "Fatal Python error: Aborted" in journal, "the watchdog's signal shows what every thread did"
-    site.note(f"pi-2: SIGSTOP, restarted by the watchdog after {took:.1f} s; {site.writes(1)}")
+    print(f"pi-2: SIGSTOP, restarted by the watchdog after {took:.1f} s; {writes(house, 1)}")
 
 
-def test_a_machine_reboots(site: Site) -> None:
-    name = site.leader() or "pi-1"
-    took = site.machines[name].reboot()
-    wait_until_back(site.machines[name])
-    site.note(f"{name} (it led): rebooted in {took:.1f} s; {site.writes(1)}")
-
-
-def test_a_leader_without_its_cable_is_replaced(site: Site) -> None:
-    name = site.leader() or "pi-1"
-    site.network.cut(name)
-    took = wait_until("another machine leads", lambda: site.leader() not in ("", name))
-    site.network.mend(name)
-    wait_until_back(site.machines[name])
-    site.note(f"{name} cut off: another leads after {took:.1f} s; {site.writes(1)}")
-
-
-def test_a_full_disk_stops_one_node_until_there_is_space(site: Site) -> None:
-    machine = site.machines["pi-3"]
-    machine.sh("sh", "-c", "cat /dev/zero > /var/lib/raftberry/ballast", is_checked=False)
-    wait_until("a commit fails", lambda: int(machine.unit("NRestarts")["NRestarts"]) > 0)
-    site.wait_for_writes()
-    machine.sh("rm", "/var/lib/raftberry/ballast")
-    took = wait_until_back(machine)
-    journal = machine.sh("journalctl", "-u", "raftberry", "--no-pager", "-o", "cat", "-p", "crit")
-    site.note(
-        f"pi-3: disk full, back {took:.1f} s after there was space; {site.writes(1)}\n{journal.splitlines()[-1:]}"
+def test_a_machine_reboots(house: House) -> None:
+    machine, began = leader(house), time.monotonic()
+    machine.shut_down()
+    house.switch_on(machine.name)
+    wait_until_back(machine)
+    print(
+        f"{machine.name} (it led): back {time.monotonic() - began:.1f} s after a reboot; {writes(house, 1)}"
     )
 
 
-def test_a_clock_that_jumps_a_year_and_back_loses_nothing(site: Site) -> None:
+def test_a_leader_without_its_cable_is_replaced(house: House) -> None:
+    machine = leader(house)
+    house.cut(machine.name)
+    took = wait_until(
+        "another machine leads", lambda: any(pi.leads() for pi in house.pis if pi is not machine)
+    )
+    house.mend(machine.name)
+    wait_until_back(machine)
+    print(f"{machine.name} cut off: another leads after {took:.1f} s; {writes(house, 1)}")
+
+
+def test_a_full_disk_stops_one_node_until_there_is_space(house: House) -> None:
+    machine = house.machines["pi-3"]
+    before = restarts(machine)
+    wait_until("the node says that its disk is a tmpfs", lambda: "data_in_memory" in status_of_node(machine))
+    machine.sh("sh", "-c", "cat /dev/zero > /var/lib/raftberry/ballast", is_checked=False)
+    # A commit may fail before the node has measured its disk.
+    wait_until(
+        "the node notices", lambda: "no_space" in status_of_node(machine) or restarts(machine) > before
+    )
+    wait_for_writes(house)
+    machine.sh("rm", "/var/lib/raftberry/ballast")
+    took = wait_until_back(machine) + wait_until(
+        "it has space", lambda: "no_space" not in status_of_node(machine)
+    )
+    print(f"pi-3: disk full, back {took:.1f} s after there was space; {writes(house, 1)}")
+
+
+def test_a_clock_that_jumps_a_year_and_back_loses_nothing(house: House) -> None:
     """All machines share the kernel's clock, so libfaketime moves the clock of one running node."""
-    machine = site.machines["pi-2"]
+    machine = house.machines["pi-2"]
     library = machine.sh("sh", "-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1").strip()
     machine.write("/etc/raftberry/time", "+0")
     machine.write(
@@ -221,74 +245,71 @@ def test_a_clock_that_jumps_a_year_and_back_loses_nothing(site: Site) -> None:
     wait_until_back(machine)
     for jump_s in (A_YEAR_S, -A_YEAR_S, 0):
         machine.write("/etc/raftberry/time", f"{jump_s:+d}")
-        site.wait_for_writes()
+        wait_for_writes(house)
         wait_until_back(machine)
     (machine.root / "etc/systemd/system/raftberry.service.d/time.conf").unlink()
     machine.sh("systemctl", "daemon-reload")
     machine.sh("systemctl", "restart", "raftberry")
     wait_until_back(machine)
-    site.note(f"pi-2: clock a year ahead, a year behind and back; {site.writes(1)}")
+    print(f"pi-2: clock a year ahead, a year behind and back; {writes(house, 1)}")
 
 
-def test_a_reload_changes_the_log_level_in_the_running_process(site: Site) -> None:
-    machine = site.machines["pi-1"]
+def test_a_reload_changes_the_log_level_in_the_running_process(house: House) -> None:
+    machine = house.machines["pi-1"]
     before = machine.unit("MainPID")
     machine.write("/etc/raftberry/conf.d/log.toml", '[log]\nlevel = "debug"\n')
     machine.sh("systemctl", "reload", "raftberry")
     found = "journalctl -u raftberry -o cat | grep -c 'reloaded level=debug'"
-    wait_until("it says so", lambda: machine.status_of(found) == 0, BACK_S)
+    wait_until("it says so", lambda: machine.status_of(found) == 0)
     assert machine.sh("sh", "-c", found).strip() == "1", "the signal arrives once, although two processes run"
     (machine.root / "etc/raftberry/conf.d/log.toml").unlink()
     machine.sh("systemctl", "reload", "raftberry")
     assert (machine.unit("MainPID"), machine.is_active()) == (before, True)
 
 
-def test_apt_upgrades_node_by_node_under_load(site: Site) -> None:
-    publish("RAFTBERRY_NEXT_DEB")
-    site.writes()
-    for machine in site.machines.values():
+def test_apt_upgrades_node_by_node_under_load(house: House) -> None:
+    house.publish(os.environ["RAFTBERRY_NEXT_DEB"])
+    writes(house)
+    for machine in house.pis:
         machine.sh("sh", "-c", "echo '# edited by the operator' >> /etc/raftberry/raftberry.toml")
-        machine.sh("apt-get", "update", "-q")
-        machine.sh("apt-get", "upgrade", "-y", "-q", "-o", "Dpkg::Options::=--force-confold", timeout_s=900)
+        machine.sh("apt-get", "upgrade", "-y", "-q", "-o", "Dpkg::Options::=--force-confold")
         wait_until_back(machine)
         assert (
             machine.sh("dpkg-query", "-W", "-f", "${Version}", "raftberry")
             == os.environ["RAFTBERRY_NEXT_VERSION"]
         )
         assert "edited by the operator" in machine.sh("tail", "-n", "1", "/etc/raftberry/raftberry.toml")
-        site.note(f"{machine.name}: upgraded; {site.writes(1)}")
+        print(f"{machine.name}: upgraded; {writes(house, 1)}")
 
 
-def test_a_downgrade_across_formats_is_refused_with_a_reason(site: Site) -> None:
-    publish("RAFTBERRY_FAR_DEB")
-    machine = site.machines["pi-3"]
-    machine.sh("apt-get", "update", "-q")
-    machine.sh("apt-get", "upgrade", "-y", "-q", timeout_s=900)
+def test_a_downgrade_across_formats_is_refused_with_a_reason(house: House) -> None:
+    house.publish(os.environ["RAFTBERRY_FAR_DEB"])
+    machine = house.machines["pi-3"]
+    machine.sh("apt-get", "upgrade", "-y", "-q")
     wait_until_back(machine)
-    old = os.environ["RAFTBERRY_FAR_DEB_BEFORE"]
-    refused = machine.sh("sh", "-c", f"dpkg -i {old} 2>&1", is_checked=False)
+    old = house.offer(os.environ["RAFTBERRY_NEXT_DEB"])
+    refused = machine.sh("dpkg", "-i", old, is_checked=False, with_errors=True)
     assert "cannot read the data that" in refused, refused
     machine.sh("systemctl", "start", "raftberry")
     wait_until_back(machine)
-    site.note(next(line for line in refused.splitlines() if "refusing to go" in line))
+    print(next(line for line in refused.splitlines() if "refusing to go" in line))
 
 
-def test_every_node_holds_exactly_what_was_acknowledged(site: Site) -> None:
-    assert site.sensor is not None
-    stopped = site.sensor.ask("stop")
-    for name in NAMES:
-        machine = site.machines[name]
+def test_every_node_holds_exactly_what_was_acknowledged(house: House) -> None:
+    stopped = ask_sensor(house.devices["sensor"], "stop")
+    for name in PIS:
+        machine = house.machines[name]
         wait_until_back(machine)
-        wait_until(f"{name} has caught up", lambda n=name: is_complete(site, n))
-    site.note(
+        wait_until(f"{name} has caught up", lambda n=name: is_complete(house, n))
+    print(
         f"checked on each of three nodes: {stopped['acknowledged']} acknowledged writes, none missing, none twice"
     )
-    site.note(site.machines["pi-1"].sh("systemctl", "status", "raftberry", "--no-pager"))
-    site.note(site.machines["pi-1"].sh("journalctl", "-u", "raftberry", "--no-pager", "-n", "25"))
+    print(house.machines["pi-1"].sh("systemctl", "status", "raftberry", "--no-pager"))
+    print(house.machines["pi-1"].sh("journalctl", "-u", "raftberry", "--no-pager", "-n", "25"))
 
 
-def test_remove_keeps_the_readings_and_purge_forgets_them(site: Site) -> None:
-    machine = site.machines["pi-1"]
+def test_remove_keeps_the_readings_and_purge_forgets_them(house: House) -> None:
+    machine = house.machines["pi-1"]
     machine.sh("apt-get", "remove", "-y", "-q", "raftberry")
     assert machine.status_of("test -e /var/lib/raftberry/identity") == 0
     assert machine.status_of("test -e /etc/raftberry/raftberry.toml") == 0
@@ -303,21 +324,12 @@ def test_remove_keeps_the_readings_and_purge_forgets_them(site: Site) -> None:
         is_checked=False,
     )
     assert left.strip() == "", left
-    site.note("removed: data kept; purged: data, configuration and user gone")
+    print("removed: data kept; purged: data, configuration and user gone")
 
 
-def is_complete(site: Site, name: str) -> bool:
-    assert site.sensor is not None
+def is_complete(house: House, name: str) -> bool:
     try:
-        site.sensor.ask(f"check {site.endpoint(name)}")
+        ask_sensor(house.devices["sensor"], f"check {endpoint(house, name)}")
     except AssertionError:
         return False
     return True
-
-
-def publish(variable: str) -> None:
-    """Put a package into the repository that the machines see."""
-    subprocess.run(
-        [str(ROOT / "packaging/scripts/repo"), os.environ["RAFTBERRY_REPOSITORY"], os.environ[variable]],
-        check=True, capture_output=True,
-    )  # fmt: skip

@@ -5,26 +5,29 @@ Each test leaves the machines as the next one expects them: run with -x. Run by 
 
 from __future__ import annotations
 
-import json
-import os
+import re
 import shutil
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
-from dataclasses import dataclass, field
-from pathlib import Path
+from contextlib import closing
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import pytest
 
-from tests.system.address.devices import Device
-from tests.system.address.house import LOGIN, NODES, PASSWORDS, PROGRAMS, WAIT_S, House
-from tests.system.address.page import Page
-from tests.system.address.promises import UNIT, Promises, second_unit_bytes
-from tests.system.machines import NETWORK, wait_until
+from tests.process.support.nodes import ROOT
+from tests.system.address.house import BUILD, LOGIN, PASSWORDS, PROGRAMS, WAIT_S, MovingHouse
+from tests.system.address.promises import Promises
+from tests.system.house.devices import Device
+from tests.system.house.house import PIS, program
+from tests.system.house.machines import NETWORK, in_network, wait_until
+from tests.system.house.page import LEFT_OUT, Command, follow, steps_of
 
 pytestmark = pytest.mark.timeout(900)
 
+PAGE: Final = ROOT / "docs" / "mosquitto.md"
+ADDRESS_ON_PAGE: Final = "192.168.1.50"
+SECOND_UNIT: Final = "raftberry-address@*"
 TAKEOVER_S_MAX: Final = 5.0
 OVERLAP_S_MAX: Final = 2.0
 WILL_DELAY_S: Final = 60.0
@@ -59,14 +62,8 @@ class Report:
 
 
 @pytest.fixture(scope="module")
-def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    base, devices_base, package, build = (
-        Path(os.environ[f"RAFTBERRY_{name}"]) for name in ("BASE", "DEVICES_BASE", "PACKAGE", "BUILD")
-    )
-    with ExitStack() as ends:
-        folder = tmp_path_factory.mktemp("house", numbered=False)
-        house = House({"nodes": base, "devices": devices_base}, package, build, folder, ends)
-        house.boot()
+def house() -> Iterator[MovingHouse]:
+    with MovingHouse() as house:
         house.form_cluster()
         start_mosquitto(house)
         start_devices(house)
@@ -74,36 +71,48 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
 
 
 @pytest.fixture(scope="module")
-def page(house: House) -> Page:
-    """The page, after it was typed."""
-    page, old = Page(house.machines, house.address), house.machines["old"]
-    shutil.copyfile(old.root / "etc/mosquitto/passwd", house.nodes["pi-1"].root / "home/pi/passwd")
+def moved(house: MovingHouse) -> None:
+    """Type the page. Each output that it shows must be so."""
+
+    def type_all(*commands: Command) -> str:
+        lines = []
+        for one in commands:
+            lines += follow(
+                house, replace(one, expected=one.expected or (LEFT_OUT,)), f"{one.text} </dev/null"
+            )
+        return "\n".join(lines)
+
+    users, broker, bridge, address = steps_of(PAGE.read_text("utf-8").replace(ADDRESS_ON_PAGE, house.address))
+    first, old = house.machines["pi-1"], house.machines["old"]
+    shutil.copyfile(old.root / "etc/mosquitto/passwd", first.root / "home/pi/passwd")
     # The bridge must find the serving node at the end of its list.
-    house.make_leader(NODES[-1])
-    page.follow(*page.blocks(1), *page.blocks(2), *page.blocks(3))
-
-    def count_retained() -> int:
-        shown = house.nodes["pi-1"].sh("raftberry", "mqtt", "broker", "-o", "json")
-        return int(json.loads(shown)["retained_messages"])
-
-    wait_until("the bridge has copied", lambda: count_retained() > len(RETAINED), WAIT_S)
-    stop, *others = page.blocks(4)
-    page.follow(stop)
+    house.pis[-1].take_the_lead()
+    type_all(*users.commands, *broker.commands)
+    (password,) = re.findall(r"^password: (\S+)$", type_all(bridge.commands[0]), re.MULTILINE)
+    ((title, settings),) = bridge.programs.items()
+    old.write(title.removesuffix(" on old"), settings.replace("PASSWORD", password))
+    type_all(*bridge.commands[1:])
+    wait_until(
+        "the bridge has copied",
+        lambda: first.rows("mqtt", "broker")["retained_messages"] > len(RETAINED),
+        WAIT_S,
+    )
+    stop, *others = address.commands
+    type_all(stop)
     old.sh("sh", "-c", f"ip -4 addr flush dev host0 && ip addr add {NETWORK}.60/24 dev host0")
-    page.follow(*others)
-    house.wait_for_devices(time.time())
-    return page
+    type_all(*others)
+    house.await_devices()
 
 
 @pytest.fixture(scope="module")
-def promises(house: House, page: Page) -> Promises:
+def promises(house: MovingHouse, moved: None) -> Promises:
     secured = (*PAHO["paho-5"], "--ca", house.authority)
-    command = house.python("paho_device", "paho-tls", house.address, *LOGIN, *secured)
+    command = program("devices", "paho_device", "paho-tls", house.address, *LOGIN, *secured)
     house.start("paho-tls", command, "acked", "got", is_once=True)
-    token = house.token("sensor", "--write", "house/grpc/*")
+    token = house.machines["pi-1"].token("sensor", "--write", "house/grpc/*")
     house.start(
         "grpc",
-        house.python("grpc_device", "grpc", house.address, house.authority, token),
+        program("devices", "grpc_device", "grpc", house.address, house.authority, token),
         "acked",
         is_once=True,
     )
@@ -117,7 +126,7 @@ def report() -> Iterator[Report]:
     print(f"\n{report.table()}")
 
 
-def start_mosquitto(house: House) -> None:
+def start_mosquitto(house: MovingHouse) -> None:
     old = house.machines["old"]
     old.sh("install", "-o", "mosquitto", "-g", "mosquitto", "-m", "600", "/dev/null", "/etc/mosquitto/passwd")
     for user, password in PASSWORDS.items():
@@ -134,31 +143,38 @@ def start_mosquitto(house: House) -> None:
     house.machines["devices"].sh("bash", "-ec", script, house.address, *LOGIN)
 
 
-def start_devices(house: House) -> None:
+def start_devices(house: MovingHouse) -> None:
     """Start the devices. They know the address and a login, and are never touched again."""
-    began_s, known = time.time(), (house.address, *LOGIN)
+    known = (house.address, *LOGIN)
     for name, options in PAHO.items():
-        command = house.python("paho_device", name, *known, *options)
+        command = program("devices", "paho_device", name, *known, *options)
         house.start(name, command, "acked", "got", is_once="--persistent" in options)
     options = ("--protocol", "3.1.1", "--qos", "0")
-    house.start("paho-qos-0", house.python("paho_device", "paho-qos-0", *known, *options), "got")
-    node = house.in_network("env", f"NODE_PATH={house.build}/node_modules", "node", PROGRAMS / "device.js")
+    house.start("paho-qos-0", program("devices", "paho_device", "paho-qos-0", *known, *options), "got")
+    node = in_network("devices", "env", f"NODE_PATH={BUILD}/node_modules", "node", PROGRAMS / "device.js")
     for name, version in (("mqttjs-3.1.1", "4"), ("mqttjs-5", "5")):
         house.start(name, [*node, name, *known, version], "acked", "got")
     house.start(
-        "umqtt", house.on_machine("micropython", "/srv/programs/board.py", "umqtt", *known), "acked", "got"
+        "umqtt",
+        house.machines["devices"].inside("micropython", "/srv/programs/board.py", "umqtt", *known),
+        "acked",
+        "got",
     )
-    command = house.on_machine("stdbuf", "-oL", "bash", "/srv/programs/mosquitto.sh", "mosquitto", *known)
+    command = house.machines["devices"].inside(
+        "stdbuf", "-oL", "bash", "/srv/programs/mosquitto.sh", "mosquitto", *known
+    )
     house.start("mosquitto", command, "acked", "got")
     login = (house.address, "homeassistant", PASSWORDS["homeassistant"])
-    where = (house.build / "hass/bin/hass", house.folder / "home-assistant")
-    house.start("home-assistant", house.python("home_assistant", "home-assistant", *login, *where), "got")
-    house.wait_for_devices(began_s)
+    where = (BUILD / "hass/bin/hass", house.folder / "home-assistant")
+    house.start(
+        "home-assistant", program("devices", "home_assistant", "home-assistant", *login, *where), "got"
+    )
+    house.await_devices()
 
 
 def meet(
     name: str,
-    house: House,
+    house: MovingHouse,
     promises: Promises,
     report: Report,
     fault: Callable[[], object],
@@ -169,17 +185,15 @@ def meet(
     promises.retain_another()
     began_s = time.time()
     fault()
-    wait_until("another node holds the address", lambda: house.holders.now() - {holder}, WAIT_S)
-    moved_s = next(
-        (one.time_s for one in house.holders.changes(began_s) if one.names - {holder}), time.time()
-    )
-    house.wait_for_devices(time.time())
+    wait_until("another node holds the address", lambda: house.holders(house.address) - {holder}, WAIT_S)
+    moved_s = next((one.time_s for one in house.record.changes(began_s) if one.names - {holder}), time.time())
+    house.await_devices()
     successor = house.holder()
     assert successor != holder
     promises.check_dashboard()
     repair()
     house.wait_for_nodes()
-    house.wait_for_devices(time.time())
+    house.await_devices()
     figures = record(name, house, report, began_s, {"another node has the address": moved_s - began_s})
     assert house.holder() == successor, "the address stays when a node comes back"
     promises.check()
@@ -187,9 +201,9 @@ def meet(
 
 
 def record(
-    name: str, house: House, report: Report, began_s: float, figures: dict[str, float]
+    name: str, house: MovingHouse, report: Report, began_s: float, figures: dict[str, float]
 ) -> dict[str, float]:
-    figures["two nodes have it"] = house.holders.longest_overlap_s(began_s)
+    figures["two nodes have it"] = house.record.longest_overlap_s(began_s)
     for device_name, device in house.devices.items():
         for sign in device.signs:
             figures[f"{device_name} {'sends' if sign == 'acked' else 'receives'}"] = device.gap_s(
@@ -200,49 +214,49 @@ def record(
         f"\n{name}, at {began_s:.1f}:",
         ", ".join(f"{row} {seconds:.1f} s" for row, seconds in figures.items()),
     )
-    for change in house.holders.changes(began_s):
+    for change in house.record.changes(began_s):
         print(f"  {change.time_s - began_s:5.1f} s: {' and '.join(sorted(change.names)) or 'no holder'}")
     assert figures["two nodes have it"] <= OVERLAP_S_MAX
     return figures
 
 
-def test_the_page_moves_the_house_and_no_device_is_touched(page: Page, promises: Promises) -> None:
-    assert not page.differences, "\n".join(page.differences)
+def test_the_page_moves_the_house_and_no_device_is_touched(promises: Promises) -> None:
     promises.check()
 
 
-def test_a_user_keeps_the_filters_of_its_acl(house: House, page: Page) -> None:
+def test_a_user_keeps_the_filters_of_its_acl(house: MovingHouse, moved: None) -> None:
     for topic in ("wall/switch", "zigbee2mqtt/lamp/set"):
         house.mosquitto("pub", "-t", topic, "-m", "from the wall", "-r", user="wall")
     house.mosquitto("pub", "-t", "zigbee2mqtt/lamp", "-m", "on", "-r", "-q", "1")
     both = ("-t", "wall/#", "-t", "zigbee2mqtt/#", "-F", "%t")
     for user, topics in (("devices", ["wall/switch", "zigbee2mqtt/lamp"]), ("wall", ["zigbee2mqtt/lamp"])):
-        login = ("-h", house.address, "-u", user, "-P", PASSWORDS[user])
-        found = house.machines["devices"].sh("mosquitto_sub", *login, *both, "-W", "3", is_checked=False)
+        found = house.mosquitto("sub", *both, "-W", "3", user=user, is_checked=False)
         assert sorted(found.split()) == topics
 
 
-def test_the_second_unit_is_small(house: House, page: Page) -> None:
-    proportional, resident = second_unit_bytes(house, house.holder())
-    print(f"\n{UNIT}: {proportional / 1e6:.1f} MB proportional, {resident / 1e6:.1f} MB resident")
-    assert 0 < resident <= SECOND_UNIT_BYTES_MAX
+def test_the_second_unit_is_small(house: MovingHouse, moved: None) -> None:
+    sizes = house.machines[house.holder()].memory_bytes(SECOND_UNIT)
+    print(f"\n{SECOND_UNIT}: {sizes['Pss'] / 1e6:.1f} MB proportional, {sizes['Rss'] / 1e6:.1f} MB resident")
+    assert sizes["Rss"] <= SECOND_UNIT_BYTES_MAX
 
 
-def test_a_new_leader_moves_nothing(house: House, promises: Promises, report: Report) -> None:
+def test_a_new_leader_moves_nothing(house: MovingHouse, promises: Promises, report: Report) -> None:
     holder, began_s = house.holder(), time.time()
-    for name in (*NODES, *NODES[:1]):
-        house.make_leader(name)
-        house.wait_for_devices(time.time())
+    for name in (*PIS, *PIS[:1]):
+        house.machines[name].take_the_lead()
+        house.await_devices()
     record("new leader", house, report, began_s, {})
-    assert (house.holder(), house.holders.changes(began_s)) == (holder, [])
+    assert (house.holder(), house.record.changes(began_s)) == (holder, [])
     assert not [name for name, device in house.devices.items() if device.said("disconnected:", began_s)]
     promises.check()
 
 
 @pytest.mark.parametrize("role", ["follower", "leader"])
-def test_the_holder_loses_power(house: House, promises: Promises, report: Report, role: str) -> None:
+def test_the_holder_loses_power(house: MovingHouse, promises: Promises, report: Report, role: str) -> None:
     holder = house.holder()
-    house.make_leader(holder if role == "leader" else next(name for name in NODES if name != holder))
+    house.machines[
+        holder if role == "leader" else next(name for name in PIS if name != holder)
+    ].take_the_lead()
     figures = meet(
         f"power cut, {role}",
         house,
@@ -254,8 +268,8 @@ def test_the_holder_loses_power(house: House, promises: Promises, report: Report
     assert figures["another node has the address"] <= TAKEOVER_S_MAX
 
 
-def test_the_holders_process_hangs(house: House, promises: Promises, report: Report) -> None:
-    node = house.nodes[house.holder()]
+def test_the_holders_process_hangs(house: MovingHouse, promises: Promises, report: Report) -> None:
+    node = house.machines[house.holder()]
 
     def signal(name: str) -> str:
         # The watchdog may have ended the process already.
@@ -264,14 +278,16 @@ def test_the_holders_process_hangs(house: House, promises: Promises, report: Rep
     meet("process hangs", house, promises, report, lambda: signal("STOP"), lambda: signal("CONT"))
 
 
-def test_the_holders_machine_hangs(house: House, promises: Promises, report: Report) -> None:
-    node = house.nodes[house.holder()]
-    house.make_leader(node.name)
+def test_the_holders_machine_hangs(house: MovingHouse, promises: Promises, report: Report) -> None:
+    node = house.machines[house.holder()]
+    node.take_the_lead()
     meet("machine hangs", house, promises, report, node.freeze, lambda: node.freeze(False))
 
 
 @pytest.mark.parametrize("keeps_link", [False, True])
-def test_the_holder_is_cut_off(house: House, promises: Promises, report: Report, keeps_link: bool) -> None:
+def test_the_holder_is_cut_off(
+    house: MovingHouse, promises: Promises, report: Report, keeps_link: bool
+) -> None:
     holder = house.holder()
     name = "cut behind a switch" if keeps_link else "cable pulled"
     meet(
@@ -284,8 +300,8 @@ def test_the_holder_is_cut_off(house: House, promises: Promises, report: Report,
     )
 
 
-def test_the_holder_stops_in_order(house: House, promises: Promises, report: Report) -> None:
-    node = house.nodes[house.holder()]
+def test_the_holder_stops_in_order(house: MovingHouse, promises: Promises, report: Report) -> None:
+    node = house.machines[house.holder()]
     meet(
         "orderly stop",
         house,
@@ -297,33 +313,33 @@ def test_the_holder_stops_in_order(house: House, promises: Promises, report: Rep
 
 
 def test_only_a_device_that_stays_away_after_a_move_has_its_will_sent(
-    house: House, promises: Promises
+    house: MovingHouse, promises: Promises
 ) -> None:
-    command = house.python("paho_device", "mortal", house.address, *LOGIN, *PAHO["paho-3.1"])
+    command = program("devices", "paho_device", "mortal", house.address, *LOGIN, *PAHO["paho-3.1"])
     holder = house.holder()
-    with closing(Device(command, house.folder / "mortal.log", signs=["acked"])) as mortal:
-        wait_until("the device works", lambda: mortal.works(0), WAIT_S)
+    with closing(Device(command, house.results / "mortal.log", ["acked"])) as mortal:
+        wait_until("the device works", lambda: mortal.works(0, 3), WAIT_S)
         house.cut_power(holder)
     died_s = time.time()
     house.switch_on(holder)
     house.wait_for_nodes()
     assert promises.wait_for_will() - died_s >= WILL_DELAY_S
     assert promises.wills() == ["house/mortal/will offline"]
-    house.wait_for_devices(time.time())
+    house.await_devices()
     promises.check()
 
 
 def test_the_last_node_passes_messages_on_and_acknowledges_none(
-    house: House, promises: Promises, report: Report
+    house: MovingHouse, promises: Promises, report: Report
 ) -> None:
     holder = house.holder()
-    other, last = (name for name in NODES if name != holder)
+    other, last = (name for name in PIS if name != holder)
     promises.retain_another()
     began_s = time.time()
     house.cut_power(holder, other)
-    wait_until("the last node holds the address", lambda: house.holders.now() == {last}, WAIT_S)
+    wait_until("the last node holds the address", lambda: house.holders(house.address) == {last}, WAIT_S)
     moved_s, count = time.time(), promises.count_acknowledged()
-    wait_until("it passes messages on", lambda: house.devices["paho-qos-0"].works(moved_s), WAIT_S)
+    wait_until("it passes messages on", lambda: house.devices["paho-qos-0"].works(moved_s, 3), WAIT_S)
     wait_until(
         "Home Assistant gets its own", lambda: house.devices["home-assistant"].said("got", moved_s), WAIT_S
     )
@@ -333,30 +349,31 @@ def test_the_last_node_passes_messages_on_and_acknowledges_none(
     returned_s = time.time()
     house.switch_on(holder, other)
     house.wait_for_nodes()
-    house.wait_for_devices(time.time())
+    house.await_devices()
     figures = {"another node has the address": moved_s - began_s, "nodes are off": returned_s - began_s}
     record("two die", house, report, began_s, figures)
     promises.check()
 
 
-def test_all_nodes_lose_power(house: House, promises: Promises, report: Report) -> None:
+def test_all_nodes_lose_power(house: MovingHouse, promises: Promises, report: Report) -> None:
     promises.retain_another()
     began_s = time.time()
-    house.cut_power(*NODES)
-    house.switch_on(*NODES)
+    house.cut_power(*PIS)
+    house.switch_on(*PIS)
     house.wait_for_nodes()
-    house.wait_for_devices(time.time())
+    house.await_devices()
     record("all die", house, report, began_s, {})
     promises.check()
-    house.nodes["pi-1"].sh("raftberry", "verify")
+    house.machines["pi-1"].sh("raftberry", "verify")
     print(
         f"{promises.count_acknowledged()} acknowledged messages: none is missing on a node or at the subscriber"
     )
 
 
-def test_a_deleted_address_leaves_nothing(house: House, page: Page) -> None:
-    house.nodes["pi-1"].sh("raftberry", "address", "delete")
-    wait_until("no node has the address", lambda: not house.holders.now(), WAIT_S)
-    for name, node in house.nodes.items():
-        assert node.has_address(house.network.addresses[name])
-        wait_until(f"{UNIT} ends", lambda n=node: n.status_of(f"systemctl is-active '{UNIT}'") != 0, WAIT_S)
+def test_a_deleted_address_leaves_nothing(house: MovingHouse, moved: None) -> None:
+    house.machines["pi-1"].sh("raftberry", "address", "delete")
+    wait_until("no node has the address", lambda: not house.holders(house.address), WAIT_S)
+    for pi in house.pis:
+        assert pi.has_address(house.network.addresses[pi.name])
+        is_active = f"systemctl is-active '{SECOND_UNIT}.service'"
+        wait_until(f"{SECOND_UNIT} ends", lambda n=pi, c=is_active: n.status_of(c) != 0, WAIT_S)

@@ -6,47 +6,43 @@ import json
 import os
 import re
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 import pytest
 
 from tests.system.container.podman import AS_IN_COMPOSE, ON_HOST_NETWORK, Container
-from tests.system.machines import NETWORK, Network, run, wait_until
+from tests.system.house.house import House
+from tests.system.house.machines import NETWORK, curl, run, wait_until
 
 pytestmark = pytest.mark.timeout(900)
 
-PREFIX: Final = "rbc-"
 NAS: Final = f"{NETWORK}.1"
 SHARED_ADDRESS: Final = f"{NETWORK}.50"
 LINK: Final = re.compile(r"(https://[^/\s]+)/#\S*login=(\S+)")
 FOREIGN_ADVICE: Final = re.compile("systemctl|journalctl")
 
-Make = Callable[[str], Container]
+
+@pytest.fixture
+def house() -> Iterator[House]:
+    with House("container/alone", ["nas", "pc", "phone"]) as house:
+        yield house
 
 
 @pytest.fixture
-def on(tmp_path: Path) -> Iterator[Make]:
-    """Return a function that gives the container of the machine `nas` or `pc`. Its volume belongs to root."""
-    network = Network(["nas", "pc", "phone"], prefix=PREFIX)
-    made: list[Container] = []
+def nas(house: House) -> Container:
+    """A container whose volume belongs to root, as does that of `pc`."""
+    return Container(house, "nas")
 
-    def make(name: str) -> Container:
-        made.append(Container(name, f"{PREFIX}{name}", tmp_path / name))
-        return made[-1]
 
-    try:
-        yield make
-    finally:
-        for container in made:
-            container.remove()
-        network.close()
+@pytest.fixture
+def pc(house: House) -> Container:
+    return Container(house, "pc")
 
 
 def phone(url: str, *options: str) -> str:
-    curl = ("curl", "--fail", "--silent", "--insecure", "--compressed", "--max-time", "20", "--noproxy", "*")
-    return run("nsenter", f"--net=/run/netns/{PREFIX}phone", *curl, *options, url, is_checked=False)
+    return curl("phone", url, "--insecure", "--compressed", *options, is_checked=False)
 
 
 def log_in(origin: str, secret: str) -> None:
@@ -66,8 +62,7 @@ def process(container: Container, command: str) -> tuple[int, int, int]:
     raise AssertionError(f"no process has {command}")
 
 
-def test_it_founds_a_cluster_holds_the_address_and_prints_a_link_until_one_is_used(on: Make) -> None:
-    nas = on("nas")
+def test_it_founds_a_cluster_holds_the_address_and_prints_a_link_until_one_is_used(nas: Container) -> None:
     nas.volume.chmod(0o700)
     nas.create()
     assert len(LINK.findall(nas.await_log())) == 1
@@ -78,7 +73,7 @@ def test_it_founds_a_cluster_holds_the_address_and_prints_a_link_until_one_is_us
 
     assert nas.stop() == 0
     assert "stopping name=nas" in nas.log()
-    assert SHARED_ADDRESS not in run("ip", "-n", f"{PREFIX}nas", "address")
+    assert SHARED_ADDRESS not in run("ip", "-n", "nas", "address")
     nas.start()
     _, (_, secret) = LINK.findall(nas.await_log(count=2))
     log_in(f"https://{NAS}:7442", secret)
@@ -110,9 +105,8 @@ def test_it_founds_a_cluster_holds_the_address_and_prints_a_link_until_one_is_us
     )
 
 
-def test_two_containers_on_bridges_form_a_cluster_by_published_ports(on: Make) -> None:
+def test_two_containers_on_bridges_form_a_cluster_by_published_ports(nas: Container, pc: Container) -> None:
     published = ("--network", "bridge", "--publish", "7440-7442:7440-7442")
-    nas, pc = on("nas"), on("pc")
     os.chown(nas.volume, 1026, 100)
     (nas.volume / "@eaDir").mkdir()
     nas.create(published, RAFTBERRY_HOST=NAS)
@@ -136,8 +130,7 @@ def test_two_containers_on_bridges_form_a_cluster_by_published_ports(on: Make) -
     assert "21.5" in nas.sh("raftberry", "latest")
 
 
-def test_a_stalled_commit_fails_the_health_check_and_a_node_that_hangs_is_restarted(on: Make) -> None:
-    nas = on("nas")
+def test_a_stalled_commit_fails_the_health_check_and_a_node_that_hangs_is_restarted(nas: Container) -> None:
     nas.create(RAFTBERRY_FAILPOINT="journal.before_commit:stall:/data/stall")
     nas.await_log()
     assert nas.is_healthy()
@@ -156,9 +149,8 @@ def test_a_stalled_commit_fails_the_health_check_and_a_node_that_hangs_is_restar
 
 
 def test_the_hosts_backup_is_restored_at_a_terminal_and_in_a_container_of_its_own(
-    on: Make, tmp_path: Path
+    nas: Container, pc: Container, tmp_path: Path
 ) -> None:
-    nas, pc = on("nas"), on("pc")
     nas.create()
     nas.await_log()
     nas.sh("raftberry", "write", "kitchen", "temperature", "21.5")
@@ -181,8 +173,7 @@ def test_the_hosts_backup_is_restored_at_a_terminal_and_in_a_container_of_its_ow
         assert "21.5" in container.sh("raftberry", "latest")
 
 
-def test_a_wrong_option_ends_the_container_with_its_reason(on: Make) -> None:
-    nas = on("nas")
+def test_a_wrong_option_ends_the_container_with_its_reason(nas: Container) -> None:
     nas.create(RAFTBERRY_LOG__LEVEL="loud")
     assert nas.podman("wait", nas.name).strip() == "2"
     assert "log.level" in nas.log()

@@ -35,14 +35,11 @@ CONF
     { tail -n 30 "$work/build.log" >&2; return 1; }
 }
 
-# with_podman COMMAND...: runs it with mounts of its own. crun needs cgroup2 alone, and Podman's state ends with the run.
+# with_podman COMMAND...: runs it as in_house does. Podman's state ends with the run.
 with_podman() {
   mkdir -p build/container/run
-  unshare --mount --propagation private bash -c '
+  in_house bash -c '
     set -e
-    umount -R /sys/fs/cgroup
-    mount -t cgroup2 cgroup2 /sys/fs/cgroup
-    mount -t tmpfs tmpfs /run
     mount -t tmpfs tmpfs build/container/run
     trap "podman rm --all --force >/dev/null" EXIT
     "$@"' with_podman "$@"

@@ -1,6 +1,6 @@
-"""Runs the image localhost/raftberry with Podman, on a machine that is a network namespace.
+"""Runs the image localhost/raftberry with Podman, in a place of a house.
 
-Needs `build_image` and `with_podman` of image.sh. Invariant: remove() leaves no process and no mount, only the volume.
+Needs `build_image` and `with_podman` of image.sh.
 """
 
 from __future__ import annotations
@@ -8,16 +8,17 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from tests.system.machines import wait_until
+from tests.process.support.nodes import ROOT
+from tests.system.house.house import House
+from tests.system.house.machines import in_network, run, status_of, wait_until
 
 IMAGE: Final = "localhost/raftberry"
-SCRIPT: Final = Path(__file__).resolve().parents[3] / "packaging/container/raftberry"
+SCRIPT: Final = ROOT / "packaging/container/raftberry"
 ON_HOST_NETWORK: Final = ("--network", "host")
 AS_IN_COMPOSE: Final = (*ON_HOST_NETWORK, "--cap-add", "NET_ADMIN,NET_RAW")
 LOGIN_ADVICE: Final = "prints a link that logs a browser in"
@@ -25,13 +26,14 @@ LOGIN_ADVICE: Final = "prints a link that logs a browser in"
 
 
 class Container:
-    """One volume, and the container that runs on it, if any. `namespace` is the network of its machine."""
+    """One volume, and the container that runs on it, if any. `name` is also its place in the house."""
 
-    def __init__(self, name: str, namespace: str, volume: Path) -> None:
+    def __init__(self, house: House, name: str) -> None:
         self.name = name
-        self.volume = volume
-        self._namespace = namespace
-        volume.mkdir(parents=True, exist_ok=True)
+        self.volume = house.folder / f"{name}.volume"
+        self.volume.mkdir()
+        house.callback(self.remove)
+        house.callback(lambda: (house.results / f"{name}.log").write_text(self.log(is_checked=False)))
 
     def create(self, options: Sequence[str] = AS_IN_COMPOSE, **variables: str) -> None:
         """Make a new container in the place of the present one, and start it. Its host name is `name` by default."""
@@ -54,8 +56,8 @@ class Container:
             raise AssertionError(f"{error}\n{self.log()}") from None
         return self.log()
 
-    def log(self) -> str:
-        return self.podman("logs", self.name, with_errors=True)
+    def log(self, *, is_checked: bool = True) -> str:
+        return self.podman("logs", self.name, is_checked=is_checked, with_errors=True)
 
     def state(self) -> dict[str, Any]:
         state: dict[str, Any] = json.loads(self.podman("inspect", self.name))[0]["State"]
@@ -79,18 +81,8 @@ class Container:
             command = [str(SCRIPT), *words]
             if answer is not None:
                 command = ["script", "--quiet", "--return", "--command", shlex.join(command), os.devnull]
-            done = subprocess.run(
-                command,
-                cwd=folder,
-                env=os.environ | {"PATH": f"{tools}:{os.environ['PATH']}"},
-                input=f"{answer or ''}\n",
-                capture_output=True,
-                text=True,
-                timeout=600,
-                check=False,
-            )
-        assert done.returncode == 0, f"{words}: {done.returncode}\n{done.stdout}{done.stderr}"
-        return done.stdout
+            path = f"PATH={tools}:{os.environ['PATH']}"
+            return run("env", path, *command, cwd=folder, typed=f"{answer or ''}\n")
 
     def once(self, *words: str, options: Sequence[str] = ()) -> str:
         """Run `raftberry WORDS` in a container of its own, as `docker compose run` does."""
@@ -101,7 +93,7 @@ class Container:
 
     def is_healthy(self) -> bool:
         """Run the image's health check."""
-        return self._call("healthcheck", "run", self.name).returncode == 0
+        return status_of(*self._podman(), "healthcheck", "run", self.name) == 0
 
     def stop(self) -> int:
         """Send SIGTERM, and return the exit status."""
@@ -114,17 +106,10 @@ class Container:
     def remove(self) -> None:
         self.podman("rm", "--force", "--ignore", "--volumes", self.name)
 
-    def podman(self, *words: str, typed: str = "", is_checked: bool = True, with_errors: bool = False) -> str:
-        done = self._call(*words, typed=typed)
-        assert done.returncode == 0 or not is_checked, (
-            f"{words}: {done.returncode}\n{done.stdout}{done.stderr}"
-        )
-        return done.stdout + (done.stderr if with_errors else "")
+    def podman(self, *words: str, **options: Any) -> str:
+        """Run Podman, with the options of `run`."""
+        return run(*self._podman(), *words, **options)
 
-    def _call(self, *words: str, typed: str = "") -> subprocess.CompletedProcess[str]:
-        # `ip netns exec` would hide the container's mounts from the next command. No systemd runs the health check.
-        command = ["nsenter", f"--net=/run/netns/{self._namespace}", "podman", *words]
-        environment = os.environ | {"DISABLE_HC_SYSTEMD": "true"}
-        return subprocess.run(
-            command, input=typed, capture_output=True, text=True, timeout=600, env=environment, check=False
-        )
+    def _podman(self) -> list[str]:
+        # No systemd runs the health check.
+        return in_network(self.name, "env", "DISABLE_HC_SYSTEMD=true", "podman")

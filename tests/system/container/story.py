@@ -7,97 +7,74 @@ from __future__ import annotations
 
 import json
 import os
-import re
-import shlex
+import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
-from tests.system.container.meter import SERIES, Meter
 from tests.system.container.podman import AS_IN_COMPOSE, Container
-from tests.system.machines import NETWORK, Machine, Network, run, wait_until
+from tests.system.house.house import House, numbers_in, program
+from tests.system.house.machines import NETWORK, curl, run, token_in, wait_until
 
 pytestmark = pytest.mark.timeout(1_800)
 
-PREFIX: Final = "rbc-"
 SHARED_ADDRESS: Final = f"{NETWORK}.50"
 
 
-@dataclass
-class House:
-    network: Network
-    pi: Machine
-    nas: Container
-    folder: Path
-    meter: Meter = field(init=False)
-    join_line: str = ""
-    member_id: str = ""
+class Story(House):
+    def __init__(self) -> None:
+        super().__init__("container/story", ["pi-1", "nas", "twin", "meter"])
+        self.pi = self.add("pi-1", layers=[self.installed_layer("pi-1")])
+        self.switch_on("pi-1")
+        self.nas = Container(self, "nas")
+        self.meter = self.start("meter", program("meter", "http_device", "meter"), "acked")
+        self.join_line = self.member_id = ""
+        self._reported_s = 0.0
 
     def on_pi(self, line: str) -> str:
         print(f"  pi-1$ {line}")
-        return self.pi.sh(*shlex.split(line))
+        return "\n".join(self.pi.type(line))
 
     def report(self, event: str) -> None:
-        print(f"{event}: {self.meter.longest_gap_s():.1f} s without storing", flush=True)
+        self.await_devices()
+        print(f"{event}: {self.meter.gap_s('acked', self._reported_s):.1f} s without storing", flush=True)
+        self._reported_s = time.time()
 
     def member(self, name: str) -> dict[str, Any]:
-        return next(
-            one
-            for one in json.loads(self.pi.sh("sudo", "raftberry", "members", "-o", "json"))
-            if one["name"] == name
-        )
-
-    def readiness(self) -> str:
-        curl = ("curl", "--silent", "--insecure", "--noproxy", "*", "https://127.0.0.1:7442/readyz")
-        return run("nsenter", f"--net=/run/netns/{PREFIX}nas", *curl)
+        return next(one for one in self.pi.rows("members") if one["name"] == name)
 
     def numbers_in_container(self) -> set[int]:
-        query = ("raftberry", "query", *SERIES, "--last", "1h", "--consistency", "local", "-o", "json")
-        return {int(row["value"]) for row in json.loads(self.nas.sh(*query))}
+        query = ("query", "house/meter", "count", "--last", "1h", "--consistency", "local", "-o", "json")
+        return set(numbers_in(json.loads(self.nas.sh("raftberry", *query)))["meter"])
 
     def await_copy(self) -> int:
         """Wait until the container has each reading that is acknowledged by now, and return their number."""
-        count = self.meter.acknowledged
-        wait_until("the copy has all", lambda: self.numbers_in_container() >= set(range(1, count + 1)))
-        return count
+        numbers = self.meter.acknowledged(0)
+        wait_until("the copy has all", lambda: self.numbers_in_container() >= numbers)
+        return len(numbers)
 
 
 @pytest.fixture(scope="module")
-def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    folder = tmp_path_factory.mktemp("story")
-    network = Network(["pi-1", "nas", "other", "meter"], prefix=PREFIX)
-    pi = Machine("pi-1", Path(os.environ["RAFTBERRY_BASE"]), folder, folder, prefix=PREFIX)
-    made = House(network, pi, Container("nas", f"{PREFIX}nas", folder / "volume"), folder)
-    try:
-        yield made
-    finally:
-        if hasattr(made, "meter"):
-            made.meter.stop()
-        (folder / "nas.log").write_text(made.nas.podman("logs", "nas", is_checked=False, with_errors=True))
-        made.nas.remove()
-        pi.close()
-        network.close()
+def house() -> Iterator[Story]:
+    with Story() as house:
+        yield house
 
 
-def test_one_pi_stores_the_readings_of_a_meter(house: House) -> None:
+def test_one_pi_stores_the_readings_of_a_meter(house: Story) -> None:
     print()
-    house.pi.boot()
-    house.on_pi("sudo /srv/raftberry/script/install")
     house.on_pi("sudo raftberry login --yes")
     house.on_pi(f"sudo raftberry address set {SHARED_ADDRESS}")
-    token = re.findall(r"rbt\S+", house.on_pi("sudo raftberry token create meter --write 'meter/*'"))[0]
-    authority = (house.pi.root / "var/lib/raftberry/security/authority.pem").read_text()
-    house.meter = Meter(f"{PREFIX}meter", SHARED_ADDRESS, token, authority)
-    house.meter.start()
+    token = token_in(house.on_pi("sudo raftberry token create meter --write 'house/*'"))
+    house.meter.tell(json.dumps([SHARED_ADDRESS, token, house.pi.authority_pem()]))
     house.report("one Pi")
 
 
-def test_the_container_joins_as_a_copy_by_the_name_of_the_pi(house: House) -> None:
+def test_the_container_joins_as_a_copy_by_the_name_of_the_pi(house: Story) -> None:
     print()
-    house.join_line = house.on_pi("sudo raftberry invite --copy").removeprefix("sudo raftberry join ").strip()
+    house.join_line = (
+        house.on_pi("sudo raftberry invite --copy 2>/dev/null").removeprefix("sudo raftberry join ").strip()
+    )
     assert house.join_line.startswith("pi-1.local ")
     print('  nas$ RAFTBERRY_JOIN="pi-1.local rbj1_..." docker compose up -d')
     house.nas.create(RAFTBERRY_JOIN=house.join_line)
@@ -108,17 +85,17 @@ def test_the_container_joins_as_a_copy_by_the_name_of_the_pi(house: House) -> No
     house.report("the container joins")
 
 
-def test_the_pi_goes_on_while_the_container_is_off(house: House) -> None:
+def test_the_pi_goes_on_while_the_container_is_off(house: Story) -> None:
     print()
     assert house.nas.stop() == 0
-    house.meter.await_more(150)
+    house.await_devices(count=150)
     house.nas.start()
     house.nas.await_log(count=2)
     house.await_copy()
     house.report("the container is off for 150 readings")
 
 
-def test_a_new_container_is_the_same_node_although_its_invite_is_used_up(house: House) -> None:
+def test_a_new_container_is_the_same_node_although_its_invite_is_used_up(house: Story) -> None:
     print("\n  nas$ docker compose up -d --build")
     (house.folder / "machine-id").write_text(f"{os.urandom(16).hex()}\n")
     other = ("--hostname", "3f9c2a71be04", "--volume", f"{house.folder / 'machine-id'}:/etc/machine-id:ro")
@@ -130,41 +107,39 @@ def test_a_new_container_is_the_same_node_although_its_invite_is_used_up(house: 
     house.report("the container is made anew")
 
 
-def test_a_copied_volume_stays_out_while_its_original_runs(house: House) -> None:
+def test_a_copied_volume_stays_out_while_its_original_runs(house: Story) -> None:
     print()
-    twin = Container("twin", f"{PREFIX}other", house.folder / "copied")
+    twin = Container(house, "twin")
     house.nas.stop()
     run("cp", "-a", f"{house.nas.volume}/.", str(twin.volume))
     house.nas.start()
     house.nas.await_log(count=2)
-    try:
-        twin.create(RAFTBERRY_JOIN=house.join_line)
-        twin.await_log("quarantined")
-        # For longer than a node in doubt waits before it asks for its rebuild.
-        house.meter.await_more(450)
-        assert "quarantined" in twin.sh("raftberry", "status", is_checked=False)
-        assert "serving name=" not in twin.log()
-    finally:
-        twin.remove()
+    twin.create(RAFTBERRY_JOIN=house.join_line)
+    twin.await_log("quarantined")
+    # For longer than a node in doubt waits before it asks for its rebuild.
+    house.await_devices(count=450)
+    assert "quarantined" in twin.sh("raftberry", "status", is_checked=False)
+    assert "serving name=" not in twin.log()
+    twin.stop()
     assert house.member("nas")["member_id"] == house.member_id
     house.report("a copy of the volume runs elsewhere")
 
 
-def test_the_container_takes_over_when_the_pi_dies(house: House) -> None:
+def test_the_container_takes_over_when_the_pi_dies(house: Story) -> None:
     print()
     copied = house.await_copy()
-    house.network.cut("pi-1")
-    house.pi.kill()
-    wait_until("the copy misses the Pi", lambda: "no majority" in house.readiness())
-    at_death = house.meter.acknowledged
+    house.cut_power("pi-1")
+    readiness = ("nas", "https://127.0.0.1:7442/readyz", "--insecure", "--no-fail")
+    wait_until("the copy misses the Pi", lambda: "no majority" in curl(*readiness))
+    at_death = len(house.meter.acknowledged(0))
     print("  nas$ docker exec -it raftberry raftberry recover")
     assert "the node runs again" in house.nas.at_terminal("raftberry", "recover")
     house.report("the Pi dies, and the container takes over")
     house.nas.create(RAFTBERRY_JOIN=house.join_line)
     house.nas.await_log()
     house.report("the container is made anew once more")
-    house.meter.stop()
-    missing = set(range(1, house.meter.acknowledged + 1)) - house.numbers_in_container()
-    print(f"{house.meter.acknowledged} readings were acknowledged, {len(missing)} of them are missing")
+    acknowledged = house.meter.acknowledged(0)
+    missing = acknowledged - house.numbers_in_container()
+    print(f"{len(acknowledged)} readings were acknowledged, {len(missing)} of them are missing")
     # A copy follows closely. It is not promised the readings of the Pi's last moment.
     assert missing <= set(range(max(copied, at_death - 10) + 1, at_death + 1))

@@ -1,29 +1,27 @@
 """Follows docs/getting-started.md: types its commands word for word, and taps on the phone what it says.
 
-python -m tests.system.walk BASE PICTURES [PACKAGE]. With a package, the third machine installs that. Prints each
+python -m tests.system.walk [PACKAGE]. With a package, the third machine installs that. Prints each
 command and the time of each step. Raises AssertionError at the first thing that is not as the page says.
 """
 
 from __future__ import annotations
 
-import json
 import re
 import sys
-import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from playwright.sync_api import expect
 
 from tests.host.fake_sys import PROBE, w1_slave
-from tests.system.machines import NETWORK, wait_until
-from tests.system.phone import Phone
+from tests.system.browser.tour import card_of, field
+from tests.system.house.house import PIS, House
+from tests.system.house.machines import NETWORK, token_in, wait_until
+from tests.system.house.page import GETTING_STARTED, Command, Step, follow, plain, steps_of
+from tests.system.house.phone import Phone
 from tests.system.walk import pins
-from tests.system.walk.page import PAGE, Command, Step, is_as_shown, plain, steps_of
-from tests.system.walk.site import NAMES, Site
 
 SHARED_ADDRESS: Final = f"{NETWORK}.50"
 COMMANDS_TO_THE_ALARM: Final = 4
@@ -33,15 +31,15 @@ RECOVERY_MS_MAX: Final = 110_000
 
 
 class Walk:
-    """The owner at the site. Each public method is one numbered step of the page."""
+    """The owner in the house. Each public method is one numbered step of the page."""
 
-    def __init__(self, site: Site, phone: Phone, package: Path | None) -> None:
-        self._site = site
+    def __init__(self, house: House, phone: Phone, package: Path | None) -> None:
+        self._house = house
         self._phone = phone
         self._page = phone.page
         self._package = package
-        self._pins = pins.with_good_sensors(site.machines["pi-2"])
-        pins.with_bad_sensors(site.machines["pi-3"])
+        self._pins = pins.with_good_sensors(house.machines["pi-2"])
+        pins.with_bad_sensors(house.machines["pi-3"])
         self._typed_count = 0
         self._fingerprint = ""
         self._publish = ""
@@ -66,8 +64,10 @@ class Walk:
         phone.shoot("settings")
         for command in step.commands:
             assert plain(line) == plain(command.text), line
-            if self._package and command.host == NAMES[-1]:
+            if self._package and command.host == PIS[-1]:
                 join = phone.value("If it is installed already").inner_text()
+                # Where `scp` puts it.
+                self._house.machines[command.host].sh("cp", self._house.offer(self._package), "/home/pi/")
                 typed = f"sudo apt install ./{self._package.name} && {join}"
                 self._type(Command(command.host, typed, command.expected[:-1]))
             else:
@@ -76,7 +76,7 @@ class Walk:
         journal = ("journalctl", "--unit", "raftberry", "--output", "cat")
         carried = re.compile(r"stored the wired readings from before the join count=[1-9]")
         wait_until(
-            "pi-2 carries its readings", lambda: carried.search(self._site.machines["pi-2"].sh(*journal))
+            "pi-2 carries its readings", lambda: carried.search(self._house.machines["pi-2"].sh(*journal))
         )
 
     def connect(self, _step: Step) -> None:
@@ -90,7 +90,10 @@ class Walk:
         expect(rows.filter(has_text=pins.HANGING_PROBE)).to_contain_text("read does not end")
         expect(rows.filter(has_text="pi-1")).to_contain_text("has found no sensor")
         phone.shoot("wired")
-        stored = {(row["sensor"], row["metric"]): row["value"] for row in self._ask("latest")}
+        stored = {
+            (row["sensor"], row["metric"]): row["value"]
+            for row in self._house.machines["pi-2"].rows("latest")
+        }
         assert stored == {
             (f"wired/{PROBE}", "temperature"): -18.5,
             ("wired/pi-2/bh1750-1-23", "illuminance"): 250,
@@ -105,7 +108,7 @@ class Walk:
         page.get_by_role("link", name="My own MQTT device").tap()
         phone.tap("Make the user")
         phone.tap("Set a shared address")
-        phone.field("Address").fill(SHARED_ADDRESS)
+        field(page, "Address").fill(SHARED_ADDRESS)
         phone.tap("Set the address")
         expect(phone.value("Command")).to_contain_text(SHARED_ADDRESS)
         expect(page.get_by_text("No node holds")).to_be_hidden()
@@ -119,12 +122,12 @@ class Walk:
         phone.go("Home")
         page.get_by_role("button", name="All of DS18B20").tap()
         phone.tap("Edit device")
-        phone.field("Name").fill("Freezer")
-        phone.field("Room").fill("Cellar")
+        field(page, "Name").fill("Freezer")
+        field(page, "Room").fill("Cellar")
         phone.tap("Save")
         expect(page.get_by_role("dialog")).to_have_count(1)
         phone.tap("Close")
-        expect(phone.card("Freezer")).to_contain_text(re.compile(r"18\.5\s?°C"))
+        expect(card_of(page, "Freezer")).to_contain_text(re.compile(r"18\.5\s?°C"))
         expect(page.get_by_role("heading", name="Cellar")).to_be_visible()
         phone.shoot("home")
 
@@ -132,15 +135,15 @@ class Walk:
         phone, page = self._phone, self._page
         phone.go("Alarms")
         phone.tap("Add target")
-        phone.field("Topic").fill("house")
-        phone.field("Server").fill(f"http://{self._site.network.addresses['phone']}")
+        field(page, "Topic").fill("house")
+        field(page, "Server").fill(f"http://{self._house.network.addresses['phone']}")
         phone.tap("Save and send a test")
         phone.wait_for_message("/house ")
         expect(page.get_by_role("dialog")).to_have_count(0)
         phone.go("Home")
-        phone.card("Freezer").get_by_role("link").first.tap()
+        card_of(page, "Freezer").get_by_role("link").first.tap()
         page.get_by_role("button", name="Alarm on this").tap()
-        phone.field("Limit").fill("-10")
+        field(page, "Limit").fill("-10")
         phone.shoot("alarm-form")
         phone.tap("Save")
         expect(page.get_by_role("dialog")).to_have_count(0)
@@ -150,39 +153,35 @@ class Walk:
         expect(page.locator(".item").first).to_contain_text("Ringing")
         phone.shoot("ringing")
         assert self._typed_count == COMMANDS_TO_THE_ALARM
-        for machine in self._site.machines.values():
+        for machine in self._house.pis:
             shipped = (machine.root / "srv/raftberry/packaging/systemd/raftberry.toml").read_text()
             assert (machine.root / "etc/raftberry/raftberry.toml").read_text() == shipped
             assert machine.unit("NRestarts", "DropInPaths") == {"NRestarts": "0", "DropInPaths": ""}
 
     def pull_a_plug(self, _step: Step) -> None:
-        phone, page, site = self._phone, self._page, self._site
-        first = site.machines["pi-1"]
-        assert first.has_address(SHARED_ADDRESS), "the phone and the device should lose their node"
+        phone, page, house = self._phone, self._page, self._house
+        assert "pi-1" in house.holders(SHARED_ADDRESS), "the phone and the device should lose their node"
         phone.go("Home")
-        expect(phone.card("shed")).to_contain_text("12.5")
-        site.network.cut("pi-1")
-        first.kill()
+        expect(card_of(page, "shed")).to_contain_text("12.5")
+        house.cut_power("pi-1")
         began = time.monotonic()
         self._device_sends("13.5")
         print(f"[{time.monotonic() - began:5.1f} s] the device writes again", flush=True)
-        expect(phone.card("shed")).to_contain_text("13.5", timeout=RECOVERY_MS_MAX)
+        expect(card_of(page, "shed")).to_contain_text("13.5", timeout=RECOVERY_MS_MAX)
         print(f"[{time.monotonic() - began:5.1f} s] the open page shows its reading", flush=True)
         assert phone.fingerprint() == self._fingerprint, "the browser would warn again"
         page.reload()
         phone.tap("All of shed")
         phone.tap("Edit device")
-        phone.field("Name").fill("Garden shed")
+        field(page, "Name").fill("Garden shed")
         phone.tap("Save")
         expect(page.get_by_role("dialog")).to_have_count(1)
         phone.tap("Close")
-        expect(phone.card("Garden shed")).to_be_visible()
+        expect(card_of(page, "Garden shed")).to_be_visible()
         self._replug_the_probe()
         phone.wait_for_message("Node pi-1 has not answered")
         phone.shoot("without-pi-1")
-        site.network.reset("pi-1")
-        site.network.mend("pi-1")
-        first.boot()
+        house.switch_on("pi-1")
         phone.wait_for_message("Node pi-1 is back")
 
     def write_a_program(self, step: Step) -> None:
@@ -190,32 +189,23 @@ class Walk:
         for command in step.commands:
             for path, text in step.programs.items():
                 if path in command.text:
-                    self._site.machines[command.host].write(f"/home/pi/{path}", text)
+                    self._house.machines[command.host].write(f"/home/pi/{path}", text)
             lines = self._type(command, command.text.replace("rbt1_…", token))
-            token = token or re.findall(r"rbt1_\S+", "\n".join(lines))[0]
-        expect(self._phone.card("greenhouse")).to_contain_text("21.5")
+            token = token or token_in("\n".join(lines))
+        expect(card_of(self._page, "greenhouse")).to_contain_text("21.5")
 
     def _type(self, command: Command, text: str = "") -> list[str]:
-        """Type a command of the page, or `text` with its secret filled in. Return its output."""
-        shell = self._site.shells[command.host]
-        began = time.monotonic()
-        lines = shell.type(text or command.text)
         self._typed_count += 1
-        print(f"[{time.monotonic() - began:5.1f} s] {command.host}: {command.text}", flush=True)
-        both = [*(f"page:    {line}" for line in command.expected), *(f"machine: {line}" for line in lines)]
-        assert shell.status == 0, "\n".join(["it failed", *both])
-        assert is_as_shown(lines, command.expected), "\n".join(["not as the page says", *both])
-        return lines
-
-    def _ask(self, command: str) -> Any:
-        return json.loads(self._site.machines["pi-2"].sh("/usr/local/bin/raftberry", command, "-o", "json"))
+        return follow(self._house, command, text)
 
     def _replug_the_probe(self) -> None:
         """Let the probe's folder vanish and return, as a loose wire does."""
 
         def problems() -> list[str]:
             time.sleep(3)
-            return [row["problem"] for row in self._ask("wired") if PROBE in row["sensor"]]
+            return [
+                row["problem"] for row in self._house.machines["pi-2"].rows("wired") if PROBE in row["sensor"]
+            ]
 
         self._pins.unplug()
         wait_until("the probe is gone", lambda: problems() == ["it is gone: check its wires"])
@@ -228,13 +218,12 @@ class Walk:
         wait_until("the device writes", lambda: self._phone.machine.status_of(command) == 0)
 
 
-def main(base: Path, pictures: Path, package: Path | None = None) -> None:
+def main(package: Path | None = None) -> None:
     seconds: dict[str, float] = {}
-    with ExitStack() as ends:
-        folder = Path(ends.enter_context(tempfile.TemporaryDirectory(dir=base.parent)))
-        site = Site(base, package, folder, ends)
-        phone = Phone(site.boot("phone"), folder, pictures, ends)
-        walk = Walk(site, phone, package)
+    with House("walk", [*PIS, "phone"]) as house:
+        house.boot(*PIS, "phone")
+        phone = Phone(house)
+        walk = Walk(house, phone, package)
         actions: list[Callable[[Step], None]] = [
             walk.install,
             walk.log_in,
@@ -245,17 +234,11 @@ def main(base: Path, pictures: Path, package: Path | None = None) -> None:
             walk.pull_a_plug,
             walk.write_a_program,
         ]
-        try:
-            for step, action in zip(steps_of(PAGE.read_text("utf-8")), actions, strict=True):
-                print(step.title, flush=True)
-                began = time.monotonic()
-                action(step)
-                seconds[step.title] = time.monotonic() - began
-        finally:
-            for name, machine in site.machines.items():
-                journal = machine.sh("journalctl", "--unit", "raftberry*", is_checked=False)
-                (pictures / f"{name}.log").write_text(journal)
-            phone.page.screenshot(path=pictures / "last.png")
+        for step, action in zip(steps_of(GETTING_STARTED.read_text("utf-8")), actions, strict=True):
+            print(step.title, flush=True)
+            began = time.monotonic()
+            action(step)
+            seconds[step.title] = time.monotonic() - began
         assert not phone.errors, phone.errors
     print("\n| step | took |\n|---|--:|")
     for title, taken in (*seconds.items(), ("together", sum(seconds.values()))):
@@ -263,4 +246,4 @@ def main(base: Path, pictures: Path, package: Path | None = None) -> None:
 
 
 if __name__ == "__main__":
-    main(*map(Path, sys.argv[1:4]))
+    main(*map(Path, sys.argv[1:]))

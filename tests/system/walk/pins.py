@@ -1,11 +1,11 @@
-"""Sensors on the pins of the site's machines: a made-up /sys in the place of the real one, so no option names it."""
+"""Sensors on the pins of the Pis: a made-up /sys in the place of the real one, so no option names it."""
 
 from __future__ import annotations
 
 import os
 
 from tests.host.fake_sys import AFTER_RESET, BAD_CRC, I2C, ZEROS, FakeSys, w1_slave
-from tests.system.machines import Machine
+from tests.system.house.machines import Machine
 
 BAD_PROBES = {
     "28-0000000000a1": (BAD_CRC, "checksum (CRC) is wrong"),

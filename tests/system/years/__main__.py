@@ -3,27 +3,24 @@
 from __future__ import annotations
 
 import argparse
-import shutil
-import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
-from pathlib import Path
 
-from tests.system.phone import Phone
-from tests.system.years.devices import BY_ADDRESS, BY_HTTP, BY_NAME, Devices
+from tests.system.house.phone import Phone
+from tests.system.years.devices import BY_ADDRESS, BY_HTTP, BY_NAME
 from tests.system.years.events import EVENTS, Years
-from tests.system.years.house import House
+from tests.system.years.house import DhcpHouse
 from tests.system.years.owner import Owner, Row
 
 
-def live_through(event: Callable[[], None], house: House, devices: Devices, owner: Owner) -> Row:
+def live_through(event: Callable[[], None], house: DhcpHouse, owner: Owner) -> Row:
     """Run an event, and then look for every acknowledged reading."""
     began_s = time.time()
     owner.begin(event.__doc__ or "")
     event()
-    owner.row.gaps_s = devices.gaps_s(began_s)
-    owner.row.reading_count = devices.check_stored(house.pis["pi-1"])
+    house.await_devices()
+    owner.row.gaps_s = {name: one.gap_s("acked", began_s) for name, one in house.devices.items() if one.signs}
+    owner.row.reading_count = house.check_stored(house.machines["pi-1"])
     owner.note_messages()
     assert not owner.phone.errors, owner.phone.errors
     print(f"  took    {time.time() - began_s:.0f} s", flush=True)
@@ -45,36 +42,27 @@ def table(rows: Sequence[Row]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="script/check years", usage="%(prog)s [--quick] [EVENT...]")
-    parser.add_argument("base", type=Path)
-    parser.add_argument("results", type=Path)
     parser.add_argument("events", nargs="*")
     parser.add_argument("--quick", action="store_true")
     options = parser.parse_intermixed_args()
     if unknown := set(options.events) - set(EVENTS):
         parser.error(f"there is no event {min(unknown)}, only {', '.join(EVENTS)}")
     names = [name for name in EVENTS if name in (EVENTS[0], *(options.events or EVENTS))]
-    results = options.results
-    shutil.rmtree(results, ignore_errors=True)
-    results.mkdir(parents=True)
     rows = []
-    with ExitStack() as ends:
-        folder = Path(ends.enter_context(tempfile.TemporaryDirectory(dir=options.base.parent)))
-        house = House(options.base, folder, results, ends)
-        phone = Phone(house.phone, folder, results, ends, ntfy_on=house.router)
-        ends.callback(phone.page.screenshot, path=results / "last.png")
-        devices, owner = Devices(house.devices, results, ends), Owner(phone, is_quick=options.quick)
-        years = Years(house, devices, owner)
+    with DhcpHouse() as house:
+        owner = Owner(Phone(house, ntfy_on="router"), is_quick=options.quick)
+        years = Years(house, owner)
         for name in names:
             owner.row = Row("")
             years.catch_up(name)
-            rows.append(live_through(getattr(years, name), house, devices, owner))
+            rows.append(live_through(getattr(years, name), house, owner))
     remark = (
         ""
         if options.quick
         else "Where the owner must act, the seconds include two minutes until the message.\n"
     )
     text = f"{table(rows)}\n\n{remark}All {rows[-1].reading_count:,} acknowledged readings are there.\n"
-    (results / "table.txt").write_text(text)
+    (house.results / "table.txt").write_text(text)
     print(f"\n{text}", end="")
 
 

@@ -7,15 +7,17 @@ from __future__ import annotations
 
 import re
 import stat
+import time
 from typing import Final
 
 from playwright.sync_api import expect
 
-from tests.system.machines import Machine, wait_until
-from tests.system.phone import NAME
-from tests.system.years.devices import BY_ADDRESS, BY_NAME, LOGIN, Devices, stored
-from tests.system.years.house import INTERNET_HOST, PIS, SPARE, USB_DISK, House
-from tests.system.years.nodes import RAFTBERRY, check_certificates, cluster_id, problems, voters
+from tests.system.browser.tour import field
+from tests.system.house.house import PIS, stored
+from tests.system.house.machines import Machine, token_in, wait_until
+from tests.system.house.phone import NAME
+from tests.system.years.devices import BY_ADDRESS, BY_NAME, LOGIN, point_at, start_by_name
+from tests.system.years.house import INTERNET_HOST, SPARE, USB_DISK, DhcpHouse
 from tests.system.years.owner import Owner
 
 ALL_WORK: Final = "All 3 nodes work"
@@ -23,13 +25,18 @@ THREE_DAYS_S: Final = 3 * 86_400
 READINGS_PER_S: Final = 5
 """The most that an MQTT device sends."""
 
+_HANDSHAKE: Final = (
+    "import socket, ssl; ssl.create_default_context(cafile='/root/authority.pem')"
+    ".wrap_socket(socket.create_connection(('{address}', 7442), 10), server_hostname='{address}')"
+)
+
 
 class Years:
     """Each public method is an event, or prepares one."""
 
-    def __init__(self, house: House, devices: Devices, owner: Owner) -> None:
-        self._house, self._devices, self._owner = house, devices, owner
-        self._phone, self._page, self._pis = owner.phone, owner.phone.page, house.pis
+    def __init__(self, house: DhcpHouse, owner: Owner) -> None:
+        self._house, self._owner = house, owner
+        self._phone, self._page, self._pis = owner.phone, owner.phone.page, house.machines
         self._token = ""
         self._address = ""
         self._has_backups = False
@@ -45,8 +52,8 @@ class Years:
         owner.type(pi, f"sudo raftberry mqtt user add {LOGIN[0]}", passwords)
         owner.type(pi, "sudo raftberry mqtt broker on")
         self._make_token("meter")
-        self._devices.start_by_name()
-        self._devices.await_more()
+        start_by_name(self._house)
+        self._house.await_devices()
         owner.tap("Show them")
         owner.sees("on this Pi only", "first-day")
 
@@ -69,7 +76,7 @@ class Years:
         expect(self._page.get_by_role("dialog")).to_have_count(0)
         self._house.cut_power("pi-2")
         owner.sees(r"pi-2 \(a copy\) has .*still stored, on pi-1 only", "copy-is-off")
-        self._devices.await_more(count=10 * READINGS_PER_S)
+        self._house.await_devices(count=10 * READINGS_PER_S)
         self._house.switch_on("pi-2")
         owner.sees("copied to pi-2")
 
@@ -82,11 +89,12 @@ class Years:
 
     def election(self) -> None:
         """Each node becomes leader, without a shared address"""
-        before = self._devices.disconnections()
+        began_s = time.time()
         for name in ("pi-2", "pi-3", "pi-1"):
-            self._pis[name].sh(RAFTBERRY, "transfer", name)
-            self._devices.await_more(count=8 * READINGS_PER_S)
-        assert self._devices.disconnections() == before, "an election dropped a client"
+            self._pis[name].take_the_lead()
+            self._house.await_devices(count=8 * READINGS_PER_S)
+        dropped = [name for name, one in self._house.devices.items() if one.said("disconnected:", began_s)]
+        assert not dropped, "an election dropped a client"
 
     def shared_address(self) -> None:
         """The owner sets a shared address, and two more devices use it"""
@@ -118,10 +126,10 @@ class Years:
         house.stop_router()
         house.switch_on(*PIS)
         self._owner.sees("has not answered")
-        assert all(pi.is_active() and not house.address_of(pi) for pi in self._pis.values())
+        assert all(pi.is_active() and not house.address_of(pi) for pi in house.pis)
         house.start_router()
         self._await_calm()
-        check_certificates(self._house)
+        self._check_certificates()
 
     def old_clocks(self) -> None:
         """After a power cut all clocks are three days behind, and then one is synchronised"""
@@ -130,14 +138,14 @@ class Years:
         for name in PIS:
             house.set_clock(name, -THREE_DAYS_S, is_synchronized=False)
         house.switch_on(*PIS)
-        self._devices.await_more()
+        self._house.await_devices()
         owner.sees("no clock is synchronised", "old-clocks")
         self._check_order()
         owner.hears("No clock is synchronised")
         house.set_clock("pi-3", 0, is_synchronized=True)
         owner.sees("the clock of pi-[12] is 3 ?d.* behind a synchronised one", "one-synchronised")
         assert "the clock of pi-3" not in problems(self._pis["pi-3"])
-        self._devices.await_more()
+        self._house.await_devices()
         self._check_order()
         for name in PIS:
             house.set_clock(name, 0, is_synchronized=True)
@@ -146,21 +154,22 @@ class Years:
     def dead_cable(self) -> None:
         """The holder has cable and Wi-Fi, and the cable passes nothing"""
         house = self._house
-        (holder,) = self._holders()
+        (holder,) = house.holders(self._address)
         house.network.add_wifi(holder)
         wait_until(f"{holder} has Wi-Fi", lambda: house.address_of(self._pis[holder], "wlan0"))
-        self._devices.await_more()
+        self._house.await_devices()
         house.network.isolate(holder)
         wait_until(
-            "one other node holds the address", lambda: self._holders() in [[n] for n in PIS if n != holder]
+            "one other node holds the address",
+            lambda: house.holders(self._address) in [{n} for n in PIS if n != holder],
         )
-        self._devices.await_more()
+        self._house.await_devices()
         self._owner.sees(f"{holder} has .*silent", "dead-cable")
         connect = f"import socket; socket.create_connection(('{self._address}', 1883), 10)"
         for _ in range(16):
-            house.devices.sh("ip", "neighbour", "flush", "all")
-            house.devices.sh("python3", "-c", connect)
-            assert len(self._holders()) == 1
+            house.machines["devices"].sh("ip", "neighbour", "flush", "all")
+            house.machines["devices"].sh("python3", "-c", connect)
+            assert len(house.holders(self._address)) == 1
         house.network.mend(holder)
         house.network.remove_wifi(holder)
         self._await_calm()
@@ -169,14 +178,14 @@ class Years:
         """A new router has another subnet"""
         owner, old = self._owner, self._address
         self._house.replace_router("10.213.2")
-        self._devices.await_more(BY_NAME)
+        self._house.await_devices(BY_NAME)
         owner.sees(f"no node holds {old}", "new-router")
         owner.hears(f"No node has held the shared address {old}")
-        assert f"//{old}:" not in self._pis["pi-2"].sh(RAFTBERRY, "login")
+        assert f"//{old}:" not in self._pis["pi-2"].sh("raftberry", "login")
         self._set_address("Set a new address")
         owner.hears(f"{old} is no longer the shared address")
         self._await_calm()
-        check_certificates(self._house)
+        self._check_certificates()
 
     def one_board(self) -> None:
         """One board of three dies, and its card goes into a new one"""
@@ -196,7 +205,7 @@ class Years:
         self._await_calm()
         house.switch_on(SPARE)
         # For longer than a moved card waits before it asks for its rebuild.
-        self._devices.await_more(count=50 * READINGS_PER_S)
+        self._house.await_devices(count=50 * READINGS_PER_S)
         assert "quarantined" in problems(twin)
         assert not twin.has_address(self._address)
         assert voters(self._pis["pi-1"]) == before
@@ -240,9 +249,10 @@ class Years:
         self._owner.sees("another cluster", "second-cluster")
         wait_until("both report it", lambda: "another cluster" in problems(fresh))
         for _ in range(10):
-            self._devices.await_more()
+            self._house.await_devices()
             assert (
-                self._house.address_of(fresh) not in self._house.phone.sh("getent", "ahostsv4", NAME).split()
+                self._house.address_of(fresh)
+                not in self._phone.machine.sh("getent", "ahostsv4", NAME).split()
             )
         assert voters(self._pis["pi-1"]) == before
         self._house.cut_power(SPARE)
@@ -252,12 +262,12 @@ class Years:
         """Two of three die for good"""
         owner, last = self._owner, self._pis["pi-1"]
         # The last node is promised only what has reached it. A leader has all.
-        last.sh(RAFTBERRY, "transfer", "pi-1")
+        last.take_the_lead()
         self._house.cut_power("pi-2", "pi-3")
         owner.sees("No majority.*what pi-1 had", "two-die")
         owner.hears("Node pi-1 has had no majority")
         assert "the node runs again" in owner.type(last, "sudo raftberry recover", {"[y/N]: ": "y"})
-        self._devices.await_more()
+        self._house.await_devices()
         owner.sees("on this Pi only", "recovered")
 
     def fresh_pis(self) -> None:
@@ -285,9 +295,9 @@ class Years:
         pi = house.new_pi("pi-1")
         _mount_usb_disk(pi)
         owner.scan(owner.type(pi, f"sudo raftberry restore {backup}", {"[y/N]: ": "y"}))
-        self._devices.await_more(BY_NAME, BY_ADDRESS)
+        self._house.await_devices(BY_NAME, BY_ADDRESS)
         self._make_token("new-meter")
-        self._point_devices()
+        point_at(self._house, self._address, self._token)
         owner.sees("on this Pi only", "restored")
 
     def only_board(self) -> None:
@@ -303,23 +313,20 @@ class Years:
         if "two_voters" in earlier and "pi-2" not in self._pis:
             self._join("pi-2")
         if event == "three_vote" and len(voters(self._pis["pi-1"])) == 2:
-            self._pis["pi-1"].sh(RAFTBERRY, "members", "demote", "pi-2")
+            self._pis["pi-1"].sh("raftberry", "members", "demote", "pi-2")
         if "three_vote" in earlier and "pi-3" not in self._pis:
             self._join("pi-3")
-            self._pis["pi-1"].sh(RAFTBERRY, "members", "promote", "--all")
+            self._pis["pi-1"].sh("raftberry", "members", "promote", "--all")
         if "shared_address" in earlier and not self._address:
             self.shared_address()
         if event in ("fresh_pis", "only_board") and "pi-2" in self._house.running:
             self.two_die()
 
-    def _holders(self) -> list[str]:
-        return [name for name in PIS if self._pis[name].has_address(self._address)]
-
     def _await_voters(self) -> None:
         wait_until("three nodes vote", lambda: sorted(voters(self._pis["pi-1"])) == list(PIS))
 
     def _await_calm(self) -> None:
-        self._devices.await_more()
+        self._house.await_devices()
         self._owner.sees(ALL_WORK)
         self._await_voters()
 
@@ -346,22 +353,18 @@ class Years:
         return self._owner.type(pi, f"{self._line_to_join()} --advertise {self._house.address_of(pi)}")
 
     def _make_token(self, name: str) -> None:
-        output = self._owner.type(self._pis["pi-1"], f"sudo raftberry token create {name} --write 'meter/*'")
-        self._token = re.findall(r"rbt1_\S+", output)[0]
+        output = self._owner.type(self._pis["pi-1"], f"sudo raftberry token create {name} --write 'house/*'")
+        self._token = token_in(output)
 
     def _set_address(self, button: str) -> None:
         self._address = f"{self._house.subnet}.50"
         self._phone.go("Settings")
         self._owner.tap(button)
-        self._phone.field("Address").fill(self._address)
+        field(self._page, "Address").fill(self._address)
         self._phone.shoot("address")
         self._owner.tap("Set the address")
         expect(self._page.get_by_text("holds it now").filter(has_text="pi-")).to_be_visible()
-        self._point_devices()
-
-    def _point_devices(self) -> None:
-        self._devices.point_at(self._address, self._token, self._pis["pi-1"].sh(RAFTBERRY, "token", "ca"))
-        self._devices.await_more()
+        point_at(self._house, self._address, self._token)
 
     def _back_up(self, folder: str) -> str:
         """Begin automatic backups on pi-1, and return the path of the first."""
@@ -375,8 +378,31 @@ class Years:
     def _check_order(self) -> None:
         """Check that no reading with a time of arrival was stored before an older one."""
         for device in (BY_NAME, BY_ADDRESS):
-            numbers = stored(self._pis["pi-1"], device)
+            numbers = stored(self._pis["pi-1"])[device]
             assert numbers == sorted(numbers), f"the readings of {device} are out of order"
+
+    def _check_certificates(self) -> None:
+        """Check that each node's certificate names its present address."""
+        client = self._house.machines["devices"]
+        client.write("/root/authority.pem", self._pis["pi-1"].authority_pem())
+        for pi in self._house.pis:
+            address = self._house.address_of(pi)
+            command = f'python3 -c "{_HANDSHAKE.format(address=address)}"'
+            wait_until(f"{pi.name} is certified at {address}", lambda c=command: client.status_of(c) == 0, 60)
+
+
+def cluster_id(pi: Machine) -> str:
+    return next(str(row["cluster_id"]) for row in pi.rows("status") if row["name"] == pi.name)
+
+
+def voters(pi: Machine) -> dict[str, str]:
+    """Return the member id of each voter, by its name."""
+    return {row["name"]: row["member_id"] for row in pi.rows("members") if row["voter"]}
+
+
+def problems(pi: Machine) -> str:
+    """Return what `status` prints below its table."""
+    return pi.sh("sh", "-c", "raftberry status 2>&1 >/dev/null", is_checked=False)
 
 
 def _mount_usb_disk(pi: Machine) -> None:

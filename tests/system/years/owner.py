@@ -14,8 +14,8 @@ from typing import Final
 
 from playwright.sync_api import expect
 
-from tests.system.machines import Machine, wait_until
-from tests.system.phone import Phone
+from tests.system.house.machines import Machine, wait_until
+from tests.system.house.phone import Phone
 
 SILENCE_S_MAX: Final = 600
 _WIDTH: Final = 120

@@ -1,8 +1,9 @@
-"""Runs the programs of `programs/` on the devices' machine, and records what they print and when."""
+"""Runs the programs of `programs/` in the house, and records what they print and when."""
 
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import signal
 import subprocess
@@ -11,8 +12,10 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from tests.process.support.nodes import ROOT
+from tests.system.house.machines import wait_until
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +31,7 @@ class Device:
     """One running program. `signs` are the first words of the lines that it prints while all is well."""
 
     def __init__(
-        self, command: Sequence[str], log: Path, *, signs: Sequence[str], is_once: bool = False
+        self, command: Sequence[str], log: Path, signs: Sequence[str], *, is_once: bool = False
     ) -> None:
         """Start the program. `is_once` says that each of its messages must count exactly once."""
         self.signs, self.is_once = signs, is_once
@@ -42,7 +45,6 @@ class Device:
             text=True,
             errors="replace",
             cwd=ROOT,
-            env={**os.environ, "PYTHONPATH": f"{ROOT}:{ROOT / 'generated'}"},
             start_new_session=True,
         )
         self._reader = threading.Thread(target=self._read, daemon=True)
@@ -52,19 +54,25 @@ class Device:
         assert self._process.stdin is not None
         print(line, file=self._process.stdin, flush=True)
 
+    def ask(self, line: str, word: str) -> str:
+        """Tell it a line, and return the rest of its next line that begins with `word`."""
+        since_s = time.time()
+        self.tell(line)
+        wait_until(f"{word} in {self._log}", lambda: self.said(word, since_s))
+        return self.said(word, since_s)[0].rest
+
     def said(self, word: str, since_s: float = 0.0) -> list[Line]:
         return [line for line in self.lines if line.word == word and line.time_s >= since_s]
 
     def acknowledged(self, since_s: float) -> set[int]:
         return {int(line.rest) for line in self.said("acked", since_s)}
 
-    def works(self, since_s: float) -> bool:
-        """Return whether it has shown each sign more often than messages that were under way can explain."""
-        return all(len(self.said(sign, since_s)) >= 3 for sign in self.signs)
+    def works(self, since_s: float, count: int) -> bool:
+        return all(len(self.said(sign, since_s)) >= count for sign in self.signs)
 
     def gap_s(self, sign: str, since_s: float) -> float:
-        """Return the longest time without the sign, from `since_s` to its last line."""
-        times = [since_s, *(line.time_s for line in self.said(sign, since_s))]
+        """Return the longest time without the sign, from `since_s` or its first line to its last."""
+        times = [max(since_s, self.said(sign)[0].time_s), *(line.time_s for line in self.said(sign, since_s))]
         return max(later - earlier for earlier, later in itertools.pairwise(times))
 
     def close(self) -> None:
@@ -80,3 +88,10 @@ class Device:
                 self.lines.append(Line(time.time(), word, rest))
                 log.write(f"{time.time():.3f} {text}")
             log.write(f"{time.time():.3f} ended with status {self._process.wait()}\n")
+
+
+def ask_sensor(sensor: Device, command: str) -> dict[str, Any]:
+    """Give a command to `programs/sensor.py`. Raise AssertionError if its check fails."""
+    answer: dict[str, Any] = json.loads(sensor.ask(command, "answer"))
+    assert "error" not in answer, answer["error"]
+    return answer

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import shlex
 import threading
-from contextlib import ExitStack
-from pathlib import Path
 from typing import Final
 
 from playwright.sync_api import Locator, expect, sync_playwright
 
-from tests.system.machines import Machine, hosts_file, wait_until
+from tests.system.house.house import House, program
+from tests.system.house.machines import HOSTS, in_network, wait_until
 
 NAME: Final = "raftberry-cluster.local"
 WAIT_MS: Final = 180_000
@@ -25,61 +23,47 @@ _FINGERPRINT: Final = (
 class Phone:
     """`machine` shares its network with the browser. `errors` are the exceptions of the page's scripts."""
 
-    def __init__(
-        self,
-        machine: Machine,
-        folder: Path,
-        pictures: Path,
-        ends: ExitStack,
-        *,
-        ntfy_on: Machine | None = None,
-    ) -> None:
-        """Start the browser. The receiver listens at port 80 of `ntfy_on`, or else of the phone."""
-        self._pictures = pictures
+    def __init__(self, house: House, *, ntfy_on: str = "phone") -> None:
+        """Start the browser beside the house's machine `phone`. The receiver listens at port 80 of `ntfy_on`."""
+        self._pictures = house.results
         self._picture_count = 0
-        self.machine = machine
-        self._hosts = hosts_file(machine.namespace, ends)
-        self._hosts.write_text("127.0.0.1 localhost\n")
+        self.machine = house.machines["phone"]
         self._is_off = threading.Event()
         resolver = threading.Thread(target=self._follow_name)
         resolver.start()
-        ends.callback(resolver.join)
-        ends.callback(self._is_off.set)
-        self._messages = folder / "messages"
-        in_network = ("ip", "netns", "exec", (ntfy_on or machine).namespace)
-        with self._messages.open("w") as out:
-            ntfy = subprocess.Popen([*in_network, sys.executable, "-m", "tests.system.ntfy"], stdout=out)
-        ends.enter_context(ntfy)
-        ends.callback(ntfy.kill)
+        house.callback(resolver.join)
+        house.callback(self._is_off.set)
+        self._ntfy = house.start("ntfy", program(ntfy_on, "ntfy"))
 
-        launcher = folder / "chromium"
-        launcher.write_text(f'#!/bin/sh\nexec ip netns exec {machine.namespace} /usr/bin/chromium "$@"\n')
+        launcher = house.folder / "chromium"
+        launcher.write_text(f'#!/bin/sh\nexec {shlex.join(in_network("phone", "/usr/bin/chromium"))} "$@"\n')
         launcher.chmod(0o755)
         expect.set_options(timeout=WAIT_MS)
-        browser = ends.enter_context(sync_playwright()).chromium.launch(
+        browser = house.enter_context(sync_playwright()).chromium.launch(
             executable_path=launcher,
             args=["--no-sandbox", "--headless", "--disable-gpu", "--no-proxy-server"],
         )
-        ends.callback(browser.close)
+        house.callback(browser.close)
         # The owner accepts the certificate once. The walk checks that it stays the same.
         context = browser.new_context(
             ignore_https_errors=True, viewport={"width": 390, "height": 844}, is_mobile=True, has_touch=True
         )
         context.set_default_timeout(WAIT_MS)
         self.page = context.new_page()
+        house.callback(self.page.screenshot, path=house.results / "last.png")
         self.errors: list[str] = []
         self.page.on("pageerror", lambda error: self.errors.append(str(error)))
 
     def _follow_name(self) -> None:
-        """Give Chromium the answers of the phone's Avahi, through the hosts file of its namespace."""
+        """Give Chromium the answers of the phone's Avahi, through the hosts file."""
         while not self._is_off.wait(2):
             found = self.machine.sh("getent", "ahostsv4", NAME, is_checked=False).split()
             text = "127.0.0.1 localhost\n" + (f"{found[0]} {NAME}\n" if found else "")
-            if text != self._hosts.read_text():
-                self._hosts.write_text(text)
+            if text != HOSTS.read_text():
+                HOSTS.write_text(text)
 
     def scan(self, link: str) -> None:
-        wait_until(f"the phone finds {NAME}", lambda: NAME in self._hosts.read_text())
+        wait_until(f"the phone finds {NAME}", lambda: NAME in HOSTS.read_text())
         self.page.goto(link)
 
     def fingerprint(self) -> str:
@@ -96,21 +80,13 @@ class Phone:
     def tap(self, name: str) -> None:
         self.page.get_by_role("button", name=name, exact=True).last.tap()
 
-    def field(self, label: str) -> Locator:
-        return self.page.get_by_role("dialog").last.get_by_label(label, exact=True).filter(visible=True)
-
     def value(self, label: str) -> Locator:
         """Return a value that the page offers to copy."""
         return self.page.locator(".copyable", has=self.page.locator(".label", has_text=label)).locator("code")
 
-    def card(self, device: str) -> Locator:
-        return self.page.locator(
-            "section.group", has=self.page.get_by_role("heading", name=device, exact=True)
-        )
-
     def messages(self) -> list[str]:
         """Return what the receiver has got, each message with its path in front."""
-        return [line for line in self._messages.read_text().splitlines() if line.startswith("/")]
+        return [f"{line.word} {line.rest}" for line in self._ntfy.lines if line.word.startswith("/")]
 
     def wait_for_message(self, words: str, *, skipped: int = 0) -> None:
         """Wait for a message with these words, behind the first `skipped` ones."""

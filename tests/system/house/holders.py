@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from tests.system.machines import Machine
+from tests.system.house.house import House
 
 INTERVAL_S: Final = 0.02
 
@@ -18,23 +17,20 @@ class Change:
     """The holders that the devices can reach, from a time on."""
 
     time_s: float
-    names: frozenset[str]
+    names: set[str]
 
 
 class Holders:
-    """A record of the holders. The caller keeps the machines that are cut off in `unreachable`."""
+    """A record of the holders, for as long as the house is there."""
 
-    def __init__(self, machines: Mapping[str, Machine], address: str) -> None:
-        self.unreachable: set[str] = set()
-        self._machines, self._address = machines, address
-        self._changes = [Change(time.time(), frozenset())]
+    def __init__(self, house: House, address: str) -> None:
+        self._house, self._address = house, address
+        self._changes = [Change(time.time(), set())]
         self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._watch, daemon=True)
-        self._thread.start()
-
-    def now(self) -> frozenset[str]:
-        having = {name for name, machine in self._machines.items() if machine.has_address(self._address)}
-        return frozenset(having - self.unreachable)
+        thread = threading.Thread(target=self._watch, daemon=True)
+        thread.start()
+        house.callback(thread.join)
+        house.callback(self._stopping.set)
 
     def changes(self, since_s: float) -> list[Change]:
         return [change for change in self._changes if change.time_s >= since_s]
@@ -42,18 +38,14 @@ class Holders:
     def longest_overlap_s(self, since_s: float) -> float:
         """Return the longest time for which more than one machine had the address."""
         longest_s, began_s = 0.0, None
-        for change in [*self.changes(since_s), Change(time.time(), frozenset())]:
+        for change in [*self.changes(since_s), Change(time.time(), set())]:
             if began_s is not None:
                 longest_s = max(longest_s, change.time_s - began_s)
             began_s = (began_s or change.time_s) if len(change.names) > 1 else None
         return longest_s
 
-    def close(self) -> None:
-        self._stopping.set()
-        self._thread.join()
-
     def _watch(self) -> None:
         while not self._stopping.wait(INTERVAL_S):
-            names = self.now()
+            names = self._house.holders(self._address)
             if names != self._changes[-1].names:
                 self._changes.append(Change(time.time(), names))

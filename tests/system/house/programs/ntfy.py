@@ -1,4 +1,4 @@
-"""A receiver in place of ntfy: `python -m tests.system.ntfy` prints each message on one line."""
+"""A receiver in place of ntfy. It prints each message on one line, behind its path."""
 
 from __future__ import annotations
 

@@ -1,21 +1,23 @@
-"""The commands and programs of docs/getting-started.md, and the comparison of their output with the page."""
+"""Types the commands of a page of the manual, and compares their output with the page."""
 
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path(__file__).resolve().parents[3]
-PAGE: Final = ROOT / "docs" / "getting-started.md"
+from tests.process.support.nodes import ROOT
+from tests.system.house.house import House
+
+GETTING_STARTED: Final = ROOT / "docs" / "getting-started.md"
 
 LEFT_OUT: Final = "…"
 """A line of the page that stands for any lines of output."""
 
 _SECTION: Final = re.compile(r"^## (\d+\. [^\n]*)\n(.*?)(?=^## |\Z)", re.MULTILINE | re.DOTALL)
-_BLOCK: Final = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_BLOCK: Final = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _COMMAND: Final = re.compile(r"^pi@(\S+):~ \$ (.*)\n((?:(?!pi@).*\n)*)", re.MULTILINE)
 _VARIES: Final = (
     (re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d{3})? \S+"), "TIME"),
@@ -70,3 +72,13 @@ def is_as_shown(found: Sequence[str], expected: Sequence[str]) -> bool:
     """Return whether the output matches the page. Figures, times, ids and secrets may differ, words may not."""
     pattern = "".join("(?:.*\n)*" if line == LEFT_OUT else f"{re.escape(plain(line))}\n" for line in expected)
     return re.fullmatch(pattern, "".join(f"{plain(line)}\n" for line in found)) is not None
+
+
+def follow(house: House, command: Command, text: str = "") -> list[str]:
+    """Type a command of a page, or `text` with its secret filled in. Check and return its output."""
+    began = time.monotonic()
+    lines = house.machines[command.host].type(text or command.text)
+    print(f"[{time.monotonic() - began:5.1f} s] {command.host}: {command.text}", flush=True)
+    both = [*(f"page:    {line}" for line in command.expected), *(f"machine: {line}" for line in lines)]
+    assert is_as_shown(lines, command.expected), "\n".join(["not as the page says", *both])
+    return lines

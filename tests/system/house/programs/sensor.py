@@ -1,8 +1,7 @@
-"""The fourth machine of the system test: a sensor that writes all the time, in a network namespace of its own.
+"""A sensor that writes all the time by gRPC, in each way that the API has. It keeps a ledger of its own.
 
-    python -m tests.system.sensor [--secured CA-FILE TOKEN] ENDPOINT...
-
-Commands on standard input, one JSON answer a line: `counts`, `stop`, `check ENDPOINT`.
+Its arguments are `[--secured CA-FILE TOKEN] ENDPOINT...`. It answers each of the lines `counts`, `stop` and
+`check ENDPOINT` with `answer JSON`.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ def main() -> None:
         for writer in writers:
             # Each answer reports only the gaps since the previous one.
             writer.ack_times = writer.ack_times[-1:]
-        print(json.dumps(answer), flush=True)
+        print(f"answer {json.dumps(answer)}", flush=True)
 
 
 main()
