@@ -93,6 +93,27 @@ def test_only_a_run_in_which_each_check_passes_ends_with_0(names, status):
     assert run_all(*names.split())[0] == status
 
 
+def in_lane(lane, text=""):
+    return f"# Lane in script/check all: {lane}\n{text}"
+
+
+def test_two_lanes_run_at_once_and_the_last_lane_after_all_others():
+    # Neither end of the pipe opens without the other.
+    os.mkfifo("pipe")
+    add_check("a-reader", "cat pipe; echo read >> ran")
+    add_check("a-storm", in_lane("last"))
+    add_check("a-writer", in_lane("machines", "echo > pipe; exit 3"))
+    status, ran, rows = run_all("a-reader", "a-storm", "a-writer", "fine")
+    assert (status, sorted(ran[:2])) == (1, ["a-reader", "a-writer"])
+    assert ran[2:] == ["read", "fine -k not long", "a-storm"]
+    assert [row[0] for row in rows.values()] == ["passed", "passed", "failed", "passed"]
+
+
+def test_a_serial_run_keeps_the_order_whatever_the_lanes():
+    add_check("broken", in_lane("last"))
+    assert run_all("--serial")[1] == ["broken", "fine -k not long", "lacking"]
+
+
 def test_status_77_without_a_reason_is_a_failure():
     add_check("fine", "exit 77")
     assert run_all("fine")[0] == 1
