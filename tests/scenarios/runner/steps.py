@@ -18,7 +18,7 @@ from tests.scenarios.runner import clients
 from tests.scenarios.runner.machine import CLIENT_ADDRESS, LOCAL_SOCKET
 from tests.scenarios.runner.shell import Outcome, format_json, run_line
 
-_METHODS = {method.name: method for method in METHODS}
+_METHODS = {method.path[1:].removeprefix("raftberry.v1."): method for method in METHODS}
 _EPOCH = datetime.fromisoformat("1970-01-01T00:00Z")
 _TIME = r"now|[+-]\d+[a-z]+|\d{4}-\d\d-\d\dT\S+"
 _UNPRINTABLE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f\x85\u2028\u2029\ufeff]")

@@ -59,6 +59,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def wait(self, awaitable, timeout_s=WAIT_S_MAX):
         """Run the loop until there is a result. Raises TimeoutError after `timeout_s` of virtual time."""
         with self.lock:
+            # After months, seconds in a float are coarser than a nanosecond, and a timer would never become due.
+            self._clock_resolution = max(self._clock_resolution, math.ulp(self.time()))
             return self.run_until_complete(asyncio.wait_for(awaitable, timeout_s))
 
     def sleep(self, seconds):
