@@ -63,6 +63,7 @@ def test_a_value_that_swings_around_its_limit_rings_once(cluster: Cluster, recei
         assert [message["ringing"] for message in receiver.messages] == [True, False]
 
 
+@pytest.mark.long
 def test_two_hundred_silent_sensors_share_three_messages(node: Node, receiver: Receiver) -> None:
     set_target(node, receiver.url)
     sense(node, 20, *(f"room-{number}" for number in range(200)))

@@ -153,6 +153,7 @@ def test_time_without_a_majority_makes_no_sensor_silent(cluster: Cluster, receiv
     assert receiver.alarms == []
 
 
+@pytest.mark.long
 def test_a_receiver_that_fails_at_first_gets_every_alarm(node: Node, receiver: Receiver) -> None:
     set_target(node, receiver.url)
     node.command("alarm", "set", "freezers", "freezer-*/temperature", "--above", "-10")

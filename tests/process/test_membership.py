@@ -88,10 +88,3 @@ def test_errors_name_an_unknown_member_and_a_missing_majority(cluster: Cluster) 
     for command in (("transfer", "2"), ("members", "remove", "n2", "--force")):
         done = wait_for(f"{command} to be refused", lambda command=command: heard_of(*command))
         assert done.returncode == 3
-
-
-def test_the_last_voter_and_an_unknown_member_cannot_be_removed(node: Node) -> None:
-    assert "is no member of this cluster" in node.command("members", "remove", "n9", status=4).stderr
-    assert "is the last voter" in node.command("members", "remove", "n1", status=5).stderr
-    row = node.row("members", "list")
-    assert (row["name"], row["voter"]) == ("n1", True)

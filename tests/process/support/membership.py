@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+
+import grpc
 
 from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId, Configuration, Member, MemberId
@@ -53,7 +55,9 @@ def lead(cluster: Cluster, node: Node) -> None:
     def leads() -> bool:
         leader = cluster.leader()
         if leader is not node:
-            leader.command("transfer", node.name, status=None)
+            request = cluster_pb2.TransferLeadershipRequest(target=node.name)
+            with suppress(grpc.RpcError):
+                stub_of(leader).TransferLeadership(request, timeout=CALL_TIMEOUT_S)
         return leader is node
 
     wait_for(f"{node.name} to lead", leads)

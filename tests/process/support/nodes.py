@@ -63,6 +63,8 @@ STEADY: Final = {
 }
 """Settings for a test in which a busy machine must not cause an election. The first election takes as long."""
 
+_TAKING_PART: Final = (cluster_pb2.ROLE_FOLLOWER, cluster_pb2.ROLE_LEADER)
+
 Value = TypeVar("Value")
 PORTS_PER_WORKER: Final = 1_500
 PORTS_PER_RESERVATION: Final = 50
@@ -438,7 +440,11 @@ class Node(Endpoints):
         """Wait until the node has a majority in a cluster of so many voters."""
         return self.wait_status(
             f"be one of {count} voters",
-            lambda status: status.has_quorum and sum(peer.voter for peer in status.peers) == count,
+            lambda status: (
+                status.role in _TAKING_PART
+                and status.has_quorum
+                and sum(peer.voter for peer in status.peers) == count
+            ),
         )
 
     def invite(self, *options: str, host: str = HOST) -> str:
@@ -596,10 +602,9 @@ class Cluster(Endpoints):
     def wait_following(self, node: Node, *, timeout_s: float = READY_TIMEOUT_S) -> None:
         """Wait until the node follows the present leader and has applied what the leader had committed at this call."""
         goal = self.leader().wait_status().commit_index
-        roles = (cluster_pb2.ROLE_FOLLOWER, cluster_pb2.ROLE_LEADER)
         node.wait_status(
             "follow",
-            lambda status: status.role in roles and status.leader and status.applied_index >= goal,
+            lambda status: status.role in _TAKING_PART and status.leader and status.applied_index >= goal,
             timeout_s=timeout_s,
         )
 
