@@ -10,9 +10,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from appliance.container.supervisor import IN_NO_CLUSTER
 from appliance.host.container import ask_supervisor
 from tests.process.support.nodes import ROOT, wait_for
+
+pytestmark = pytest.mark.slow
 
 NODE = """
 import os, signal, socket

@@ -36,6 +36,8 @@ from tests.api.harness import Api, serving
 from tests.memory_node import CLUSTER_ID, NOW_NS, MemoryNode, memory_cluster, memory_node, until
 from tests.node.alarms.test_reminders import cluster, submit
 
+pytestmark = pytest.mark.slow
+
 DAY_NS = 86_400 * 10**9
 
 

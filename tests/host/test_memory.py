@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import gc
+import subprocess
 import sys
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -14,6 +17,8 @@ from appliance.host import memory
 from appliance.host.memory import BRIEF_S, LASTING_S, Survivors, give_back, settle
 from appliance.host.resources import read_resources
 from appliance.limits import MIB
+
+pytestmark = pytest.mark.slow
 
 OLDEST = {"generation": 2}
 
@@ -23,16 +28,18 @@ class Ring:
         self.ring = self
 
 
-@pytest.fixture(autouse=True)
-def thawed() -> Iterator[None]:
-    gc.unfreeze()
-    yield
-    gc.unfreeze()
-    gc.collect()
-    gc.freeze()
+def in_new_interpreter(test: Callable[[], None]) -> Callable[[], None]:
+    """Give a test a collector of its own. Its cost grows with the heap, which in pytest's process holds all tests."""
+
+    @functools.wraps(test)
+    def run() -> None:
+        code = f"import {__name__} as tests; tests.{test.__name__}.__wrapped__()"
+        subprocess.run([sys.executable, "-c", code], cwd=Path(__file__).parents[2], check=True)
+
+    return run
 
 
-@pytest.mark.slow
+@in_new_interpreter
 def test_survivors_of_a_full_pass_are_frozen_and_young_cycles_are_still_found() -> None:
     survivors = Survivors()
     gc.collect()
@@ -43,7 +50,7 @@ def test_survivors_of_a_full_pass_are_frozen_and_young_cycles_are_still_found() 
     assert lost() is None
 
 
-@pytest.mark.slow
+@in_new_interpreter
 def test_a_frozen_cycle_that_became_garbage_is_freed_when_memory_in_use_has_doubled_for_good() -> None:
     now_s = 0.0
     survivors = Survivors(lambda: now_s)
@@ -66,7 +73,7 @@ def test_a_frozen_cycle_that_became_garbage_is_freed_when_memory_in_use_has_doub
     assert gc.get_freeze_count() > 1_000
 
 
-@pytest.mark.slow
+@in_new_interpreter
 def test_memory_that_a_query_needs_for_a_while_causes_no_pass_over_everything() -> None:
     now_s = 0.0
     survivors = Survivors(lambda: now_s)
@@ -81,7 +88,7 @@ def test_memory_that_a_query_needs_for_a_while_causes_no_pass_over_everything() 
         now_s += LASTING_S
 
 
-@pytest.mark.slow
+@in_new_interpreter
 def test_memory_that_has_doubled_twice_causes_a_full_pass_unless_a_checkpoint_needed_it() -> None:
     now_s = 0.0
     survivors = Survivors(lambda: now_s)
@@ -97,70 +104,59 @@ def test_memory_that_has_doubled_twice_causes_a_full_pass_unless_a_checkpoint_ne
     assert gc.get_freeze_count() == 0, len(kept)
 
 
-@pytest.mark.slow
-def test_freed_objects_neither_count_nor_cause_a_walk_through_the_frozen_ones(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@in_new_interpreter
+def test_freed_objects_neither_count_nor_cause_a_walk_through_the_frozen_ones() -> None:
     survivors = Survivors()
     gc.collect()
     survivors.collected("stop", OLDEST)
     frozen = gc.get_freeze_count()
-    monkeypatch.setattr(gc, "get_freeze_count", lambda: pytest.fail("a walk through all that is frozen"))
-    monkeypatch.setattr(gc, "unfreeze", lambda: pytest.fail("the next pass would look at everything"))
     kept: list[list[int]] = []
-    for _ in range(8):
-        kept.clear()
-        kept.extend([number] for number in range(frozen // 2))
-        gc.collect()
-        survivors.collected("stop", OLDEST)
-    monkeypatch.undo()
+    with (
+        patch.object(gc, "get_freeze_count", lambda: pytest.fail("a walk through all that is frozen")),
+        patch.object(gc, "unfreeze", lambda: pytest.fail("the next pass would look at everything")),
+    ):
+        for _ in range(8):
+            kept.clear()
+            kept.extend([number] for number in range(frozen // 2))
+            gc.collect()
+            survivors.collected("stop", OLDEST)
     assert gc.get_freeze_count() > frozen + len(kept) // 2, "what survives is still set aside"
 
 
-@pytest.mark.slow
-def test_the_memory_after_a_start_sets_the_next_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    survivors = Survivors()
-    monkeypatch.setattr(memory, "_survivors", survivors)
+@in_new_interpreter
+def test_the_memory_after_a_start_sets_the_next_limit() -> None:
+    survivors = memory._survivors
     gc.callbacks.append(survivors.collected)
     gc.disable()
-    try:
-        gc.collect()
-        small = gc.get_freeze_count()
-        loaded = [[number] for number in range(3 * small)]
-        settle()
-        assert gc.get_freeze_count() > len(loaded), "it was the pass over everything"
-        more = [[number] for number in range(2 * small)]
-        gc.collect()
-        assert gc.get_freeze_count() > len(loaded) + len(more), "half as much again is not twice as much"
-    finally:
-        gc.enable()
-        gc.callbacks.remove(survivors.collected)
+    gc.collect()
+    small = gc.get_freeze_count()
+    loaded = [[number] for number in range(3 * small)]
+    settle()
+    assert gc.get_freeze_count() > len(loaded), "it was the pass over everything"
+    more = [[number] for number in range(2 * small)]
+    gc.collect()
+    assert gc.get_freeze_count() > len(loaded) + len(more), "half as much again is not twice as much"
 
 
-@pytest.mark.slow
-def test_objects_created_after_a_start_are_visited_in_small_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+@in_new_interpreter
+def test_objects_created_after_a_start_are_visited_in_small_passes() -> None:
     """Python alone would wait until new objects number a quarter of those from the start, then visit all at once."""
-    survivors = Survivors()
-    monkeypatch.setattr(memory, "_survivors", survivors)
-    thresholds = gc.get_threshold()
+    survivors = memory._survivors
     gc.disable()
     loaded = [[number] for number in range(400_000)]
     gc.callbacks.append(survivors.collected)
     passes: list[int] = []
-    try:
-        settle()
-        gc.callbacks.append(lambda phase, info: passes.append(info["generation"]))
-        gc.set_threshold(*memory.YOUNG)
-        gc.enable()
-        more = [[number] for number in range(30_000)]
-    finally:
-        gc.set_threshold(*thresholds)
-        gc.callbacks.pop()
-        gc.callbacks.remove(survivors.collected)
+    settle()
+    gc.callbacks.append(lambda phase, info: passes.append(info["generation"]))
+    gc.set_threshold(*memory.YOUNG)
+    gc.enable()
+    more = [[number] for number in range(30_000)]
     assert passes.count(memory.OLDEST) >= 4, len(loaded) + len(more)
 
 
+@in_new_interpreter
 def test_passes_over_young_generations_freeze_nothing() -> None:
+    gc.unfreeze()
     Survivors().collected("stop", {"generation": 1})
     Survivors().collected("start", OLDEST)
     assert gc.get_freeze_count() == 0

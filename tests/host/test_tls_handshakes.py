@@ -18,6 +18,8 @@ from appliance.host.tls_handshakes import TlsHandshakes
 from appliance.model import ClusterId, MemberId
 from appliance.security.keyring import Keyring
 
+pytestmark = pytest.mark.slow
+
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
 

@@ -65,7 +65,6 @@ SAMPLE: Final = (
     "escapes",
     "quotes",
     "many tags",
-    "a text without an end",
     "one field again and again",
     "gzip that unpacks past the limit",
     "tags that keep changing",
@@ -82,14 +81,13 @@ SAMPLE: Final = (
     "too many filters",
     "a flood of pings",
     "a discovery message",
-    "the longest queue",
-    "packets that never end",
+    "filters that all match",
+    "one connection too many",
     "templates of open tags",
     "a device that is too wide",
     "one long series",
     "unknown fields",
     "empty pieces",
-    "many statements",
     "parentheses",
     "a long duration",
     "many patterns",
@@ -154,6 +152,8 @@ def check(case: Case, target: Target) -> None:
 def test_a_sample_of_inputs_at_the_limits_costs_no_more_than_its_size(tmp_path: Path) -> None:
     cases = [case for way in WAYS.values() for case in way if case.name in SAMPLE]
     assert {case.name for case in cases} == set(SAMPLE)
+    # Every field of every method, so that a new one is tried at once.
+    cases += [case for case in grpc_requests.CASES if case.size == grpc_requests.SMALL_BYTES]
     with serving(tmp_path, has_source=True, has_broker=True) as target:
         reads.fill(target, short_series=0, long_series=1)
         for case in cases:

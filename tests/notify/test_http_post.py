@@ -19,6 +19,8 @@ from appliance.notify.requests import Body
 from appliance.security.profile import NEVER, build_authority, build_node, pem_of, pem_of_key
 from appliance.state.alarms.urls import parse_url
 
+pytestmark = pytest.mark.slow
+
 BODY = Body(b"content", "text/plain", {"Title": "freezer"})
 
 
@@ -129,7 +131,6 @@ def test_an_invalid_answer_is_a_failure_with_a_reason(said: bytes, reason: str) 
         post(port)
 
 
-@pytest.mark.slow
 def test_a_receiver_that_sends_byte_by_byte_is_given_up() -> None:
     ended = threading.Event()
 

@@ -27,6 +27,7 @@ from appliance.notify.sender import trusted_authorities
 from tests.notify.delivering import HOST, Tls, alarm_message, deliver
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:Session.login_data is deprecated"),
     pytest.mark.filterwarnings("ignore:Requiring AUTH while not requiring TLS"),
 ]

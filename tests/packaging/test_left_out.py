@@ -39,6 +39,7 @@ def test_a_needed_module_is_recognised(source: str, module: str) -> None:
     assert module in modules_needed(source)
 
 
+@pytest.mark.slow
 def test_the_program_needs_no_module_that_is_left_out() -> None:
     source = "\n".join(file.read_text() for file in (ROOT / "appliance").rglob("*.py"))
     missing = tuple(f"{name}." for name in left_out())

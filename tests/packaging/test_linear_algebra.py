@@ -6,6 +6,7 @@ packaging/pyinstaller/no_blas.c ends a program that calls one of its functions.
 from __future__ import annotations
 
 import ast
+import re
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,9 @@ NEEDS_BLAS = {
 
 def linear_algebra(source: str) -> list[int]:
     """Find the lines that multiply matrices or vectors, or solve equations."""
+    # Parsing is the cost, and few files have such a word. The formatter puts spaces around the operator.
+    if not re.search(rf"@[ =]|\b({'|'.join(NEEDS_BLAS)})\b", source):
+        return []
     return [
         node.lineno
         for node in ast.walk(ast.parse(source))

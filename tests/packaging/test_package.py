@@ -60,6 +60,7 @@ def test_the_manual_explains_each_key(key: str) -> None:
     assert key in described, f"packaging/man/raftberry.toml.5 does not explain {key}"
 
 
+@pytest.mark.slow
 def test_the_manual_of_the_commands_names_each_command() -> None:
     page = subprocess.run(
         [sys.executable, PACKAGING / "manual.py"], capture_output=True, text=True, check=True, cwd=ROOT

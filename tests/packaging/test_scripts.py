@@ -12,6 +12,8 @@ import pytest
 from appliance import __version__
 from tests.docs.pages import PAGES
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPTS = ROOT / "script"
 CHECKS = sorted((ROOT / "tests/checks").iterdir())

@@ -15,6 +15,8 @@ from appliance.node.serving.lease import LIFETIME_NS
 from appliance.times.nanoseconds import SECOND_NS
 from tests.system.cluster.sandbox import find_sandbox
 
+pytestmark = pytest.mark.slow
+
 SYSTEMD = Path(__file__).resolve().parents[2] / "packaging/systemd"
 
 NETWORK = """

@@ -28,6 +28,8 @@ from tests.peers.harness import (
     serve,
 )
 
+pytestmark = pytest.mark.slow
+
 ONE, TWO = MemberId(1), MemberId(2)
 
 
@@ -217,7 +219,6 @@ async def link_to(peer: SilentPeer, node: RecordingNode) -> AsyncIterator[PeerLi
     listening.close()
 
 
-@pytest.mark.slow
 async def test_a_peer_that_reads_nothing_is_sent_no_more_than_the_bound() -> None:
     peer, node = SilentPeer(Lane.LIVE, Lane.BULK), RecordingNode(1)
     async with link_to(peer, node) as links:

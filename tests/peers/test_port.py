@@ -39,6 +39,8 @@ from appliance.security.profile import pem_of, pem_of_key
 from raftberry.internal.v1 import peer_pb2
 from tests.peers.harness import QUICK, Pair, RecordingNode, address, framed, numbered, pair, serve
 
+pytestmark = pytest.mark.slow
+
 ONE, TWO = MemberId(1), MemberId(2)
 CLUSTER = ClusterId(0xC1)
 LIVE = prelude_of(Lane.LIVE)
@@ -106,7 +108,6 @@ async def test_both_lanes_carry_frames() -> None:
         assert sorted(linked.nodes[1].terms()) == [7, 8]
 
 
-@pytest.mark.slow
 async def test_certificates_of_one_ca_carry_frames_of_every_size() -> None:
     linked = await Secured().linked()
     await linked.up()
@@ -148,7 +149,6 @@ async def test_a_port_that_does_not_answer_the_prelude_gets_no_frame(
     assert node.log == []
 
 
-@pytest.mark.slow
 async def test_a_renewed_certificate_is_used_from_the_next_connection_on() -> None:
     secured = Secured()
     linked = await secured.linked()
@@ -166,7 +166,6 @@ async def test_a_renewed_certificate_is_used_from_the_next_connection_on() -> No
         await linked.stop(index)
 
 
-@pytest.mark.slow
 async def test_an_address_that_drops_packets_does_not_block_the_next_address(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -321,7 +320,6 @@ async def test_the_dialler_learns_why_its_connection_was_ended(caplog: pytest.Lo
 
 
 @pytest.mark.parametrize("is_at_once", [False, True])
-@pytest.mark.slow
 async def test_frames_of_a_peer_that_left_before_the_link_was_up_are_not_delivered(is_at_once: bool) -> None:
     server, silent = await serve(1), await serve(2)
     node, other = RecordingNode(1), RecordingNode(2)
@@ -385,7 +383,6 @@ async def test_a_host_that_connects_too_often_waits(
         await linked.stop(index)
 
 
-@pytest.mark.slow
 async def test_frames_held_from_an_earlier_connection_are_not_delivered_on_the_next() -> None:
     server, silent = await serve(1), await serve(2)
     node, other = RecordingNode(1), RecordingNode(2)
@@ -423,7 +420,6 @@ async def test_a_grpc_caller_is_logged_with_its_address(caplog: pytest.LogCaptur
 
 
 @pytest.mark.parametrize("said", [b"", LIVE[:5], b"P", LIVE + struct.pack(">I", 5)], ids=repr)
-@pytest.mark.slow
 async def test_a_connection_that_sends_too_little_is_closed(said: bytes) -> None:
     server = await serve(1, options=dataclasses.replace(QUICK, hello_timeout_s=0.2))
     links = PeerLinks(server, [], RecordingNode(1), rng=random.Random(1))

@@ -80,7 +80,7 @@ def test_a_quick_run_is_marked_as_not_a_result() -> None:
     assert "**A quick look, one short round each: no result.**" in publish.setting([one])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_charts_are_drawn_of_what_was_measured_and_are_the_same_each_time(tmp_path: Path) -> None:
     first = charts.draw(small_figures(), tmp_path / "one")
     second = charts.draw(small_figures(), tmp_path / "two")

@@ -14,6 +14,7 @@ from tests.process.support.disk_use import RING_BYTES
 from tests.process.support.nodes import Program
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_queries_give_every_row_within_their_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A command that kept these rows would need more than 80 MiB."""
@@ -31,6 +32,7 @@ def test_queries_give_every_row_within_their_memory(tmp_path: Path, monkeypatch:
     assert rows["disk per reading, bytes"] < 16 + RING_BYTES / data.count
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_verify_succeeds_right_after_a_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(speed_tables, "KEPT", tmp_path)
@@ -39,6 +41,7 @@ def test_verify_succeeds_right_after_a_start(tmp_path: Path, monkeypatch: pytest
     assert "| verify: exit status | 0 |" in lines
 
 
+@pytest.mark.slow
 def test_influxdb_gets_the_same_readings() -> None:
     data = TwoYears(series=2, per_series=2_600)
     assert b"".join(data.bodies()).decode().strip().splitlines() == [

@@ -10,6 +10,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from tests.process.support.nodes import ROOT
 
 KINDS: Final = ("kill_leader", "partition_leader_in_minority", "full_disk_of_follower", "cut_streams")
@@ -17,6 +19,9 @@ TIMEOUT_S: Final = 840
 """The timeout. On an idle machine the test takes less than a minute."""
 
 
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.timeout(900)
 def test_nothing_acknowledged_is_lost_under_faults_of_process_link_and_disk(tmp_path: Path) -> None:
     folder = tmp_path / "run"
     # The run ends with this process, however that ends.
