@@ -11,7 +11,7 @@ import pytest
 
 from tests.process.support.alarm_steps import IS_COMPLETE
 from tests.process.support.forks import FORKS
-from tests.process.support.nodes import Cluster, Node
+from tests.process.support.nodes import STEADY, Cluster, Node
 from tests.process.support.webhooks import Receiver
 
 FOLDER = Path(__file__).resolve().parent
@@ -73,7 +73,7 @@ def receiver() -> Iterator[Receiver]:
 
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Start three nodes for the tests of a module that neither kill nor restart them."""
-    with Cluster(tmp_path_factory.mktemp("shared")) as three:
+    """Start three nodes for the tests of a module that neither kill nor restart them. Their leader stays."""
+    with Cluster(tmp_path_factory.mktemp("shared"), settings=STEADY) as three:
         three.start()
         yield three

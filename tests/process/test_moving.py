@@ -73,7 +73,7 @@ def test_all_nodes_find_each_other_at_new_addresses_after_a_change_of_membership
         node.initial_members = ",".join(f"{name}={place}" for name, place in places.items())
     first, *others = cluster.nodes
     first.start()
-    alarms = wait_for("the addresses that were tried", lambda: absences(first) or None)
+    alarms = wait_for("the addresses that were tried", lambda: absences(first))
     assert all(any(places[node.name] in alarm for alarm in alarms) for node in others), alarms
     for node in others:
         node.start()

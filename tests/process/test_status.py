@@ -16,10 +16,8 @@ def test_a_follower_shows_the_leader_and_names_a_dead_node(cluster: Cluster) -> 
         return {row["name"]: row["role"] for row in json.loads(done.stdout or "[]")}, done.stderr
 
     whole = ["follower", "follower", "leader"]
-    wait_for("all roles by the socket", lambda: sorted(status(asked.socket)[0].values()) == whole or None)
-    wait_for(
-        "all roles by the port", lambda: sorted(status(asked.client_address)[0].values()) == whole or None
-    )
+    wait_for("all roles by the socket", lambda: sorted(status(asked.socket)[0].values()) == whole)
+    wait_for("all roles by the port", lambda: sorted(status(asked.client_address)[0].values()) == whole)
     other.kill()
     # A problem is said once, after the names of all nodes that report it.
     problem = re.compile(rf"\b{asked.name}(, \w+)*: {other.name} is not connected")

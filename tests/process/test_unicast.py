@@ -51,7 +51,7 @@ def check_calls(responder: socket.socket) -> None:
                     stranger.send()
             assert list(calls.receive()) == []
         calls.send()
-        heard = wait_for("the call", lambda: list(calls.receive()) or None)
+        heard = wait_for("the call", lambda: list(calls.receive()))
         assert set(heard) == {(1, f"{HUB}:7441")}
 
 

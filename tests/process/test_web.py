@@ -39,12 +39,9 @@ def test_a_written_series_is_listed_and_has_a_chart(shared_cluster: Cluster) -> 
     node = shared_cluster.nodes[1]
     times = [1_700_000_040_000_000_000 + second * 1_000_000_000 for second in range(6_000)]
     write(node, "attic", "humidity", range(6_000), times)
-
-    def found() -> list[dict[str, object]]:
-        rows: list[dict[str, object]] = fetch(node, "/api/v1/series?q=attic").json()["series"]
-        return rows
-
-    (row,) = wait_for("the series in the list", lambda: found() or None, timeout_s=60)
+    (row,) = wait_for(
+        "the series in the list", lambda: fetch(node, "/api/v1/series?q=attic").json()["series"]
+    )
     assert (row["value"], row["reading_count"]) == (5_999.0, 6_000)
     span = "start=1700000040000&end=1700006040000&points=100"
     chart = fetch(node, f"/api/v1/chart?sensor=attic&metric=humidity&{span}").json()

@@ -71,7 +71,7 @@ def test_wired_readings_go_with_their_node_into_a_cluster_through_a_crash(
 
     fake.probe(w1_slave(-3))
     wait_for("a new reading", lambda: readings_of(first.channel, SENSOR, "temperature")[-1][1] == -3)
-    rows = wait_for("n2's answer", lambda: first.rows("wired", status=None) or None)
+    rows = wait_for("n2's answer", lambda: first.rows("wired", status=None))
     assert [(row["node"], row["sensor"], row["reading"], row["problem"][:12]) for row in rows] == [
         ("n2", "wired/28-0000000000aa", "", "its checksum"),
         ("n2", SENSOR, "-3 °C", ""),

@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from appliance.web.views.static_files import load_static
+from tests.process.support.forks import FORKS
 from tests.system.browser.alarms import card, receiving, submit
 from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, figure, route, swipe
 from tests.system.browser.connect import row, run, shown
@@ -30,7 +31,7 @@ pytestmark = pytest.mark.process
 @pytest.fixture(scope="module")
 def house(tmp_path_factory):
     folder = tmp_path_factory.mktemp("pages")
-    with touring(folder, folder, **ONE_EMPTY_NODE) as tour:
+    with FORKS.opened(), touring(folder, folder, **ONE_EMPTY_NODE) as tour:
         write_house(tour.dev.web(1))
         # A fault that stops all pages fails here, once.
         with tour.owner_page("#/home"):
@@ -71,7 +72,9 @@ def test_home_gives_several_devices_a_room(tour):
 
 def test_a_device_is_replaced_and_deleted_on_a_phone(tour):
     lines = "pump,site=oldpump power_W=90 1700000000\npump,site=newpump watts_kW=0.08 1700000100"
-    httpx.post(f"{tour.dev.web(1)}/write?precision=s", content=lines, trust_env=False).raise_for_status()
+    httpx.post(
+        f"{tour.dev.web(1)}/write?precision=s", content=lines, trust_env=False, verify=False
+    ).raise_for_status()
     tour.command("policy", "set", "*newpump*", "--keep", "100y")
     with tour.owner_page("#/home?q=pump", "phone") as page:
         page.get_by_role("button", name=re.compile("All of .*oldpump")).click()
@@ -80,7 +83,6 @@ def test_a_device_is_replaced_and_deleted_on_a_phone(tour):
         choice.select_option(choice.locator("option", has_text="newpump").get_attribute("value"))
         expect(page.get_by_role("list", name="Pairs")).to_contain_text("Old readings are converted")
         expect(page.get_by_role("dialog").last).to_contain_text("for 100 years instead of for ever")
-        tour.shoot(page, "replace-shorter-phone")
         press(page, "Replace")
         expect(page.get_by_role("dialog")).to_contain_text([re.compile("was replaced by")])
         press(page, "Delete device")
@@ -108,7 +110,9 @@ def test_the_home_of_an_empty_cluster_shows_a_problem(tour):
 
 def test_a_name_cannot_turn_the_direction_of_its_value(tour):
     line = "shed\u202e,room=a\u2067 level=20"
-    httpx.post(f"{tour.dev.web(1)}/write", content=line.encode(), trust_env=False).raise_for_status()
+    httpx.post(
+        f"{tour.dev.web(1)}/write", content=line.encode(), trust_env=False, verify=False
+    ).raise_for_status()
     for address in ("#/home", "#/sensors?q=shed"):
         with tour.owner_page(address) as page:
             expect(page.locator("main")).to_contain_text(re.compile(r"hed\\u202e"))
@@ -169,7 +173,7 @@ def test_chart_strikes_a_spike_and_undoes_it(tour):
         for at in range(100)
     )
     httpx.post(
-        f"{tour.dev.web(1)}/write?precision=s", content="\n".join(lines), trust_env=False
+        f"{tour.dev.web(1)}/write?precision=s", content="\n".join(lines), trust_env=False, verify=False
     ).raise_for_status()
     with tour.owner_page(route("tank\nlevel", span=360_000_000, end=480_100 * 3_600_000), "phone") as page:
         expect(page.locator(".suspects")).to_contain_text("A spike of 9,999")
@@ -185,7 +189,6 @@ def test_chart_strikes_a_spike_and_undoes_it(tour):
         area = page.locator(".plot .u-over")
         area.tap(position={"x": 0.7 * area.bounding_box()["width"], "y": 20})
         expect(page.locator(".tip")).to_contain_text("9,999, struck")
-        tour.shoot(page, "struck")
         thumb.tap("Undo")
         submit(page, "Undo")
         expect(figure(page, "Maximum")).to_have_text("9,999")
@@ -196,7 +199,7 @@ def write_hourly(tour, sensor: str, metric: str, values: dict[int, float]) -> No
         f"{metric},sensor={sensor} value={value} {(480_000 + at) * 3600}" for at, value in values.items()
     )
     address = f"{tour.dev.web(1)}/write?precision=s"
-    httpx.post(address, content="\n".join(lines), trust_env=False).raise_for_status()
+    httpx.post(address, content="\n".join(lines), trust_env=False, verify=False).raise_for_status()
 
 
 def test_chart_converts_an_excursion_that_began_before_its_span(tour):
@@ -212,7 +215,6 @@ def test_chart_converts_an_excursion_that_began_before_its_span(tour):
         thumb = Thumb(page)
         thumb.tap("Convert this span")
         thumb.see("230")
-        tour.shoot(page, "excursion")
         thumb.save()
         page.locator(".plot").press("a")
         expect(page).not_to_have_url(re.compile("span=180000000&"))
@@ -240,12 +242,11 @@ def test_a_finger_marks_a_span_across_a_continue_and_a_second_save_adds_only_the
         page.route("**/AddCorrection", lose_second_answer)
         thumb.tap("Save")
         expect(thumb.sheet).to_contain_text("confirmed only 1 of 2 parts")
-        tour.shoot(page, "half-saved")
         thumb.save()
         assert len(sent) == 4
         expect(page.get_by_text("3 corrections apply")).to_be_visible()
     asked = {"sensor": "well", "metric": "level", "start": 480_000 * 3_600_000, "end": 480_100 * 3_600_000}
-    chart = httpx.get(f"{tour.dev.web(1)}/api/v1/chart", params=asked, trust_env=False).json()
+    chart = httpx.get(f"{tour.dev.web(1)}/api/v1/chart", params=asked, trust_env=False, verify=False).json()
     assert [time / 3_600_000 - 480_000 for time in chart["times_ms"]] == [*range(40), *range(70, 100)]
 
 
@@ -330,7 +331,6 @@ def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
         expect(page.get_by_role("dialog")).to_contain_text(
             re.compile("kept for 30 days. 2 readings of 1 series, .* will be deleted.* averages of 1 h end")
         )
-        tour.shoot(page, "remove-rule-phone")
         press(page, "Remove it and delete old readings")
         expect(part(page, "Keeping readings")).not_to_contain_text("cistern/level")
 
@@ -346,7 +346,6 @@ def test_settings_says_that_a_longer_pattern_keeps_its_series(tour):
             "1 series will follow the rule for */coldness instead (kept for 100 years)"
         )
         expect(page.get_by_role("dialog")).not_to_contain_text("display names")
-        tour.shoot(page, "overruled-rule-phone")
     tour.command("policy", "delete", "*/coldness")
 
 

@@ -65,13 +65,15 @@ class Forks:
 
     @contextmanager
     def opened(self) -> Iterator[None]:
-        self.is_open = True
-        with self._closing:
-            try:
-                yield
-            finally:
-                self.is_open = False
+        """Fork within this block. The outermost one ends the servers."""
+        was_open, self.is_open = self.is_open, True
+        try:
+            yield
+        finally:
+            self.is_open = was_open
+            if not was_open:
                 self._controls.clear()
+                self._closing.close()
 
     def start(
         self,

@@ -117,15 +117,14 @@ def plain_channel(endpoint: str) -> grpc.Channel:
 
 
 def wait_for(what: str, probe: Callable[[], Value | None], *, timeout_s: float = READY_TIMEOUT_S) -> Value:
-    """Call the probe until it returns neither None nor False, and return that value.
+    """Call the probe until it returns a true value, and return that.
 
     Fail after timeout_s, naming `what`.
     """
     end = time.monotonic() + timeout_s
     pause_s = RetryDelay(0.02, 0.1)
     while True:
-        value = probe()
-        if value is not None and value is not False:
+        if value := probe():
             return value
         assert time.monotonic() < end, f"waited {timeout_s:.0f} s for: {what}"
         time.sleep(pause_s.take())
@@ -169,7 +168,7 @@ class Program:
         if FORKS.is_open and self.may_fork and self.root == ROOT and not prefix:
             if self.command[1:] == ("-m", "appliance"):
                 return FORKS.start(("appliance.__main__", *arguments), ROOT, environment, outputs, server)
-            if self.command[2].startswith(f"{__package__}."):
+            if self.command[1:2] == ("-m",) and self.command[2].startswith(f"{__package__}."):
                 return FORKS.start((*self.command[2:], *arguments), ROOT, environment, outputs, 0)
         return subprocess.Popen(
             [*prefix, *self.command, *arguments],

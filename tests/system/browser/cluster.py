@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import httpx
 
-from tests.process.support.nodes import ROOT, Program, free_port, wait_for
+from tests.process.support.nodes import ROOT, Command, Program, free_port, wait_for
 
 DATA: Final = ROOT / "tests" / "data" / "real-sensors"
 LOGIN_LINK: Final = re.compile(r"http://\S+#/?login=\S+")
@@ -67,13 +67,8 @@ class Dev:
 
     def command(self, *arguments: str) -> str:
         """Run a command that must succeed, and return its output."""
-        process = self.start(*arguments, stdout=subprocess.PIPE)
-        try:
-            output, _ = process.communicate(timeout=120)
-        finally:
-            process.kill()
-        assert process.returncode == 0, f"{arguments}: status {process.returncode}"
-        return output
+        with Command(*arguments, settings={"RAFTBERRY_ENDPOINTS": self.endpoints}) as command:
+            return command.wait().stdout
 
     def rows(self, *arguments: str) -> Any:
         return json.loads(self.command(*arguments, "-o", "json"))
