@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from types import TracebackType
 from typing import Self
 
@@ -49,6 +49,10 @@ class StoreImage:
         self.position = position
         self.records = records
         self._sorted_keys: list[bytes] | None = None
+
+    @cached_property
+    def size_bytes(self) -> int:
+        return sum(len(key) + len(value) for key, value in self.records.items())
 
     def keys(self, start: bytes, stop: bytes | None) -> Iterator[bytes]:
         """Yield the keys from start to stop (excluded), ascending."""
@@ -313,8 +317,7 @@ class MemoryStore:
         return None
 
     def size_bytes(self) -> int:
-        records = self._disk.image.records
-        return sum(len(key) + len(value) for key, value in records.items())
+        return self._disk.image.size_bytes
 
     def pages(self) -> StorePages:
         used_bytes = self.size_bytes()

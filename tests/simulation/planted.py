@@ -1,12 +1,9 @@
-"""Planted bugs, to measure whether the swarm finds them: python -m tests.simulation.planted NAME --seeds A..B
-
-Invariant: a planted bug changes a fragment of production code in this process only (mutation.py), and no file.
-"""
+"""Planted bugs in consensus, the state and the clocks, and what finds them. See bugs.py."""
 
 from __future__ import annotations
 
-import argparse
-import sys
+from functools import partial
+from typing import Final
 
 from appliance.consensus.log import LogImage
 from appliance.consensus.reads import Reads
@@ -15,15 +12,20 @@ from appliance.node.reads.barriers import Barriers
 from appliance.node.reads.watches import Watches
 from appliance.node.snapshots.receiver import SnapshotReceiver
 from appliance.state import StateMachine
+from appliance.state.operations import put_key
 from appliance.state.producers import Producer, ProducerTable
 from appliance.storage import recovery
 from appliance.tsdb.compaction.flush import SeriesCapture
 from appliance.tsdb.series.origins import OriginTable
 from raftberry.internal.v1 import command_pb2
+from tests.simulation.ablation import leaders
+from tests.simulation.bugs import Bug, Search
 from tests.simulation.mutation import Patch, mutate
-from tests.simulation.planted_keeping import KEEPING_BUGS
-from tests.simulation.swarm import run_seed
+from tests.simulation.schedule import SECOND_NS
+from tests.simulation.script import calm_world, finish, follower_of, leader_of, process_of, stage
 from tests.simulation.world import Plan
+from tests.simulation.writes import Write
+from tests.state.alarms.batches import Reading
 
 
 def journal_flush_order(patch: Patch) -> None:
@@ -147,70 +149,71 @@ def stamps_by_the_old_clock(patch: Patch) -> None:
     mutate(patch, ClusterClock, "note_entry", "if not self.is_synchronized:", "if False:")
 
 
-BUGS = {
-    plant.__name__: plant
-    for plant in (
-        journal_flush_order,
-        vote_persistence,
-        vote_recovery,
-        snapshot_install,
-        producer_window,
-        producer_checkpoint,
-        watch_resume,
-        read_barrier,
-        read_round,
-        uncommitted_number,
-        origin_checkpoint,
-        segment_record_first,
-        synchronized_clock_outvoted,
-        stamps_by_the_old_clock,
-        *KEEPING_BUGS,
-    )
-}
-
-
-CHECKS = {
-    "journal_flush_order": {"promise_is_durable"},
-    "vote_persistence": {"promise_is_durable", "one_vote"},
-    "snapshot_install": {"state_hash", "content", "state_machine_safety", "no_bug", "amnesia"},
-    "producer_window": {"exactly_once"},
-    "producer_checkpoint": {"exactly_once", "state_machine_safety", "state_hash"},
-    "origin_checkpoint": {"state_hash", "content"},
-    "segment_record_first": {"segments_are_whole"},
-    "watch_resume": {"watch"},
-    "read_barrier": {"linearizable_reads", "registers"},
-}
-"""The checks that may find each bug, for the bugs that the first seeds find."""
-
-
-class _ForGood:
-    """A patch that lasts until the process ends."""
-
-    def setattr(self, target: object, name: str, value: object) -> None:
-        setattr(target, name, value)
-
-
-def main() -> int:
-    """Return 0 if a seed found the bug."""
-    parser = argparse.ArgumentParser(prog="python -m tests.simulation.planted", description=__doc__)
-    parser.add_argument("name", choices=sorted(BUGS))
-    parser.add_argument("--seeds", default="0..200", metavar="A..B", help="half-open")
-    parser.add_argument("--size", type=int, help="nodes; drawn from the seed otherwise")
-    arguments = parser.parse_args()
-    plant = BUGS[arguments.name]
-    plant(_ForGood())
-    first, _, end = arguments.seeds.partition("..")
-    for count, seed in enumerate(range(int(first), int(end)), start=1):
-        report = run_seed(Plan(seed, arguments.size, is_keeping=plant in KEEPING_BUGS))
-        if report.failure:
-            sys.stdout.write(
-                f"{arguments.name}: caught by seed {seed}, {count} seeds run, {report.size} nodes: {report.failure}\n"
+def nodes_return_from_their_disks() -> None:
+    """Let a follower return by a snapshot while clients write, and then restart all nodes."""
+    with calm_world() as world:
+        follower = follower_of(world)
+        follower.crash()
+        world.run_until(
+            lambda: (
+                process_of(leader_of(world)).core.log.anchor.index > follower.disk.journal_state().last.index
             )
-            return 0
-        sys.stdout.flush()
-    sys.stdout.write(f"{arguments.name}: not caught by {arguments.seeds}\n")
-    return 1
+        )
+        world.restart(follower)
+        world.run_until(lambda: world.counts["event_installed"] > 0)
+        for machine in world.machines:
+            machine.crash()
+        finish(world)
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def a_write_is_repeated_after_a_restart() -> None:
+    """Repeat the second write of a producer. Each was followed by a checkpoint."""
+    with stage(1) as play:
+        (node,) = play.nodes
+        play.elect(node)
+        write = put_key("k0", b"on")
+        write.producer_id = "switch"
+        for sequence in (1, 2):
+            write.sequence = play.world.reference.by_sequence["switch", sequence] = sequence
+            play.propose_operation(node, write)
+            play.wait(100)
+            play.checkpoint(node)
+        play.crash(node)
+        play.start(node)
+        play.elect(node)
+        play.propose_operation(node, write)
+        play.finish()
+
+
+def two_writes_to_new_series_share_an_entry() -> None:
+    with stage(1) as play:
+        (node,) = play.nodes
+        play.elect(node)
+        play.wait(200)
+        process = process_of(node)
+        for identity, sensor in enumerate(("roof", "door"), 1):
+            write = Write([Reading(sensor, "t", 1, float(identity))], is_batch=identity == 1)
+            play.world.history.reference.meant[identity] = write.readings
+            deadline_ns = node.clock.monotonic_ns() + SECOND_NS
+            process.call(partial(process.core.submit, write.operation(process), deadline_ns, lambda _: None))
+        play.until(lambda: process.core.state.series_count == 2, "liveness")
+
+
+BUGS: Final = (
+    Bug(journal_flush_order, leaders.a_vote_comes_twice, "promise_is_durable"),
+    Bug(vote_persistence, leaders.a_vote_comes_twice, "promise_is_durable|one_vote"),
+    Bug(vote_recovery, leaders.a_voter_restarts_between_two_candidates, "one_vote"),
+    Bug(
+        snapshot_install,
+        nodes_return_from_their_disks,
+        "state_hash|content|state_machine_safety|no_bug|amnesia",
+    ),
+    Bug(producer_window, a_write_is_repeated_after_a_restart, "exactly_once"),
+    Bug(producer_checkpoint, a_write_is_repeated_after_a_restart, "exactly_once"),
+    Bug(read_round, leaders.the_leader_is_asked_in_the_very_moment_of_its_fall, "linearizable_reads"),
+    Bug(uncommitted_number, two_writes_to_new_series_share_an_entry, "series_numbers"),
+    Bug(watch_resume, Search(Plan), "watch"),
+    Bug(read_barrier, Search(Plan), "linearizable_reads|registers"),
+    Bug(origin_checkpoint, Search(Plan), "state_hash|content"),
+    Bug(segment_record_first, Search(Plan), "segments_are_whole"),
+)

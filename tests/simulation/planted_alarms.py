@@ -1,9 +1,9 @@
-"""Planted bugs in alarms, with the checks that must find them. See planted.py."""
+"""Planted bugs in alarms, with the checks that must find them. See bugs.py."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from appliance.node.alarms.interfaces import Message
@@ -16,12 +16,12 @@ from appliance.state.alarms.ringing import AlarmRinging
 from appliance.state.alarms.table import AlarmTable
 from appliance.tsdb.series import present_readings
 from raftberry.internal.v1 import command_pb2
+from tests.simulation.bugs import Bug, Search
 from tests.simulation.household import QUIET
 from tests.simulation.mutation import Patch, mutate
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, isolate, run_until
-
-Plant = Callable[[Patch], None]
+from tests.simulation.script import calm_world, finish, isolate
+from tests.simulation.world import Mode, Plan
 
 
 def time_lost_at_a_restart(patch: Patch) -> None:
@@ -125,23 +125,9 @@ def one_producer_for_all_tokens(patch: Patch) -> None:
     patch.setattr(producers, "producer_key", lambda producer_id, _: producer_id)
 
 
-ALARM_BUGS: Final[dict[Plant, set[str]]] = {
-    time_lost_at_a_restart: {"alarm", "alarm_in_time", "state_hash"},
-    future_taken_for_present: {"alarm"},
-    present_lost_at_a_restart: {"alarm", "state_hash"},
-    only_the_last_of_a_batch: {"alarm"},
-    missed_reminders_made_up: {"alarm"},
-    one_producer_for_all_tokens: {"own_sequences"},
-    everybody_sends: {"message_once"},
-    sent_before_the_commit: {"message_is_committed", "message_once"},
-    no_wait_for_reports: {"message_once"},
-    outage_taken_for_silence: {"outage_is_no_silence"},
-}
-
-
 def an_outage_and_a_sensor_that_needs_time() -> None:
     """Cut all connections for three seconds. The sensor writes again half a second after a leader is elected."""
-    with calm_world(has_alarms=True) as world:
+    with calm_world(mode=Mode.ALARMS, operations_per_second=5) as world:
         world.phone.is_well = True
         world.household.phases = ("good",)
         world.run_for(3 * SECOND_NS)
@@ -150,10 +136,8 @@ def an_outage_and_a_sensor_that_needs_time() -> None:
         for machine in world.machines:
             isolate(world, machine)
         world.run_for(3 * SECOND_NS)
-        for machine in world.machines:
-            for other in world.machines:
-                world.network.unblock(machine.member_id, other.member_id)
-        run_until(world, lambda: world.leader() is not None)
+        world.network.unblock_all()
+        world.run_until(lambda: world.leader() is not None)
         world.run_for(SECOND_NS // 2)
         world.household.is_resting = False
         world.run_for(3 * SECOND_NS)
@@ -162,15 +146,24 @@ def an_outage_and_a_sensor_that_needs_time() -> None:
 
 def a_leader_that_hands_over_before_it_is_answered() -> None:
     """Let the phone answer so late that another node leads by then."""
-    with calm_world(has_alarms=True) as world:
+    with calm_world(mode=Mode.ALARMS, operations_per_second=5) as world:
         world.phone.is_well, world.phone.hand_over_rate, world.phone.answer_ms = True, 1.0, (400, 600)
-        run_until(world, lambda: len(world.phone.received) >= 3, bound_ns=60 * SECOND_NS)
+        world.run_until(lambda: len(world.phone.received) >= 3, bound_ns=60 * SECOND_NS)
         world.run_for(4 * SECOND_NS)
         finish(world)
 
 
-SCRIPTS: Final[dict[Plant, Callable[[], None]]] = {
-    no_wait_for_reports: a_leader_that_hands_over_before_it_is_answered,
-    outage_taken_for_silence: an_outage_and_a_sensor_that_needs_time,
-}
-"""Scripts for the bugs that seeds seldom find."""
+_SEEDS: Final = Search(partial(Plan, mode=Mode.ALARMS))
+
+BUGS: Final = (
+    Bug(no_wait_for_reports, a_leader_that_hands_over_before_it_is_answered, "message_once"),
+    Bug(outage_taken_for_silence, an_outage_and_a_sensor_that_needs_time, "outage_is_no_silence", is_long=True),
+    Bug(everybody_sends, _SEEDS, "message_once"),
+    Bug(sent_before_the_commit, _SEEDS, "message_is_committed|message_once"),
+    Bug(time_lost_at_a_restart, _SEEDS, "alarm|alarm_in_time|state_hash"),
+    Bug(future_taken_for_present, _SEEDS, "alarm"),
+    Bug(present_lost_at_a_restart, _SEEDS, "alarm|state_hash"),
+    Bug(only_the_last_of_a_batch, _SEEDS, "alarm"),
+    Bug(missed_reminders_made_up, _SEEDS, "alarm"),
+    Bug(one_producer_for_all_tokens, _SEEDS, "own_sequences"),
+)

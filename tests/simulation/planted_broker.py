@@ -1,8 +1,8 @@
-"""Planted bugs in the broker, with the checks that must find them. See planted.py."""
+"""Planted bugs in the broker, with the checks that must find them. See bugs.py."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from appliance.ingest.spool.placement import LateReadings
@@ -18,9 +18,10 @@ from appliance.state.broker.stamps import RetainedStamps, Stamp
 from appliance.state.broker.table import BrokerTable
 from appliance.times.hangs import HangWatch
 from tests.ingest.spool.memory import MemorySpoolFile
+from tests.simulation.bugs import Bug, Search
 from tests.simulation.mutation import Patch, mutate
-
-Plant = Callable[[Patch], None]
+from tests.simulation.schedule import SECOND_NS
+from tests.simulation.world import Mode, Plan
 
 
 def early_puback(patch: Patch) -> None:
@@ -118,13 +119,21 @@ def never_alone(patch: Patch) -> None:
     patch.setattr(SpoolingCommitter, "acknowledges_alone", False)
 
 
-BROKER_BUGS: Final[dict[Plant, str]] = {
-    early_puback: "broker_stored",
-    queue_lost_at_a_move: "broker_queued",
-    retained_lost_at_a_move: "broker_retained",
-    retained_in_another_entry: "broker_stored",
-    packet_ids_not_stored: "broker_once",
-    repeated_operation_applied: "broker_once",
-    wills_of_a_replaced_node: "broker_will",
-}
-"""The bugs that a few seeds find. The others need a longer outage, which the scripts of test_alone.py make."""
+_KINDS: Final = frozenset(
+    {"crash_leader", "crash_all", "pause_leader", "isolate_leader", "isolate_one", "transfer", "checkpoint"}
+)
+
+_MOVES: Final = Search(
+    partial(Plan, mode=Mode.BROKER, size=3, fault_ns=15 * SECOND_NS, kinds=_KINDS, operations_per_second=5)
+)
+"""Short runs in which the broker often moves, and little else writes."""
+
+BUGS: Final = (
+    Bug(queue_lost_at_a_move, _MOVES, "broker_queued"),
+    Bug(retained_lost_at_a_move, _MOVES, "broker_retained"),
+    Bug(retained_in_another_entry, _MOVES, "broker_stored"),
+    Bug(packet_ids_not_stored, _MOVES, "broker_once"),
+    Bug(repeated_operation_applied, _MOVES, "broker_once"),
+    Bug(wills_of_a_replaced_node, _MOVES, "broker_will"),
+)
+"""The bugs that seeds find. The others have scripts in test_alone.py."""

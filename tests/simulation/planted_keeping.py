@@ -1,14 +1,14 @@
-"""Planted bugs that lose or re-time acknowledged readings, each with its script and its check. See planted.py."""
+"""Planted bugs that lose or re-time acknowledged readings, each with its script and its check. See bugs.py."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from appliance.ingest.spool.placement import LateReadings
 from appliance.node.membership import divergence
 from appliance.node.retention.eviction import Eviction
 from appliance.node.retention.keeper import RetentionKeeper
+from tests.simulation.bugs import Bug
 from tests.simulation.keeping import scripts
 from tests.simulation.mutation import Patch, mutate
 
@@ -46,9 +46,9 @@ def old_image_is_trusted(patch: Patch) -> None:
     patch.setattr(divergence, "has_forgotten", lambda *_: False)
 
 
-KEEPING_BUGS: Final[dict[Callable[[Patch], None], tuple[Callable[[int], None], str]]] = {
-    age_by_any_clock: (scripts.a_single_node_starts_years_ahead, "reading_lost"),
-    drop_in_large_steps: (scripts.a_foreign_file_fills_a_follower, "dropped_too_much"),
-    merge_moves_own_times: (scripts.a_node_that_missed_readings_is_first_up, "time_changed"),
-    old_image_is_trusted: (scripts.the_only_voter_starts_from_an_old_image, "diverged"),
-}
+BUGS: Final = (
+    Bug(age_by_any_clock, scripts.a_single_node_starts_years_ahead, "reading_lost"),
+    Bug(drop_in_large_steps, scripts.a_foreign_file_fills_a_follower, "dropped_too_much"),
+    Bug(merge_moves_own_times, scripts.a_node_that_missed_readings_is_first_up, "time_changed", is_long=True),
+    Bug(old_image_is_trusted, scripts.the_only_voter_starts_from_an_old_image, "diverged"),
+)

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from functools import partial
+from typing import Final
 
 from appliance.storage import ring_journal, ring_pages
 from appliance.storage.ring_journal import RingJournal
+from tests.simulation.bugs import Bug, Search
 from tests.simulation.mutation import Patch, mutate
+from tests.simulation.planted import nodes_return_from_their_disks
+from tests.simulation.script import NO_KINDS
+from tests.simulation.world import Mode, Plan, World
 
 
 def _mutate_choice(patch: Patch, old: str, new: str) -> None:
@@ -87,16 +92,29 @@ def ring_before_level(patch: Patch) -> None:
     mutate(patch, RingJournal, "_try_to_create_ring", "if not self._may_create_ring:", "if False:")
 
 
-BUGS: dict[str, tuple[Callable[[Patch], None], str, str]] = {
-    plant.__name__: (plant, fault, check)
-    for plant, fault, check in (
-        (ring_earlier_lap, "restart_storm", "same_in_ring|amnesia"),
-        (ring_damage_is_torn, "bad_page", "same_in_ring"),
-        (ring_lap_before_entries, "restart_storm", "one_write"),
-        (ring_drain_without_peers, "restart_storm", "same_in_ring"),
-        (ring_vote_in_page, "transfer", "same_in_ring"),
-        (ring_trim_in_page, "restart_storm", "same_in_ring"),
-        (ring_before_level, "", "may_go_back"),
-    )
-}
-"""Name -> the bug, the kind of fault that shows it (none: an upgrade), and the checks that may find it."""
+def _seeds_with(fault: str) -> Search:
+    """Return a search through the seeds that draw this kind of fault, without their other faults."""
+
+    def plan_of(seed: int) -> Plan | None:
+        plan = Plan(seed, size=3, operations_per_second=20, kinds=frozenset({fault}))
+        faults = World(plan).faults
+        assert fault in faults.all_kinds
+        return plan if faults.kinds else None
+
+    return Search(plan_of)
+
+
+_UPGRADES: Final = Search(
+    partial(Plan, mode=Mode.UPGRADING, size=3, operations_per_second=20, kinds=NO_KINDS)
+)
+
+BUGS: Final = (
+    Bug(ring_earlier_lap, _seeds_with("restart_storm"), "same_in_ring|amnesia"),
+    Bug(ring_damage_is_torn, _seeds_with("bad_page"), "same_in_ring"),
+    Bug(ring_lap_before_entries, nodes_return_from_their_disks, "one_write"),
+    Bug(ring_drain_without_peers, _seeds_with("restart_storm"), "same_in_ring"),
+    Bug(ring_vote_in_page, nodes_return_from_their_disks, "same_in_ring"),
+    Bug(ring_trim_in_page, nodes_return_from_their_disks, "same_in_ring"),
+    Bug(ring_before_level, _UPGRADES, "may_go_back"),
+)
+"""The bugs that a cluster shows. The others have scripts in test_ring.py."""

@@ -39,12 +39,17 @@ class Scene:
         return machine if machine.process is not None else None
 
     def leader(self) -> Machine | None:
-        leaders = [
-            (machine.process.core.engine.term, machine)
-            for machine in self.machines
-            if machine.process is not None and machine.process.core.engine.is_leader
-        ]
-        return max(leaders, key=lambda pair: pair[0])[1] if leaders else None
+        return leader_among(self.machines)
+
+
+def leader_among(machines: Sequence[Machine]) -> Machine | None:
+    """Return the machine that leads the latest term."""
+    terms = {
+        machine: machine.process.core.engine.term
+        for machine in machines
+        if machine.process is not None and machine.process.core.engine.is_leader
+    }
+    return max(terms, key=terms.__getitem__, default=None)
 
 
 class Family(Protocol):

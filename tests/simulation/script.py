@@ -6,10 +6,11 @@ Invariant: the script makes the only faults. On a stage no order of events depen
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, replace
 from functools import partial
-from types import ModuleType
+
+import pytest
 
 from appliance.consensus import ConsensusOptions
 from appliance.errors import NotApplied
@@ -19,41 +20,45 @@ from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult, StateOptions
 from appliance.state.operations import put_key
 from raftberry.internal.v1 import command_pb2
-from tests.simulation.failure import CheckFailed, require
+from tests.simulation.failure import require
 from tests.simulation.hand_links import HandLinks
 from tests.simulation.history import Attempted
 from tests.simulation.network import Endpoint
 from tests.simulation.node import ClusterOptions, Machine, Process
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
-from tests.simulation.world import Plan, World
+from tests.simulation.world import Mode, Plan, World
 
 NO_KINDS: frozenset[str] = frozenset()
 
 
 @contextmanager
-def calm_world(
-    seed: int = 1, *, size: int = 3, is_tiny: bool = True, has_alarms: bool = False
-) -> Iterator[World]:
-    """Yield a started world with a leader and working clients."""
-    world = World(Plan(seed, size=size, kinds=NO_KINDS, is_tiny=is_tiny, has_alarms=has_alarms))
+def calm(world: World, *, commit_ns: int = MILLISECOND_NS) -> Iterator[None]:
+    """Open a world that has not started, with a quick network and even disks."""
     world.network.spike_rate = 0.0
     world.network.delay_ns_max = 2 * MILLISECOND_NS
     for machine in world.machines:
-        machine.speed.commit_ns_median = MILLISECOND_NS
+        machine.speed.commit_ns_median = commit_ns
     with world.opened():
+        yield
+
+
+@contextmanager
+def calm_world(
+    *,
+    size: int = 3,
+    is_tiny: bool = True,
+    mode: Mode = Mode.PLAIN,
+    operations_per_second: int = 20,
+) -> Iterator[World]:
+    """Yield a started world with a leader and working clients."""
+    world = World(
+        Plan(1, mode, size, kinds=NO_KINDS, is_tiny=is_tiny, operations_per_second=operations_per_second)
+    )
+    with calm(world):
         world.start()
-        run_until(world, lambda: world.leader() is not None)
+        world.run_until(lambda: world.leader() is not None)
         world.run_for(SECOND_NS)
         yield world
-
-
-def run_until(world: World, is_reached: Callable[[], bool], *, bound_ns: int = 10 * SECOND_NS) -> int:
-    """Run until the condition holds. Return how many nanoseconds it took, to a few milliseconds."""
-    begun = world.schedule.now_ns
-    while not is_reached():
-        assert world.schedule.now_ns - begun < bound_ns, world.describe()
-        world.run_for(5 * MILLISECOND_NS)
-    return world.schedule.now_ns - begun
 
 
 def leader_of(world: World) -> Machine:
@@ -72,6 +77,11 @@ def isolate(world: World, machine: Machine) -> None:
         if other is not machine:
             world.network.block(machine.member_id, other.member_id)
             world.network.block(other.member_id, machine.member_id)
+
+
+def stop_clients(world: World) -> None:
+    for client in world.clients:
+        client.is_stopped = True
 
 
 def finish(world: World) -> None:
@@ -98,31 +108,16 @@ class Stage:
     stall; elect, put, read, propose; expect. All checkers run at every step.
     """
 
-    def __init__(
-        self,
-        size: int,
-        *,
-        node: NodeOptions | None = None,
-        consensus: ConsensusOptions | None = None,
-    ) -> None:
-        world = self.world = World(Plan(0, size=size, kinds=NO_KINDS, is_tiny=False))
+    def __init__(self, world: World, patch: pytest.MonkeyPatch) -> None:
+        """Take over a world that has not started. `patch` replaces production code until the stage closes."""
+        self.world = world
+        self.patch = patch
         world.clients = []
         self.links = HandLinks(world.schedule, self._joined)
         world.network = self.links  # type: ignore[assignment]
         self.nodes = world.machines
         self._is_timid = True
         self._count = 0
-        self._replaced: list[tuple[type | ModuleType, str, object]] = []
-        options = ClusterOptions(
-            world.machines[0].cluster.cluster_id,
-            world.machines[0].cluster.members,
-            node or NodeOptions(),
-            consensus or ConsensusOptions(),
-            StateOptions(),
-        )
-        for machine in self.nodes:
-            machine.cluster = options
-            machine.speed.commit_ns_median = MILLISECOND_NS
 
     # time ------------------------------------------------------------------------------------------------
 
@@ -131,23 +126,10 @@ class Stage:
 
     def until(self, is_reached: Callable[[], bool], check: str, *, within_ms: int = 10_000) -> None:
         """Wait until the condition holds. Fail as `check` if it takes longer than `within_ms`."""
-        for _ in range(within_ms):
-            if is_reached():
-                return
-            self.wait(1)
-        raise CheckFailed(check, f"not within {within_ms} ms: {self.world.describe()}")
+        self.world.run_until(is_reached, check, bound_ns=within_ms * MILLISECOND_NS, step_ns=MILLISECOND_NS)
 
     def expect(self, is_right: bool, check: str) -> None:
         require(is_right, check, self.world.describe())
-
-    def replace(self, owner: type | ModuleType, name: str, value: object) -> None:
-        """Replace an attribute of production code until the stage closes."""
-        self._replaced.append((owner, name, getattr(owner, name)))
-        setattr(owner, name, value)
-
-    def close(self) -> None:
-        while self._replaced:
-            setattr(*self._replaced.pop())
 
     # power, signals, cards -------------------------------------------------------------------------------
 
@@ -358,16 +340,26 @@ class Stage:
 
 @contextmanager
 def stage(
-    size: int = 3, *, node: NodeOptions | None = None, consensus: ConsensusOptions | None = None
+    size: int = 3,
+    *,
+    node: NodeOptions | None = None,
+    consensus: ConsensusOptions | None = None,
+    state: StateOptions | None = None,
+    is_on_lmdb: bool = False,
 ) -> Iterator[Stage]:
     """Yield a stage whose machines are started and connected, without a leader."""
-    made = Stage(size, node=node, consensus=consensus)
-    with made.world.opened():
-        try:
-            made.start(*made.nodes)
-            yield made
-        finally:
-            made.close()
+    world = World(Plan(0, size=size, kinds=NO_KINDS, is_tiny=False, is_on_lmdb=is_on_lmdb))
+    for machine in world.machines:
+        machine.cluster = replace(
+            machine.cluster,
+            node=node or NodeOptions(),
+            consensus=consensus or ConsensusOptions(),
+            state=state or StateOptions(),
+        )
+    with calm(world), closing(world.cards), pytest.MonkeyPatch.context() as patch:
+        made = Stage(world, patch)
+        made.start(*made.nodes)
+        yield made
 
 
 def process_of(machine: Machine) -> Process:

@@ -11,12 +11,17 @@ import logging
 import multiprocessing
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
+
+import pytest
 
 from tests.simulation.failure import CheckFailed
 from tests.simulation.guards import RULES
 from tests.simulation.keeping.world import world_of
+from tests.simulation.mutation import Patch
+from tests.simulation.schedule import SECOND_NS
 from tests.simulation.world import Plan, Report, World
 
 EXPECTED = (
@@ -87,13 +92,25 @@ EXPECTED = (
 """Events that must happen somewhere in a swarm, as must every kind of fault. Without them it proves less than it
 claims."""
 
+brief_plan = partial(Plan, size=3, fault_ns=10 * SECOND_NS, operations_per_second=20, is_brief=True)
+"""Returns the plan of a seed that costs a fifth of a whole one."""
+
 
 @dataclass(slots=True)
 class Summary:
     reports: list[Report] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
     simulated_s: float = 0.0
-    wall_s: float = 0.0
+    begun_s: float = field(default_factory=time.monotonic)
+
+    def add(self, report: Report) -> None:
+        self.reports.append(report)
+        self.counts.update(report.counts)
+        self.simulated_s += report.simulated_s
+
+    @property
+    def wall_s(self) -> float:
+        return time.monotonic() - self.begun_s
 
     @property
     def failures(self) -> list[Report]:
@@ -164,30 +181,27 @@ def shrink(plan: Plan) -> tuple[frozenset[str], str] | None:
     return kinds, failure
 
 
-def _prepare_worker() -> None:
+def _prepare_worker(plant: Callable[[Patch], None] | None) -> None:
     gc.disable()
     # The nodes warn of the faults that the simulator causes.
     logging.disable(logging.WARNING)
+    if plant is not None:
+        plant(pytest.MonkeyPatch())
 
 
-def _run_seed(plan: Plan) -> Report:
+def _run_seed(plan: Plan) -> tuple[Plan, Report]:
     """Run a seed, then collect garbage once.
 
     A world's reference cycles are the only garbage, and they can be freed only when its seed is over.
     """
     report = run_seed(plan)
     gc.collect()
-    return report
+    return plan, report
 
 
-def run_swarm(plans: Iterable[Plan], *, jobs: int) -> Iterator[tuple[Report, Summary]]:
-    """Yield each report when it is ready, with the summary so far."""
-    summary = Summary()
-    begun = time.monotonic()
-    with multiprocessing.get_context("spawn").Pool(jobs, initializer=_prepare_worker) as pool:
-        for report in pool.imap(_run_seed, plans):
-            summary.reports.append(report)
-            summary.counts.update(report.counts)
-            summary.simulated_s += report.simulated_s
-            summary.wall_s = time.monotonic() - begun
-            yield report, summary
+def run_swarm(
+    plans: Iterable[Plan], *, jobs: int, plant: Callable[[Patch], None] | None
+) -> Iterator[tuple[Plan, Report]]:
+    """Yield each report in order when it is ready. `plant` puts a bug into each process."""
+    with multiprocessing.get_context("spawn").Pool(jobs, _prepare_worker, (plant,)) as pool:
+        yield from pool.imap(_run_seed, plans)

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import pytest
-
 from appliance.node.membership.changes import Changes
 from appliance.node.membership.search import PeerSearch
 from appliance.state.membership import RemoveMember
-from tests.simulation.failure import CheckFailed
+from tests.simulation.bugs import Bug, each_of, stubbing
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, follower_of, leader_of, run_until
+from tests.simulation.script import calm_world, finish, follower_of, leader_of, stop_clients
 from tests.simulation.test_membership import change, join
 from tests.simulation.world import World
 
 
 def new_router(world: World) -> None:
-    for client in world.clients:
-        client.is_stopped = True
+    stop_clients(world)
     world.addresses.move(world.machines, [f"10.9.0.{n + 1}:7441" for n in range(len(world.machines))])
 
 
@@ -26,7 +23,7 @@ def wait_stored(world: World) -> None:
     def is_stored() -> bool:
         return all(machine.process for machine in members) and not world.addresses.outdated(members)
 
-    run_until(world, is_stored, bound_ns=30 * SECOND_NS)
+    world.run_until(is_stored, bound_ns=30 * SECOND_NS)
 
 
 def test_voters_and_a_learner_return_in_a_new_subnet_and_then_need_no_multicast() -> None:
@@ -55,7 +52,7 @@ def test_members_whose_names_are_dead_return_after_a_power_cut_without_multicast
             machine.dead_name = f"{machine.name}.local:7441"
         world.addresses.move(world.machines, [machine.address for machine in world.machines])
         wait_stored(world)
-        run_until(world, lambda: all(len(machine.reached) == 2 for machine in world.machines))
+        world.run_until(lambda: all(len(machine.reached) == 2 for machine in world.machines))
         for machine in world.machines:
             machine.crash()
         finish(world)
@@ -74,15 +71,17 @@ def test_a_node_that_was_removed_while_off_learns_it_in_the_new_subnet() -> None
         assert removed.is_removed
 
 
-@pytest.mark.parametrize(
-    ("owner", "method", "check"),
-    [(PeerSearch, "hear", "liveness"), (Changes, "_announce", "addresses_stored")],
-)
-def test_a_planted_bug_is_found(
-    monkeypatch: pytest.MonkeyPatch, owner: type, method: str, check: str
-) -> None:
-    monkeypatch.setattr(owner, method, lambda *_: None)
+def the_router_is_replaced() -> None:
     with calm_world() as world:
         new_router(world)
-        with pytest.raises(CheckFailed, match=check):
-            finish(world)
+        finish(world)
+
+
+@each_of(
+    [
+        Bug(stubbing(PeerSearch, "hear"), the_router_is_replaced, "liveness", "no call is heard"),
+        Bug(stubbing(Changes, "_announce"), the_router_is_replaced, "addresses_stored", "no announcement"),
+    ]
+)
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug) -> None:
+    bug.require_found()

@@ -6,25 +6,23 @@ import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from itertools import permutations
 from pathlib import Path
 from unittest.mock import patch
-
-import pytest
 
 from appliance.model import Role
 from appliance.mqtt.broker.commits.spooling import Majority
 from appliance.mqtt.message import Publication
 from tests.simulation import planted_broker as planted
+from tests.simulation.bugs import Bug, each_of
 from tests.simulation.checkers.device_order import WRONG_CLOCK_LIMIT, Sent, latest_number, retained_number
-from tests.simulation.failure import CheckFailed, require
+from tests.simulation.failure import require
 from tests.simulation.mqtt.clients import Device, Publisher, Surroundings
 from tests.simulation.mqtt.home import Home
 from tests.simulation.mqtt.serving import Period
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
-from tests.simulation.script import NO_KINDS, isolate, process_of, run_until
-from tests.simulation.world import Plan, World
+from tests.simulation.script import NO_KINDS, calm, isolate, process_of
+from tests.simulation.world import Mode, Plan, World
 
 TOPIC = "home/door"
 LAMP = "home/lamp"
@@ -73,7 +71,7 @@ class House:
         )
 
     def period(self, is_wanted: Callable[[Period], object] = bool) -> Period:
-        run_until(self.world, lambda: any(map(is_wanted, self.home.periods())))
+        self.world.run_until(lambda: any(map(is_wanted, self.home.periods())))
         return next(filter(is_wanted, self.home.periods()))
 
     def connect(self, period: Period, client: Publisher | None = None, *, wait_ms: int = 50) -> None:
@@ -81,7 +79,7 @@ class House:
         moving = client or self.door
         moving.closed()
         period.process.call(partial(moving._open, period, moving._attempt))
-        run_until(self.world, lambda: moving.is_connected)
+        self.world.run_until(lambda: moving.is_connected)
         self.wait(wait_ms)
 
     def stand_in(self) -> Period:
@@ -105,15 +103,14 @@ class House:
         return sent.number
 
     def mend(self) -> None:
-        for one, other in permutations(self.world.machines, 2):
-            self.world.network.unblock(one.member_id, other.member_id)
+        self.world.network.unblock_all()
 
     def stored(self) -> tuple[int | None, int | None]:
         """Start all nodes, and return the door's latest and retained value when all is stored."""
         for machine in self.world.machines:
             self.world.restart(machine)
         self.wait(1_000)
-        run_until(self.world, self.home._is_stored)
+        self.world.run_until(self.home._is_stored)
         self.wait(600)
         period = self.named()
         self.world.broker.check_at_rest(period.process, period.retained(), [TOPIC] * self.door.is_connected)
@@ -129,18 +126,15 @@ def house(
     has_address: bool = False,
     spool_bytes_max: int = 1 << 20,
 ) -> Iterator[House]:
-    world = World(Plan(1, size=3, kinds=NO_KINDS, is_tiny=False, has_broker=True))
+    world = World(Plan(1, Mode.BROKER, 3, kinds=NO_KINDS, is_tiny=False))
     assert world.home is not None
     world.clients = []
     world.home.has_address = has_address
     world.home.acknowledges_alone = acknowledges_alone
     world.home.spool_sizes = (spool_bytes_max,)
-    world.network.spike_rate = 0.0
-    world.network.delay_ns_max = 2 * MILLISECOND_NS
     for machine in world.machines:
-        machine.speed.commit_ns_median = 4 * MILLISECOND_NS
         machine.clock.wall_offset_ns = 0
-    with world.opened(), patch.object(Home, "start", Home._turn_on):
+    with calm(world, commit_ns=4 * MILLISECOND_NS), patch.object(Home, "start", Home._turn_on):
         world.start()
         yield House(world, qos)
 
@@ -268,7 +262,7 @@ def power_is_cut_and_one_node_starts_with_an_old_clock() -> None:
         while log.last_index != index + 1:
             index = log.last_index
             acknowledged = it.send()
-            run_until(it.world, lambda: not it.door.is_busy)
+            it.world.run_until(lambda: not it.door.is_busy)
         for machine in it.world.machines:
             machine.crash()
         it.first.clock.wall_offset_ns = -50 * SECOND_NS
@@ -296,7 +290,7 @@ def last_node_acknowledges_and_is_killed() -> None:
             last = it.send()
             it.wait(20)
             deadline_ns = it.world.schedule.now_ns + 3 * SECOND_NS
-            run_until(it.world, lambda: not it.door.is_busy or it.world.schedule.now_ns > deadline_ns)  # noqa: B023
+            it.world.run_until(lambda: not it.door.is_busy or it.world.schedule.now_ns > deadline_ns)  # noqa: B023
         it.first.crash()
         it.door.closed()
         it.first.speed.commit_ns_median = 4 * MILLISECOND_NS
@@ -323,7 +317,7 @@ def message_waits_at_the_serving_node_for_its_majority() -> None:
     with house(qos=1) as it:
         for machine in it.others:
             machine.crash()
-        run_until(it.world, lambda: it.named([it.first]).committer.majority is Majority.LOST)
+        it.world.run_until(lambda: it.named([it.first]).committer.majority is Majority.LOST)
         number = it.send()
         it.wait(200)
         assert it.stored() == (number, number)
@@ -423,52 +417,49 @@ def qos_2_is_under_way_when_the_last_node_restarts() -> None:
         )
 
 
-PLANTED: dict[Callable[[], None], dict[planted.Plant, str]] = {
-    cable_is_pulled: {
-        planted.wills_of_a_replaced_node: "broker_will",
-        planted.spool_replaces_the_successors_retained: "broker_retained",
-    },
-    node_hangs: {planted.time_of_waking: "broker_latest"},
-    clock_of_the_cut_off_node_is_ahead: {planted.spooled_readings_by_the_clock: "broker_latest"},
-    message_arrives_when_the_cable_returns: {planted.spooled_readings_by_the_clock: "broker_latest"},
-    device_returns_to_the_cut_off_node: {planted.returning_device_passes_for_late: "broker_latest"},
-    first_node_to_start_has_missed_a_reading: {planted.stand_in_moves_its_readings: "broker_latest"},
-    power_is_cut_and_one_node_starts_with_an_old_clock: {
-        planted.no_overlay: "broker_retained",
-        planted.lone_retained_dropped: "broker_retained",
-    },
-    last_node_acknowledges_and_is_killed: {
-        planted.spool_lost_at_a_stop: "broker_stored",
-        planted.acknowledged_before_the_spool_is_written: "broker_stored",
-        planted.never_alone: "broker_progress",
-    },
-    message_waits_at_the_serving_node_for_its_majority: {planted.reading_left_to_the_merge: "broker_stored"},
-    lamp_repeats_its_value_after_a_split: {planted.repeated_value_not_stamped: "broker_retained"},
-    qos_2_is_repeated_to_a_lone_node: {planted.stale_id_hides_a_message: "broker_stored"},
-    qos_2_returns_to_the_lone_node_that_had_it_first: {planted.stale_id_hides_a_message: "broker_stored"},
-    lone_node_holds_a_packet_id_that_was_released: {planted.stale_id_hides_a_message: "broker_stored"},
-    qos_2_is_under_way_when_the_majority_goes: {
-        planted.stale_id_hides_a_message: "broker_stored",
-        planted.ids_without_digests: "broker_progress",
-    },
-    qos_2_is_under_way_when_the_last_node_restarts: {planted.ids_without_digests: "broker_progress"},
-}
-
-
-@pytest.mark.parametrize("script", PLANTED)
-def test_a_script_passes(script: Callable[[], None]) -> None:
-    script()
-
-
-@pytest.mark.parametrize(
-    ("script", "plant"), [(script, plant) for script in PLANTED for plant in PLANTED[script]]
+@each_of(
+    [
+        Bug(planted.early_puback, message_waits_at_the_serving_node_for_its_majority, "broker_stored"),
+        Bug(planted.wills_of_a_replaced_node, cable_is_pulled, "broker_will"),
+        Bug(planted.spool_replaces_the_successors_retained, cable_is_pulled, "broker_retained"),
+        Bug(planted.time_of_waking, node_hangs, "broker_latest"),
+        Bug(planted.spooled_readings_by_the_clock, clock_of_the_cut_off_node_is_ahead, "broker_latest"),
+        Bug(planted.spooled_readings_by_the_clock, message_arrives_when_the_cable_returns, "broker_latest"),
+        Bug(planted.returning_device_passes_for_late, device_returns_to_the_cut_off_node, "broker_latest"),
+        Bug(planted.stand_in_moves_its_readings, first_node_to_start_has_missed_a_reading, "broker_latest"),
+        Bug(planted.no_overlay, power_is_cut_and_one_node_starts_with_an_old_clock, "broker_retained"),
+        Bug(
+            planted.lone_retained_dropped,
+            power_is_cut_and_one_node_starts_with_an_old_clock,
+            "broker_retained",
+        ),
+        Bug(planted.spool_lost_at_a_stop, last_node_acknowledges_and_is_killed, "broker_stored"),
+        Bug(
+            planted.acknowledged_before_the_spool_is_written,
+            last_node_acknowledges_and_is_killed,
+            "broker_stored",
+        ),
+        Bug(planted.never_alone, last_node_acknowledges_and_is_killed, "broker_progress"),
+        Bug(
+            planted.reading_left_to_the_merge,
+            message_waits_at_the_serving_node_for_its_majority,
+            "broker_stored",
+        ),
+        Bug(planted.repeated_value_not_stamped, lamp_repeats_its_value_after_a_split, "broker_retained"),
+        Bug(planted.stale_id_hides_a_message, qos_2_is_repeated_to_a_lone_node, "broker_stored"),
+        Bug(
+            planted.stale_id_hides_a_message,
+            qos_2_returns_to_the_lone_node_that_had_it_first,
+            "broker_stored",
+        ),
+        Bug(planted.stale_id_hides_a_message, lone_node_holds_a_packet_id_that_was_released, "broker_stored"),
+        Bug(planted.stale_id_hides_a_message, qos_2_is_under_way_when_the_majority_goes, "broker_stored"),
+        Bug(planted.ids_without_digests, qos_2_is_under_way_when_the_majority_goes, "broker_progress"),
+        Bug(planted.ids_without_digests, qos_2_is_under_way_when_the_last_node_restarts, "broker_progress"),
+    ]
 )
-def test_a_planted_bug_is_found(
-    monkeypatch: pytest.MonkeyPatch, script: Callable[[], None], plant: planted.Plant
-) -> None:
-    plant(monkeypatch)
-    with pytest.raises(CheckFailed, match=f"^{PLANTED[script][plant]}:"):
-        script()
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug) -> None:
+    bug.require_found()
 
 
 def test_a_full_spool_acknowledges_nothing_until_the_majority_returns() -> None:

@@ -10,12 +10,12 @@ from appliance.node.recovery import moved_card
 from appliance.state.membership import RemoveMember
 from appliance.storage.directory import DataDirectory
 from tests.simulation.boards import NEW_CLUSTER, recover_in_new_board, start_in_new_board
+from tests.simulation.bugs import Bug, each_of, replacing
 from tests.simulation.failure import require
 from tests.simulation.moved_cards import image_of
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, isolate, process_of, run_until
-from tests.simulation.scripted_bug import ScriptedBug
+from tests.simulation.script import calm_world, finish, isolate, process_of
 from tests.simulation.test_membership import change, is_voter, join
 from tests.simulation.world import World
 
@@ -25,7 +25,7 @@ ELSEWHERE = "10.0.9.9:7441"
 
 def grow(world: World, *names: str) -> list[Machine]:
     added = [join(world, world.machines[0], name) for name in names]
-    run_until(world, lambda: all(map(is_voter, added)))
+    world.run_until(lambda: all(map(is_voter, added)))
     return added
 
 
@@ -99,64 +99,43 @@ def the_owner_recovers_an_old_image_while_the_others_go_on() -> None:
         kill(first)
         isolate(world, first)
         recover_in_new_board(world, image)
-        run_until(world, lambda: process_of(image).core.engine.has_committed_in_term)
+        world.run_until(lambda: process_of(image).core.engine.has_committed_in_term)
         finish(world)
 
 
-@pytest.mark.parametrize(
-    "bug",
+@each_of(
     [
-        pytest.param(
-            ScriptedBug(
-                partial(an_old_image_of_the_founder_starts_beside_its_grown_cluster, ELSEWHERE),
-                (DataDirectory, "move"),
-                "cluster_id=cluster_id, ",
-                "",
-                "state_machine_safety|log_matching|durable_index",
-            ),
-            id="a moved card keeps its cluster id",
+        Bug(
+            replacing(DataDirectory, "move", "cluster_id=cluster_id, ", ""),
+            partial(an_old_image_of_the_founder_starts_beside_its_grown_cluster, ELSEWHERE),
+            "state_machine_safety|log_matching|durable_index",
+            "a moved card keeps its cluster id",
         ),
-        pytest.param(
-            ScriptedBug(
-                an_old_image_of_the_founder_starts_beside_its_grown_cluster,
-                (DataDirectory, "move"),
-                "outlived=()",
-                "superseded=(self._identity.cluster_id,)",
-                "moved_card",
-            ),
-            id="a moved card supersedes its cluster",
+        Bug(
+            replacing(DataDirectory, "move", "outlived=()", "superseded=(self._identity.cluster_id,)"),
+            an_old_image_of_the_founder_starts_beside_its_grown_cluster,
+            "moved_card",
+            "a moved card supersedes its cluster",
         ),
-        pytest.param(
-            ScriptedBug(
-                a_card_moves_whose_identity_is_older_than_its_log,
-                (moved_card, "_is_alone"),
-                "(*logged.members, *heard)",
-                "identity.members",
-                "moved_card",
-            ),
-            id="only the identity is asked",
+        Bug(
+            replacing(moved_card, "_is_alone", "(*logged.members, *heard)", "identity.members"),
+            a_card_moves_whose_identity_is_older_than_its_log,
+            "moved_card",
+            "only the identity is asked",
         ),
-        pytest.param(
-            ScriptedBug(
-                a_card_moves_whose_log_is_older_than_its_identity,
-                (moved_card, "_is_alone"),
-                "(*logged.members, *heard)",
-                "logged.members",
-                "moved_card",
-            ),
-            id="only the log is asked",
+        Bug(
+            replacing(moved_card, "_is_alone", "(*logged.members, *heard)", "logged.members"),
+            a_card_moves_whose_log_is_older_than_its_identity,
+            "moved_card",
+            "only the log is asked",
         ),
-        pytest.param(
-            ScriptedBug(
-                the_owner_recovers_an_old_image_while_the_others_go_on,
-                (DataDirectory, "renew_cluster"),
-                "cluster_id=cluster_id,",
-                "",
-                "state_machine_safety|log_matching|durable_index",
-            ),
-            id="a recovered card keeps its cluster id",
+        Bug(
+            replacing(DataDirectory, "renew_cluster", "cluster_id=cluster_id,", ""),
+            the_owner_recovers_an_old_image_while_the_others_go_on,
+            "state_machine_safety|log_matching|durable_index",
+            "a recovered card keeps its cluster id",
         ),
     ],
 )
-def test_a_script_passes_and_finds_its_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: ScriptedBug) -> None:
-    bug.require_found(monkeypatch)
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug) -> None:
+    bug.require_found()

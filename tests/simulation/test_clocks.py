@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import pytest
 
 from appliance.errors import NoLeader
@@ -12,17 +10,16 @@ from appliance.node.clocks.exchange import ClockExchange
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
 from tests.simulation import planted
-from tests.simulation.failure import CheckFailed
-from tests.simulation.mutation import Patch
+from tests.simulation.bugs import Bug, each_of
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, follower_of, leader_of, process_of, run_until
+from tests.simulation.script import calm, calm_world, finish, follower_of, leader_of, process_of
 from tests.simulation.world import Plan, World
 from tests.simulation.wrong_clocks import DAY_NS
 
 
 def the_power_is_cut_and_one_clock_is_synchronized_later() -> None:
-    world = World(Plan(1, size=3, kinds=frozenset(), operations_per_second=10))
-    with world.opened():
+    world = World(Plan(1, size=3, kinds=frozenset(), operations_per_second=4))
+    with calm(world):
         world.start()
         world.run_for(4 * SECOND_NS)
         for machine in world.machines:
@@ -35,27 +32,25 @@ def the_power_is_cut_and_one_clock_is_synchronized_later() -> None:
         assert world.clocks.counts["checked_stamps"]
         world.machines[2].clock.is_synchronized = True
         world.machines[2].clock.wall_offset_ns = DAY_NS
-        world.heal()
-        world.check_end()
+        finish(world)
 
 
-def test_the_stamps_go_on_after_a_power_cut_until_a_clock_is_synchronized() -> None:
-    the_power_is_cut_and_one_clock_is_synchronized_later()
-
-
-@pytest.mark.parametrize(
-    ("plant", "check"),
+@each_of(
     [
-        (planted.synchronized_clock_outvoted, "synchronized_clock"),
-        (planted.stamps_by_the_old_clock, "stamps_go_on"),
-    ],
+        Bug(
+            planted.synchronized_clock_outvoted,
+            the_power_is_cut_and_one_clock_is_synchronized_later,
+            "synchronized_clock",
+        ),
+        Bug(
+            planted.stamps_by_the_old_clock,
+            the_power_is_cut_and_one_clock_is_synchronized_later,
+            "stamps_go_on",
+        ),
+    ]
 )
-def test_a_planted_bug_is_found(
-    monkeypatch: pytest.MonkeyPatch, plant: Callable[[Patch], None], check: str
-) -> None:
-    plant(monkeypatch)
-    with pytest.raises(CheckFailed, match=check):
-        the_power_is_cut_and_one_clock_is_synchronized_later()
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug) -> None:
+    bug.require_found()
 
 
 def write_at_the_start(world: World, error_ns: int) -> Outcome:
@@ -73,7 +68,7 @@ def write_at_the_start(world: World, error_ns: int) -> Outcome:
     outcomes: list[Outcome] = []
     deadline_ns = booting.clock.monotonic_ns() + 8 * SECOND_NS
     process.call(lambda: core.submit(core.state.write_operation(batch), deadline_ns, outcomes.append))
-    run_until(world, lambda: bool(outcomes))
+    world.run_until(lambda: bool(outcomes))
     return outcomes[0]
 
 

@@ -9,9 +9,9 @@ from appliance.errors import NoLeader
 from appliance.model import Role
 from appliance.state.membership import DemoteMember, PromoteAll
 from tests.simulation.boards import NEW_CLUSTER, recover_in_new_board
-from tests.simulation.failure import CheckFailed
+from tests.simulation.bugs import Bug, stubbing
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, leader_of, process_of, run_until, stage
+from tests.simulation.script import calm_world, finish, leader_of, process_of, stage
 from tests.simulation.test_membership import ask, change, is_voter, join, role_of
 
 
@@ -24,9 +24,7 @@ def test_the_first_goes_on_without_its_copy_which_catches_up_by_a_snapshot_and_g
         copy.crash()
         first.crash()
         world.restart(first)
-        run_until(
-            world, lambda: process_of(first).core.log.anchor.index > last_index, bound_ns=60 * SECOND_NS
-        )
+        world.run_until(lambda: process_of(first).core.log.anchor.index > last_index, bound_ns=60 * SECOND_NS)
         world.restart(copy)
         finish(world)
         assert process_of(copy).core.state.position == process_of(first).core.state.position
@@ -40,12 +38,12 @@ def test_no_copy_gets_a_vote_until_all_can() -> None:
         away = max(second, third, key=lambda machine: machine.member_id)
         away.crash()
         heard = ask(world, first, PromoteAll(), patience_s=2)
-        run_until(world, lambda: bool(heard))
+        world.run_until(lambda: bool(heard))
         assert isinstance(heard[0], NoLeader)
         assert f"{away.name}: the learner is not connected" in str(heard[0])
         world.restart(away)
         assert len(change(world, away, PromoteAll()).voters) == 3
-        run_until(world, lambda: all(map(is_voter, world.machines)))
+        world.run_until(lambda: all(map(is_voter, world.machines)))
         finish(world)
 
 
@@ -64,11 +62,9 @@ def the_leader_loses_the_entry_that_makes_the_other_voter_a_copy() -> None:
         play.finish()
 
 
-def test_a_voter_learns_that_it_is_a_copy_only_after_the_commit(monkeypatch: pytest.MonkeyPatch) -> None:
-    the_leader_loses_the_entry_that_makes_the_other_voter_a_copy()
-    monkeypatch.setattr(LogImage, "has_lost_vote", lambda *_: False)
-    with pytest.raises(CheckFailed):
-        the_leader_loses_the_entry_that_makes_the_other_voter_a_copy()
+def test_a_voter_learns_that_it_is_a_copy_only_after_the_commit() -> None:
+    plant = stubbing(LogImage, "has_lost_vote", result=False)
+    Bug(plant, the_leader_loses_the_entry_that_makes_the_other_voter_a_copy, "liveness").require_found()
 
 
 def test_a_recovered_copy_keeps_a_write_that_it_did_not_know_to_be_committed() -> None:

@@ -7,6 +7,7 @@ crashes or all crash at once.
 from __future__ import annotations
 
 from functools import partial
+from itertools import product
 
 import pytest
 
@@ -20,6 +21,8 @@ POINTS = [
     *(("store", number) for number in (1, 2)),
     *(("install", number) for number in (1, 2, 3, 5)),
 ]
+SAMPLE = {("install", 2, "after", True)}
+CRASHES = [(*point, *how) for point in POINTS for how in product(("before", "after"), (False, True))]
 
 
 class CrashAt:
@@ -47,11 +50,12 @@ class CrashAt:
             self._world.schedule.after(300 * MILLISECOND_NS, partial(self._world.restart, machine))
 
 
-@pytest.mark.parametrize("is_all", [False, True], ids=["one", "all"])
-@pytest.mark.parametrize("phase", ["before", "after"])
-@pytest.mark.parametrize(("job", "number"), POINTS)
+@pytest.mark.parametrize(
+    ("job", "number", "phase", "is_all"),
+    [pytest.param(*crash, marks=() if crash in SAMPLE else pytest.mark.long) for crash in CRASHES],
+)
 def test_a_cluster_loses_nothing_by_a_crash_at(job: str, number: int, phase: str, is_all: bool) -> None:
-    with calm_world(seed=3) as world:
+    with calm_world(operations_per_second=90) as world:
         lagging = follower_of(world)
         lagging.crash()
         world.run_for(3 * SECOND_NS)
@@ -66,7 +70,7 @@ def test_a_cluster_loses_nothing_by_a_crash_at(job: str, number: int, phase: str
 @pytest.mark.parametrize("phase", ["before", "after"])
 @pytest.mark.parametrize("number", [1, 2, 3, 7])
 def test_a_cluster_of_one_loses_nothing_by_a_crash_at(number: int, phase: str) -> None:
-    with calm_world(seed=4, size=1) as world:
+    with calm_world(size=1) as world:
         crash = CrashAt(world, "journal", number, phase, is_all=True)
         world.run_for(2 * SECOND_NS)
         finish(world)

@@ -11,36 +11,35 @@ import pytest
 
 from appliance.tsdb.series.row import Series
 from tests.simulation.checkers.watches import WaitedFor
-from tests.simulation.swarm import run_seed
+from tests.simulation.swarm import brief_plan, run_seed
 from tests.simulation.world import Plan
 
 SEED = 2
-SEED_WITH_TWO_WATCHES_OF_A_NODE = 0
 
 
 @pytest.fixture(scope="module")
 def digest() -> str:
-    return run_seed(Plan(SEED)).trace_digest
+    return run_seed(brief_plan(SEED)).trace_digest
 
 
 def test_a_second_run_has_the_same_trace(digest: str) -> None:
-    assert run_seed(Plan(SEED)).trace_digest == digest
+    assert run_seed(brief_plan(SEED)).trace_digest == digest
 
 
 def test_another_seed_has_another_trace(digest: str) -> None:
-    assert run_seed(Plan(SEED + 1)).trace_digest != digest
+    assert run_seed(brief_plan(SEED + 1)).trace_digest != digest
 
 
 def test_the_trace_does_not_depend_on_the_addresses_of_objects(monkeypatch: pytest.MonkeyPatch) -> None:
     """Python orders a set of objects without a `__hash__` by address.
 
-    Here their age replaces it, ascending and descending.
+    Here their age replaces it, ascending and descending. In a cluster of one, both watchers wait at the same node.
     """
     digests = []
     for direction in (1, -1):
         for kind in (WaitedFor, Series):
             monkeypatch.setattr(kind, "__hash__", hash_by_age(direction))
-        digests.append(run_seed(Plan(SEED_WITH_TWO_WATCHES_OF_A_NODE)).trace_digest)
+        digests.append(run_seed(brief_plan(SEED, size=1)).trace_digest)
     assert digests[0] == digests[1]
 
 
@@ -55,7 +54,9 @@ def hash_by_age(direction: int) -> Callable[[object], int]:
     return age
 
 
-def test_the_trace_does_not_depend_on_the_hash_seed(digest: str) -> None:
+@pytest.mark.long
+def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
+    digest = run_seed(Plan(SEED)).trace_digest
     other = "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"
     assert _replay(other).endswith(f"trace {digest}\n")
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+import pytest
+
 from appliance.consensus import flow, log
 from appliance.limits import ENTRY_BYTES_MAX
 from appliance.state.membership import RemoveMember
@@ -26,8 +28,8 @@ def test_a_paused_member_whose_removal_is_truncated_receives_the_log_again(is_pa
     """Its connection never broke, so no other event makes PySyncObj send to it again."""
     with stage() as s:
         a, b, m = s.nodes
-        s.replace(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
-        s.replace(log, "LOG_SLICE_BYTES_MAX", 1_200)
+        s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
+        s.patch.setattr(log, "LOG_SLICE_BYTES_MAX", 1_200)
         s.elect(a)
         s.hold(a, m)
         for _ in range(10 * is_paused):
@@ -55,14 +57,15 @@ def test_a_paused_member_whose_removal_is_truncated_receives_the_log_again(is_pa
         s.finish()
 
 
-def test_a_follower_with_a_stalled_card_holds_a_bounded_number_of_entries() -> None:
+@pytest.mark.parametrize("seconds", [3, pytest.param(15, marks=pytest.mark.long)])
+def test_a_follower_with_a_stalled_card_holds_a_bounded_number_of_entries(seconds: int) -> None:
     with stage() as s:
         a, _, f = s.nodes
-        s.replace(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
-        s.replace(log, "LOG_SLICE_BYTES_MAX", 1_200)
+        s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
+        s.patch.setattr(log, "LOG_SLICE_BYTES_MAX", 1_200)
         s.elect(a)
         s.stall(f, 30_000)
-        for _ in range(15 * 50):
+        for _ in range(seconds * 50):
             s.propose(a, 1, size=1_000)
             s.wait(20)
         held = process_of(f).core.log

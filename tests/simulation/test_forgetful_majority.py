@@ -16,7 +16,7 @@ from tests.simulation.keeping.scripts import house
 def play(
     *, later_count: int, is_sound_trimmed: bool = False, are_others_trimmed: bool = False
 ) -> Counter[str]:
-    with house(1, 3) as world:
+    with house(3) as world:
         ForgetfulMajority(world, random.Random(1)).play(
             forgotten_count=30 if is_sound_trimmed else 3,
             later_count=later_count,

@@ -11,7 +11,7 @@ from raftberry.internal.v1 import peer_pb2
 from tests.simulation.ablation.guards import refuse_what_was_taken
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, follower_of, isolate, leader_of, run_until
+from tests.simulation.script import calm_world, finish, follower_of, isolate, leader_of
 from tests.simulation.world import World
 
 Deposal = Callable[[World, Machine], None]
@@ -19,7 +19,7 @@ Deposal = Callable[[World, Machine], None]
 
 def depose(world: World, leader: Machine) -> None:
     isolate(world, leader)
-    run_until(world, lambda: leader_of(world) is not leader)
+    world.run_until(lambda: leader_of(world) is not leader)
     world.network.unblock_all()
 
 
@@ -51,7 +51,7 @@ def test_without_the_rule_the_second_delivery_is_refused(
 
 def requests_refused_on_second_delivery(fall: Deposal) -> set[int]:
     """Return the requests that the leader took, and refused when their frame came again after it was deposed."""
-    with calm_world(seed=3, size=3) as world:
+    with calm_world() as world:
         leader = leader_of(world)
         follower = follower_of(world)
         forwarded: list[peer_pb2.Frame] = []
@@ -66,13 +66,13 @@ def requests_refused_on_second_delivery(fall: Deposal) -> set[int]:
             return send(process, member, frame, is_bulk=is_bulk)
 
         world.sending = sending  # type: ignore[method-assign]
-        run_until(world, lambda: bool(forwarded))
+        world.run_until(lambda: bool(forwarded))
         first = forwarded[0]
         world.run_for(SECOND_NS)
         fall(world, leader)
         process = leader.process
         assert process is not None
-        run_until(world, lambda: process.core.engine.leader is not None and not process.core.engine.is_leader)
+        world.run_until(lambda: process.core.engine.leader is not None and not process.core.engine.is_leader)
         answers = len(refused)
         process.call(lambda: process.core.on_frame(follower.member_id, first))
         assert len(refused) > answers, "the node answers that it does not lead"

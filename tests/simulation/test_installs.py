@@ -60,11 +60,7 @@ def test_a_write_in_a_snapshot_has_an_unknown_outcome_if_its_producer_is_far_ahe
 
 
 def test_a_write_in_a_snapshot_has_an_unknown_outcome_if_its_producer_was_forgotten() -> None:
-    s = Stage(3, node=KEEPS_NO_LOG)
-    for machine in s.nodes:
-        machine.cluster = replace(machine.cluster, state=StateOptions(producers_max=5))
-    with s.world.opened():
-        s.start(*s.nodes)
+    with stage(node=KEEPS_NO_LOG, state=StateOptions(producers_max=5)) as s:
         call = written_and_left_behind(s)
         for number in range(8):
             s.put(s.nodes[0], f"x{number}", producer=f"p{number}", sequence=1)
@@ -72,7 +68,6 @@ def test_a_write_in_a_snapshot_has_an_unknown_outcome_if_its_producer_was_forgot
         catch_up(s)
         assert call.outcome == "unknown"
         s.finish()
-    s.close()
 
 
 def test_a_write_in_a_snapshot_is_acknowledged_if_its_producer_is_known() -> None:
@@ -98,19 +93,11 @@ def many_series(count: int = 1_500) -> command_pb2.Operation:
 class Install:
     """A snapshot of many series on LMDB's files, all of whose chunks are on their way to f."""
 
-    def __init__(self, node: NodeOptions) -> None:
-        self.stage = s = Stage(3, node=node)
-        for machine in s.nodes:
-            machine.disk = LmdbDisk(s.world.cards)
-            machine.speed.commit_ns_median = MILLISECOND_NS
-        self.a, _, self.f = s.nodes
-
-    def begin(self) -> None:
-        s = self.stage
-        a = self.a
-        f = self.f
-        s.replace(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 256 << 10)
-        s.start(*s.nodes)
+    def __init__(self, s: Stage) -> None:
+        self.stage = s
+        a, _, f = s.nodes
+        self.a, self.f = a, f
+        s.patch.setattr(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 256 << 10)
         s.elect(a)
         s.propose_operation(a, many_series())
         s.wait(200)
@@ -140,17 +127,15 @@ class Install:
         s.wait(500)
         assert core.events.counts["installed"] == 1
         s.finish()
-        s.close()
 
 
 def test_a_checkpoint_captured_during_an_install_does_not_replace_the_snapshot() -> None:
-    install = Install(KEEPS_NO_LOG)
-    with install.stage.world.opened():
-        install.begin()
+    with stage(node=KEEPS_NO_LOG, is_on_lmdb=True) as s:
+        install = Install(s)
         told: list[Position] = []
         process = process_of(install.f)
         process.call(lambda: process.core.checkpoint(told.append))
-        install.stage.world.run_for(60 * MICROSECOND_NS)
+        s.world.run_for(60 * MICROSECOND_NS)
         run = process.core.housekeeping.checkpoints.run
         assert run is not None
         assert run.phase is Phase.CAPTURING, "a turn takes some of the series only"
@@ -161,15 +146,14 @@ def test_a_checkpoint_captured_during_an_install_does_not_replace_the_snapshot()
 
 def test_a_scrub_that_waits_during_an_install_reads_the_old_store() -> None:
     options = replace(KEEPS_NO_LOG, scrub_interval_ns=1, scrub_bytes_per_second=1 << 40)
-    install = Install(options)
-    with install.stage.world.opened():
-        install.begin()
+    with stage(node=options, is_on_lmdb=True) as s:
+        install = Install(s)
         install.deliver()
-        install.stage.release(install.a, install.f)
-        install.stage.release(install.f, install.a)
+        s.release(install.a, install.f)
+        s.release(install.f, install.a)
         process = process_of(install.f)
         for _ in range(20_000):
-            install.stage.world.run_for(20 * MICROSECOND_NS)
+            s.world.run_for(20 * MICROSECOND_NS)
             process.call(process.core.housekeeping.scrub.cycle)
             if process.core.events.counts["installed"] and not process.core.housekeeping.scrub._is_reading:
                 break
@@ -179,12 +163,11 @@ def test_a_scrub_that_waits_during_an_install_reads_the_old_store() -> None:
 # no disk space --------------------------------------------------------------------------------------------
 
 
-def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@pytest.mark.long
+def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom() -> None:
     with stage(node=SMALL) as s:
         a, b, f = s.nodes
-        s.replace(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 600)
+        s.patch.setattr(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 600)
         s.elect(a)
         s.cut(f)
         s.propose(a, 80, size=60)
@@ -204,7 +187,7 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom(
                 raise StorageFailed("store install: No space left on device")
             add(self, records)
 
-        s.replace(MemoryInstaller, "add", add_some)
+        s.patch.setattr(MemoryInstaller, "add", add_some)
         starts = f.start_count
         s.connect(f)
         s.wait(60_000)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -13,11 +13,11 @@ from appliance.storage.batch import Append
 from appliance.storage.store import StoreBatch
 from tests.simulation.failure import CheckFailed
 from tests.simulation.lmdb_disk import Cards, LmdbDisk, spoil_entry
-from tests.simulation.swarm import run_seed
+from tests.simulation.swarm import brief_plan, run_seed
 from tests.simulation.world import LMDB_EVERY, Plan, World
 
 SEEDS = range(3, 23)
-"""A seed's course changes with the code, so these are tried until a commit was torn and a snapshot installed."""
+"""A seed's course changes with the code, so these are tried until the wanted events have happened."""
 
 
 @pytest.fixture
@@ -31,16 +31,24 @@ def entry(index: int) -> Entry:
     return (REGULAR + b"x" * 3_000, index, 1)
 
 
-def test_a_seed_has_the_same_course_on_lmdb_as_in_memory() -> None:
+@pytest.mark.parametrize(
+    ("plan_of", "events"),
+    [
+        pytest.param(brief_plan, ["lmdb_lives"], id="brief"),
+        pytest.param(Plan, ["lmdb_torn", "event_installed"], id="whole", marks=pytest.mark.long),
+    ],
+)
+def test_a_seed_has_the_same_course_on_lmdb_as_in_memory(
+    plan_of: Callable[..., Plan], events: list[str]
+) -> None:
     counts: Counter[str] = Counter()
     for seed in SEEDS:
-        in_memory, on_lmdb = (run_seed(Plan(seed, is_on_lmdb=is_on_lmdb)) for is_on_lmdb in (False, True))
+        in_memory, on_lmdb = (run_seed(plan_of(seed, is_on_lmdb=is_on_lmdb)) for is_on_lmdb in (False, True))
         assert (on_lmdb.failure, on_lmdb.trace_digest) == (None, in_memory.trace_digest)
         counts += on_lmdb.counts
-        if counts["lmdb_torn"] and counts["event_installed"]:
-            break
-    assert counts["lmdb_torn"] > 0
-    assert counts["event_installed"] > 0
+        if all(counts[name] for name in events):
+            return
+    pytest.fail(f"not all of {events} have happened")
 
 
 def test_one_seed_in_fifty_is_on_lmdb() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from tests.simulation.bugs import Bug
+from tests.simulation.mutation import Patch
 from collections.abc import Callable
 
 import pytest
@@ -20,7 +22,6 @@ from tests.simulation.script import (
     isolate,
     leader_of,
     process_of,
-    run_until,
     stage,
 )
 from tests.simulation.world import World
@@ -40,7 +41,7 @@ def ask(world: World, machine: Machine, change: Change, *, patience_s: int = 10)
 
 def change(world: World, machine: Machine, wanted: Change) -> Configuration:
     heard = ask(world, machine, wanted)
-    run_until(world, lambda: bool(heard), bound_ns=15 * SECOND_NS)
+    world.run_until(lambda: bool(heard), bound_ns=15 * SECOND_NS)
     outcome = heard[0]
     assert isinstance(outcome, Configuration), outcome
     return outcome
@@ -67,15 +68,15 @@ def is_voter(machine: Machine) -> bool:
 
 
 def test_a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> None:
-    with calm_world(seed=3, size=1, is_tiny=False) as world:
+    with calm_world(size=1, is_tiny=False) as world:
         first = world.machines[0]
         for name in ("b", "c", "d", "e"):
             machine = join(world, first, name)
-            run_until(world, lambda machine=machine: is_voter(machine))  # type: ignore[misc]
+            world.run_until(lambda machine=machine: is_voter(machine))  # type: ignore[misc]
         acknowledged = world.history.counts["acknowledged"]
         for machine in (world.machines[1], leader_of(world)):
             configuration = change(world, first, RemoveMember(machine.member_id))
-            run_until(world, lambda machine=machine: machine.is_removed)  # type: ignore[misc]
+            world.run_until(lambda machine=machine: machine.is_removed)  # type: ignore[misc]
         assert len(configuration.voters) == 3
         world.run_for(2 * SECOND_NS)
         assert world.history.counts["acknowledged"] > acknowledged
@@ -84,7 +85,7 @@ def test_a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> N
 
 def test_a_removed_leader_hands_over_as_soon_as_its_entries_in_flight_have_arrived() -> None:
     """The writes must not continue merely because the transfer timed out: then new ones would be in flight at once."""
-    with calm_world(seed=3, size=3) as world:
+    with calm_world() as world:
         leader = leader_of(world)
         process = leader.process
         assert process is not None
@@ -92,16 +93,16 @@ def test_a_removed_leader_hands_over_as_soon_as_its_entries_in_flight_have_arriv
         while core.log.last_index == core.engine.commit_index:
             world.run_for(MILLISECOND_NS // 10)
         ask(world, leader, RemoveMember(leader.member_id))
-        taken_ns = run_until(world, lambda: world.leader() not in (None, leader))
+        taken_ns = world.run_until(lambda: world.leader() not in (None, leader))
         assert taken_ns < core.consensus_options.election_timeout_min_ns
-        run_until(world, lambda: leader.is_removed)
+        world.run_until(lambda: leader.is_removed)
         finish(world)
 
 
 def test_a_learner_follows_and_neither_votes_nor_counts_nor_stands() -> None:
-    with calm_world(seed=2, size=3) as world:
+    with calm_world() as world:
         learner = join(world, follower_of(world), "copy", promote=False)
-        run_until(world, lambda: role_of(learner) is Role.LEARNER)
+        world.run_until(lambda: role_of(learner) is Role.LEARNER)
         leader, heir, other = (
             leader_of(world),
             *[m for m in world.machines[:3] if m is not leader_of(world)],
@@ -118,12 +119,12 @@ def test_a_learner_follows_and_neither_votes_nor_counts_nor_stands() -> None:
 
 
 def test_a_learner_is_promoted_only_when_it_has_caught_up() -> None:
-    with calm_world(seed=5, size=3) as world:
+    with calm_world() as world:
         machine = world.add_machine("late")
         added = AddLearner(machine.member_id, "late", machine.address, promote=False)
         configuration = change(world, leader_of(world), added)
         heard = ask(world, follower_of(world), PromoteMember(machine.member_id), patience_s=3)
-        run_until(world, lambda: bool(heard))
+        world.run_until(lambda: bool(heard))
         assert "the learner is not connected to the leader; nothing was changed" in str(heard[0])
         world.connect_machine(machine, configuration)
         change(world, follower_of(world), PromoteMember(machine.member_id))
@@ -131,10 +132,10 @@ def test_a_learner_is_promoted_only_when_it_has_caught_up() -> None:
 
 
 def test_a_removed_leader_hands_over_first_and_learns_that_it_was_removed() -> None:
-    with calm_world(seed=6, size=3) as world:
+    with calm_world() as world:
         leader = leader_of(world)
         change(world, leader, RemoveMember(leader.member_id))
-        run_until(world, lambda: leader.is_removed)
+        world.run_until(lambda: leader.is_removed)
         assert leader_of(world) is not leader
         terms = len(world.raft.leaders)
         world.run_for(5 * SECOND_NS)
@@ -144,31 +145,31 @@ def test_a_removed_leader_hands_over_first_and_learns_that_it_was_removed() -> N
 
 def test_an_absent_node_finds_a_board_that_was_replaced_meanwhile() -> None:
     """The absent node knows neither the new board nor, at first, that the old one is gone."""
-    with calm_world(seed=7, size=3) as world:
+    with calm_world() as world:
         away = follower_of(world)
         dead = [m for m in world.machines if m is not follower_of(world)][-1]
         if dead is leader_of(world):
             dead = next(m for m in world.machines if m not in (away, leader_of(world)))
         join(world, leader_of(world), "fourth")
-        run_until(world, lambda: is_voter(world.machines[3]))
+        world.run_until(lambda: is_voter(world.machines[3]))
         away.crash()
         dead.is_gone = True
         dead.crash()
         heard = ask(world, leader_of(world), RemoveMember(dead.member_id))
-        run_until(world, lambda: bool(heard), bound_ns=15 * SECOND_NS)
+        world.run_until(lambda: bool(heard), bound_ns=15 * SECOND_NS)
         world.restart(away)
         finish(world)
 
 
 def test_a_removal_that_would_stop_the_cluster_is_refused_with_the_reason() -> None:
-    with calm_world(seed=8, size=3) as world:
+    with calm_world() as world:
         leader = leader_of(world)
         dead = follower_of(world)
         other = next(m for m in world.machines if m not in (leader, dead))
         dead.crash()
         world.run_for(SECOND_NS)
         heard = ask(world, leader, RemoveMember(other.member_id))
-        run_until(world, lambda: bool(heard))
+        world.run_until(lambda: bool(heard))
         assert (
             f"without {other.name} the cluster needs 2 of 2 voters, and {dead.name} is not connected"
             in str(heard[0])
@@ -180,28 +181,28 @@ def test_a_removal_that_would_stop_the_cluster_is_refused_with_the_reason() -> N
 
 def test_no_board_of_the_swarm_dies_while_a_removal_counts_on_it() -> None:
     """A cluster of two voters cannot survive the death of one, so the faults must not cause that."""
-    with calm_world(seed=8, size=3) as world:
+    with calm_world() as world:
         remove, replace = (world.members.kinds[kind][1] for kind in ("remove_leader", "replace_member"))
         assert remove()
         assert not replace(), "of the two that are left none may die, and the third is busy leaving"
         assert not any(machine.is_gone for machine in world.machines)
-        run_until(world, lambda: world.counts["member_removed"] == 1)
+        world.run_until(lambda: world.counts["member_removed"] == 1)
         finish(world)
 
 
 def test_no_removal_of_the_swarm_counts_on_a_board_that_is_dead() -> None:
-    with calm_world(seed=1, size=3) as world:
+    with calm_world() as world:
         remove, replace = (world.members.kinds[kind][1] for kind in ("remove_leader", "replace_member"))
         assert replace()
         assert not leader_of(world).is_gone
         assert not remove(), "the dead one goes first"
-        run_until(world, lambda: world.counts["member_added"] == 1, bound_ns=30 * SECOND_NS)
+        world.run_until(lambda: world.counts["member_added"] == 1, bound_ns=30 * SECOND_NS)
         finish(world)
 
 
 @pytest.mark.parametrize("delay_ms", range(1_950, 2_050, 25))
 def test_a_run_ends_only_after_the_last_removed_node_was_told(delay_ms: int) -> None:
-    with calm_world(seed=6, size=3) as world:
+    with calm_world() as world:
         leader = leader_of(world)
         member = follower_of(world)
 
@@ -213,30 +214,24 @@ def test_a_run_ends_only_after_the_last_removed_node_was_told(delay_ms: int) -> 
         assert member.is_removed
 
 
-def overlapping_removals(world: World) -> None:
-    """Tell an isolated leader to remove both others by force."""
-    leader = leader_of(world)
-    others = [machine for machine in world.machines if machine is not leader]
-    isolate(world, leader)
-    for machine in others:
-        ask(world, leader, RemoveMember(machine.member_id, force=True))
-    world.run_for(8 * SECOND_NS)
-
-
-def test_overlapping_changes_are_not_accepted() -> None:
-    with calm_world(seed=9, size=3) as world:
+def overlapping_removals() -> None:
+    """Tell an isolated leader to remove both others by force. With both changes, it would be a majority (H13)."""
+    with calm_world() as world:
         leader = leader_of(world)
-        overlapping_removals(world)
+        others = [machine for machine in world.machines if machine is not leader]
+        isolate(world, leader)
+        for machine in others:
+            ask(world, leader, RemoveMember(machine.member_id, force=True))
+        world.run_for(8 * SECOND_NS)
         assert leader_of(world) is not leader
         finish(world)
 
 
-def test_h13_overlapping_changes_make_two_majorities(monkeypatch: pytest.MonkeyPatch) -> None:
-    never: Callable[[Engine], bool] = lambda _: False  # noqa: E731 - a property needs a function
-    monkeypatch.setattr(Engine, "is_configuration_pending", property(never))
-    with calm_world(seed=9, size=3) as world, pytest.raises(CheckFailed) as failed:
-        overlapping_removals(world)
-    assert str(failed.value).partition(":")[0] in {"state_machine_safety", "leader_completeness"}
+def test_overlapping_changes_are_not_accepted() -> None:
+    def accept_them(patch: Patch) -> None:
+        patch.setattr(Engine, "is_configuration_pending", False)
+
+    Bug(accept_them, overlapping_removals, "state_machine_safety|leader_completeness").require_found()
 
 
 def test_a_leader_of_a_later_term_checks_again_whether_a_learner_has_caught_up() -> None:

@@ -8,21 +8,22 @@ import pytest
 
 from appliance.node.recovery import moved_member
 from appliance.node.recovery.moved_member import MovedMember, Step
+from tests.simulation.bugs import Bug, each_of, replacing
 from tests.simulation.failure import require
 from tests.simulation.moved_cards import Board, image_of
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import (
     NO_KINDS,
+    calm,
     calm_world,
     finish,
     follower_of,
     isolate,
     leader_of,
     process_of,
-    run_until,
+    stop_clients,
 )
-from tests.simulation.scripted_bug import ScriptedBug
 from tests.simulation.test_membership import is_voter, join
 from tests.simulation.world import Plan, World
 
@@ -44,7 +45,7 @@ def test_the_others_rebuild_a_moved_card_under_a_new_id() -> None:
         before = voters(world)
         moved = leader_of(world)
         world.boards.move(moved, will_be_confirmed=False)
-        run_until(world, lambda: len(world.machines) == 4 and is_voter(world.machines[3]))
+        world.run_until(lambda: len(world.machines) == 4 and is_voter(world.machines[3]))
         assert voters(world) == before - {moved.member_id} | {world.machines[3].member_id}
         finish(world)
 
@@ -64,7 +65,7 @@ def test_one_of_two_clones_replaces_an_original_that_is_off_and_the_original_sta
         original.crash()
         start_clone(world, original, 1)
         start_clone(world, original, 2)
-        run_until(world, lambda: not world.boards.waiting)
+        world.run_until(lambda: not world.boards.waiting)
         finish(world)
         assert original.is_removed
         assert world.counts["card_rebuilt"] == 1
@@ -78,7 +79,7 @@ def test_a_clone_whose_request_was_lost_stays_out_when_its_original_is_back() ->
         board.member.requested_ns = board.card.clock.monotonic_ns()
         world.run_for(3 * SECOND_NS)
         assert world.counts["card_clone"] == 0
-        run_until(world, lambda: board.step is Step.CLONE, bound_ns=moved_member.REQUEST_OPEN_NS)
+        world.run_until(lambda: board.step is Step.CLONE, bound_ns=moved_member.REQUEST_OPEN_NS)
 
 
 @pytest.mark.parametrize(("size", "count"), [(3, 3), (3, 2), (2, 1)])
@@ -104,26 +105,21 @@ def test_a_card_votes_again_only_when_its_request_for_a_rebuild_has_run_out() ->
         board.member.requested_ns = board.card.clock.monotonic_ns()
         world.run_for(moved_member.REQUEST_OPEN_NS - SECOND_NS)
         assert board in world.boards.waiting
-        run_until(world, lambda: board.step is Step.RESUME)
+        world.run_until(lambda: board.step is Step.RESUME)
 
 
 def test_the_cluster_returns_whole_although_a_voter_has_no_entry_yet() -> None:
     world = World(Plan(1, size=3, kinds=NO_KINDS))
     late = world.machines[2]
     late.is_gone = True
-    with world.opened():
+    with calm(world):
         world.start()
-        run_until(world, lambda: world.history.counts["acknowledged"] > 0)
+        world.run_until(lambda: world.history.counts["acknowledged"] > 0)
         # A hello has told it of later members, so it no longer begins with the founders.
         late.known = replace(process_of(leader_of(world)).core.state.configuration, version=2)
         boards = [world.boards.move(machine) for machine in world.machines]
         finish(world)
         assert [board.step for board in boards] == [Step.RESUME] * 3
-
-
-def stop_clients(world: World) -> None:
-    for client in world.clients:
-        client.is_stopped = True
 
 
 def a_clone_starts_while_its_original_runs() -> None:
@@ -213,7 +209,7 @@ def the_owner_confirms_an_old_image_of_the_only_voter() -> None:
         world.run_for(2 * SECOND_NS)
         require(board.step is Step.VOTERS_SILENT, "moved_card", "the image votes without asking the copy")
         world.network.unblock_all()
-        run_until(world, lambda: board.step is Step.OUTDATED)
+        world.run_until(lambda: board.step is Step.OUTDATED)
         isolate(world, copy)
         world.run_for(2 * SECOND_NS)
         require(board.step is Step.OUTDATED, "moved_card", "the image has forgotten that it is old")
@@ -231,90 +227,59 @@ def test_the_last_card_of_the_only_voter_returns_when_its_copy_has_answered() ->
 LOST_WRITES = "leader_completeness|state_machine_safety|log_matching"
 
 
-@pytest.mark.parametrize(
-    "bug",
+@each_of(
     [
-        pytest.param(
-            ScriptedBug(
-                a_clone_starts_while_its_original_runs,
-                (MovedMember, "_proves_original"),
-                "answer.node_state >= NodeState.NODE_STATE_RUNNING",
-                "False",
-                "moved_card",
+        Bug(
+            replacing(
+                MovedMember, "_proves_original", "answer.node_state >= NodeState.NODE_STATE_RUNNING", "False"
             ),
-            id="a clone does not listen to its original",
+            a_clone_starts_while_its_original_runs,
+            "moved_card",
+            "a clone does not listen to its original",
         ),
-        pytest.param(
-            ScriptedBug(
-                a_clone_that_cannot_call_its_original_starts_while_that_runs,
-                (MovedMember, "judge"),
-                " and not is_connected",
-                "",
-                "moved_card",
-            ),
-            id="a connected member is replaced",
+        Bug(
+            replacing(MovedMember, "judge", " and not is_connected", ""),
+            a_clone_that_cannot_call_its_original_starts_while_that_runs,
+            "moved_card",
+            "a connected member is replaced",
         ),
-        pytest.param(
-            ScriptedBug(
-                a_clone_starts_while_its_original_is_off_for_a_moment,
-                (MovedMember, "_judge_return"),
-                "not self.is_confirmed",
-                "False",
-                "amnesia|election_safety|one_vote",
-            ),
-            id="a card votes by itself",
+        Bug(
+            replacing(MovedMember, "_judge_return", "not self.is_confirmed", "False"),
+            a_clone_starts_while_its_original_is_off_for_a_moment,
+            "amnesia|election_safety|one_vote",
+            "a card votes by itself",
         ),
-        pytest.param(
-            ScriptedBug(
-                lambda: the_owner_confirms_an_old_image(does_witness_answer=False),
-                (MovedMember, "_judge_return"),
-                "member.member_id != me",
-                "False",
-                LOST_WRITES,
-            ),
-            id="a card does not wait for every voter",
+        Bug(
+            replacing(MovedMember, "_judge_return", "member.member_id != me", "False"),
+            lambda: the_owner_confirms_an_old_image(does_witness_answer=False),
+            LOST_WRITES,
+            "a card does not wait for every voter",
         ),
-        pytest.param(
-            ScriptedBug(
-                lambda: the_owner_confirms_an_old_image(does_witness_answer=True),
-                (moved_member, "_knows_more"),
-                " or answer.known_high_index > shown.high_index",
-                "",
-                LOST_WRITES,
-            ),
-            id="a card ignores what the voters remember",
+        Bug(
+            replacing(moved_member, "_knows_more", " or answer.known_high_index > shown.high_index", ""),
+            lambda: the_owner_confirms_an_old_image(does_witness_answer=True),
+            LOST_WRITES,
+            "a card ignores what the voters remember",
         ),
-        pytest.param(
-            ScriptedBug(
-                the_owner_confirms_an_old_image_of_the_only_voter,
-                (MovedMember, "_judge_return"),
-                "voters or others",
-                "voters",
-                LOST_WRITES,
-            ),
-            id="the only voter does not wait for its copy",
+        Bug(
+            replacing(MovedMember, "_judge_return", "voters or others", "voters"),
+            the_owner_confirms_an_old_image_of_the_only_voter,
+            LOST_WRITES,
+            "the only voter does not wait for its copy",
         ),
-        pytest.param(
-            ScriptedBug(
-                the_owner_confirms_an_old_image_of_the_only_voter,
-                (MovedMember, "judge"),
-                "self._is_outdated |=",
-                "self._is_outdated =",
-                "moved_card",
-            ),
-            id="a card forgets that it is old",
+        Bug(
+            replacing(MovedMember, "judge", "self._is_outdated |=", "self._is_outdated ="),
+            the_owner_confirms_an_old_image_of_the_only_voter,
+            "moved_card",
+            "a card forgets that it is old",
         ),
-        pytest.param(
-            ScriptedBug(
-                the_owner_confirms_two_clones_of_one_card,
-                (MovedMember, "_judge_return"),
-                "answer.has_rival",
-                "False",
-                "moved_card|amnesia",
-            ),
-            id="two confirmed cards vote",
+        Bug(
+            replacing(MovedMember, "_judge_return", "answer.has_rival", "False"),
+            the_owner_confirms_two_clones_of_one_card,
+            "moved_card|amnesia",
+            "two confirmed cards vote",
         ),
     ],
 )
-def test_a_script_passes_and_finds_its_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: ScriptedBug) -> None:
-    bug.require_found(monkeypatch)
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug) -> None:
+    bug.require_found()

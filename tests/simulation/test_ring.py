@@ -1,20 +1,18 @@
-"""Seeds and scripts find each bug that is planted in the journal's ring."""
+"""Scripts find the bugs that are planted in the journal's ring."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
-from itertools import count, islice
 
 import pytest
 
 from appliance.errors import CorruptData
 from appliance.storage.batch import Append, TruncateFrom
 from tests.simulation import ring_disk
+from tests.simulation.bugs import Bug, Plant, each_of
 from tests.simulation.failure import CheckFailed
-from tests.simulation.mutation import Patch
 from tests.simulation.planted_ring import (
-    BUGS,
     ring_damage_is_torn,
     ring_gap_ends_log,
     ring_garbled_stays,
@@ -24,31 +22,8 @@ from tests.simulation.planted_ring import (
 )
 from tests.simulation.ring_disk import MemoryRing, RingDisk
 from tests.simulation.script import stage
-from tests.simulation.swarm import run_seed
-from tests.simulation.world import Plan, World
 
 Lose = Callable[[MemoryRing, int], None]
-
-SEEDS_MAX = 12
-
-
-def plans_with(fault: str) -> Iterator[Plan]:
-    """Yield the seeds that draw this kind of fault, without their other faults. Without one, yield upgrades."""
-    assert not fault or fault in World(Plan(0)).faults.all_kinds
-    plans = (
-        Plan(seed, size=3, operations_per_second=20, is_upgrading=not fault, kinds=frozenset({fault}))
-        for seed in count()
-    )
-    return (plan for plan in plans if not fault or World(plan).faults.kinds)
-
-
-@pytest.mark.parametrize("name", BUGS)
-def test_a_bug_in_the_ring_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    plant, fault, checks = BUGS[name]
-    plant(monkeypatch)
-    failures = (run_seed(plan).failure for plan in islice(plans_with(fault), SEEDS_MAX))
-    failure = next(filter(None, failures), "not found")
-    assert failure.partition(":")[0] in checks.split("|"), failure
 
 
 def append_below_the_high_index() -> None:
@@ -59,13 +34,6 @@ def append_below_the_high_index() -> None:
     journal.commit([Append(((b"\1", 2, 1), (b"\1", 3, 1)))])
     journal.commit([TruncateFrom(2), Append(((b"\1", 2, 2),))])
     journal.commit([Append(((b"\1", 3, 2),))])
-
-
-def test_a_page_that_no_peer_would_miss_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    append_below_the_high_index()
-    ring_unnoticed_loss(monkeypatch)
-    with pytest.raises(CheckFailed, match="loss_is_noticed"):
-        append_below_the_high_index()
 
 
 def restart_with_an_entry_in_a_page() -> None:
@@ -82,13 +50,6 @@ def restart_with_an_entry_in_a_page() -> None:
     journal.begin_boot()
 
 
-def test_a_start_that_trusts_an_unflushed_page_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    restart_with_an_entry_in_a_page()
-    ring_trusts_unflushed(monkeypatch)
-    with pytest.raises(CheckFailed, match="same_in_ring"):
-        restart_with_an_entry_in_a_page()
-
-
 def tear_the_first_page_of_many_laps() -> None:
     """Seeds seldom tear a page, and hardly ever one page twice."""
     disk = RingDisk()
@@ -103,15 +64,20 @@ def tear_the_first_page_of_many_laps() -> None:
         journal.begin_boot()
 
 
-@pytest.mark.parametrize(
-    ("plant", "words"), [(ring_garbled_stays, "sound_sectors"), (ring_torn_is_damage, "page 0: has a wrong")]
+@each_of(
+    [
+        Bug(ring_unnoticed_loss, append_below_the_high_index, "loss_is_noticed"),
+        Bug(ring_trusts_unflushed, restart_with_an_entry_in_a_page, "same_in_ring"),
+        Bug(ring_garbled_stays, tear_the_first_page_of_many_laps, "sound_sectors"),
+    ]
 )
-def test_a_torn_page_that_may_look_damaged_is_found(
-    monkeypatch: pytest.MonkeyPatch, plant: Callable[[Patch], None], words: str
-) -> None:
-    tear_the_first_page_of_many_laps()
-    plant(monkeypatch)
-    with pytest.raises((CheckFailed, CorruptData), match=words):
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug) -> None:
+    bug.require_found()
+
+
+def test_a_torn_page_that_passes_for_damage_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    ring_torn_is_damage(monkeypatch)
+    with pytest.raises(CorruptData, match="page 0: has a wrong"):
         tear_the_first_page_of_many_laps()
 
 
@@ -160,7 +126,7 @@ def lose_pages_in_a_power_cut(numbers: slice, lose: Lose) -> None:
     ],
 )
 def test_a_power_cut_of_the_house_and_one_damaged_ring_lose_no_write(
-    monkeypatch: pytest.MonkeyPatch, numbers: slice, lose: Lose, plant: Callable[[Patch], None]
+    monkeypatch: pytest.MonkeyPatch, numbers: slice, lose: Lose, plant: Plant
 ) -> None:
     lose_pages_in_a_power_cut(numbers, lose)
     plant(monkeypatch)

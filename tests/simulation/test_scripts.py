@@ -12,8 +12,8 @@ from tests.simulation.script import (
     isolate,
     leader_of,
     process_of,
-    run_until,
     stage,
+    stop_clients,
 )
 from tests.simulation.world import World
 
@@ -21,16 +21,6 @@ from tests.simulation.world import World
 def other_leader(world: World, old: object) -> bool:
     leader = world.leader()
     return leader is not None and leader is not old
-
-
-def test_a_killed_leader_is_replaced_at_once() -> None:
-    """The followers do not split their votes in this seed."""
-    with calm_world(seed=2) as world:
-        old = leader_of(world)
-        old.crash()
-        taken_ns = run_until(world, lambda: other_leader(world, old))
-        assert taken_ns < 500 * MILLISECOND_NS, "its broken streams say that it is gone"
-        finish(world)
 
 
 def test_a_stopped_follower_comes_back_without_an_election() -> None:
@@ -65,7 +55,7 @@ def test_a_leader_that_is_cut_off_stops_leading_and_the_others_go_on() -> None:
     with calm_world() as world:
         old = leader_of(world)
         isolate(world, old)
-        run_until(world, lambda: other_leader(world, old))
+        world.run_until(lambda: other_leader(world, old))
         world.run_for(3 * SECOND_NS)
         assert old.process is not None
         assert not old.process.core.engine.is_leader
@@ -76,7 +66,7 @@ def test_a_leader_whose_disk_stalls_lets_another_lead() -> None:
     with calm_world() as world:
         old = leader_of(world)
         old.speed.stalled_until_ns = world.schedule.now_ns + 6 * SECOND_NS
-        taken_ns = run_until(world, lambda: other_leader(world, old))
+        taken_ns = world.run_until(lambda: other_leader(world, old))
         assert taken_ns < 4 * SECOND_NS
         finish(world)
 
@@ -86,11 +76,10 @@ def test_leadership_is_handed_over_without_a_gap() -> None:
         old = leader_of(world)
         process = old.process
         assert process is not None
-        for client in world.clients:
-            client.is_stopped = True
+        stop_clients(world)
         world.run_for(SECOND_NS)
         process.call(lambda: process.core.handover.on_request(""))
-        taken_ns = run_until(world, lambda: other_leader(world, old))
+        taken_ns = world.run_until(lambda: other_leader(world, old))
         assert taken_ns < 200 * MILLISECOND_NS
         finish(world)
 
@@ -111,8 +100,7 @@ def test_a_node_whose_card_lost_acknowledged_entries_is_excluded() -> None:
 
 def test_an_idle_cluster_writes_nothing() -> None:
     with calm_world() as world:
-        for client in world.clients:
-            client.is_stopped = True
+        stop_clients(world)
         world.run_for(10 * SECOND_NS)
         written = world.counts["job_journal_after"] + world.counts["job_store_after"]
         world.run_for(60 * SECOND_NS)

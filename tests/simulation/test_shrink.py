@@ -14,7 +14,10 @@ KINDS = frozenset({"crash_one", "stall_link", "reset_link", "cut_pair", "pause_o
 
 def plan_with_a_crash_among_others() -> Plan:
     """Return the first plan whose seed draws crashes and at least two other kinds of faults."""
-    plans = (Plan(seed, size=3, fault_ns=40 * SECOND_NS, kinds=KINDS) for seed in range(1_000))
+    plans = (
+        Plan(seed, size=3, fault_ns=40 * SECOND_NS, kinds=KINDS, operations_per_second=2)
+        for seed in range(1_000)
+    )
     drawn = ((plan, World(plan).faults.kinds) for plan in plans)
     return next(plan for plan, kinds in drawn if "crash_one" in kinds and len(kinds) >= 3)
 

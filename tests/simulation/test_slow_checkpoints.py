@@ -6,11 +6,11 @@ import pytest
 
 from appliance.node.upkeep.checkpoints import PACE_NS_MAX, PACED_FROM_FILL, Checkpoints
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, leader_of, process_of, run_until
+from tests.simulation.script import calm_world, finish, leader_of, process_of
 
 
 def test_entries_are_paced_while_memory_is_too_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    with calm_world(size=1, is_tiny=False) as world:
+    with calm_world(size=1, is_tiny=False, operations_per_second=90) as world:
         core = process_of(leader_of(world)).core
         pace_ns = core.housekeeping.checkpoints.pace_ns
 
@@ -21,11 +21,11 @@ def test_entries_are_paced_while_memory_is_too_full(monkeypatch: pytest.MonkeyPa
 
         with monkeypatch.context() as patch:
             patch.setattr(Checkpoints, "cycle", lambda *_, **__: None)
-            run_until(world, lambda: core.state.memory_fill >= 1)
+            world.run_until(lambda: core.state.memory_fill >= 1)
             assert pace_ns() == 0
-            run_until(world, lambda: core.state.memory_fill > PACED_FROM_FILL)
+            world.run_until(lambda: core.state.memory_fill > PACED_FROM_FILL)
             assert 0 < pace_ns() < PACE_NS_MAX
-            run_until(world, lambda: pace_ns() == PACE_NS_MAX)
+            world.run_until(lambda: pace_ns() == PACE_NS_MAX)
             paced = entries_in_three_seconds()
         assert 0 < 3 * paced < entries_in_three_seconds()
         finish(world)

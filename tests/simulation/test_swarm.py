@@ -1,76 +1,131 @@
-"""A small sample of the swarm, run for every change. script/check simulate runs thousands of seeds."""
+"""Samples of every mode: a few brief seeds for each change, and whole ones in the long tier.
+
+A seed's course changes with the code. So no sample counts on one: it goes on until the events that it is for have
+happened. `script/check simulate` runs new seeds.
+"""
 
 from __future__ import annotations
 
-import os
+import re
+import sys
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
 
 import pytest
 
+from tests.simulation import __main__ as command
+from tests.simulation import swarm
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.swarm import Summary, run_seed, run_swarm
-from tests.simulation.world import Plan, World
+from tests.simulation.swarm import run_seed
+from tests.simulation.world import MODES, Mode, Plan, Report, World
 
-SAMPLE = range(40)
+FURTHER_SEEDS_MAX = 20
 
-OFTEN = (
-    "client_acknowledged",
-    "client_unknown",
-    "event_checkpointed",
-    "event_installed",
-    "event_trimmed",
-    "event_truncated",
-    "fault_crash_all",
-    "fault_pause_one",
-    "fault_stall_disk",
-    "checked_hashes",
-    "checked_register_reads",
-    "watch_seen",
-    "client_read_here",
-    "log_write_batch",
-    "log_write_one",
-    "log_texts",
-    "log_origins",
-    "log_descriptions",
-)
+SIGNS = {
+    Mode.PLAIN: ("event_checkpointed", "checked_register_reads", "watch_seen"),
+    Mode.CHANGING: ("member_added",),
+    Mode.YEARS: ("fault_power_cut", "fault_change_addresses"),
+    Mode.KEEPING: ("checked_ledger",),
+    Mode.ALARMS: ("alarm_hot_began", "alarm_messages"),
+    Mode.BROKER: ("broker_acknowledged_qos_2", "broker_checked_deliveries", "broker_checked_order"),
+    Mode.UPGRADING: ("upgrades",),
+}
+"""The events which show that a mode is at work."""
+
+OFTEN = {
+    Mode.PLAIN: (
+        "client_acknowledged",
+        "client_unknown",
+        "client_read_here",
+        "event_installed",
+        "event_trimmed",
+        "event_truncated",
+        "fault_crash_all",
+        "fault_pause_one",
+        "fault_stall_disk",
+        "checked_hashes",
+        "log_write_batch",
+        "log_write_one",
+        "log_texts",
+        "log_origins",
+        "log_descriptions",
+    ),
+    Mode.CHANGING: ("member_removed",),
+    Mode.YEARS: ("card_rebuilt", "votes_changed", "fault_clock_by_hand"),
+    Mode.KEEPING: (
+        "absent_by_delete",
+        "absent_by_policy",
+        "absent_by_same_time",
+        "checked_roll_ups",
+        "full_stores",
+        "old_images",
+    ),
+    Mode.ALARMS: (
+        *(f"alarm_{rule}_began" for rule in ("quiet", "nodes", "spike", "gone", "count", "siesta")),
+        *(f"alarm_{rule}_ended" for rule in ("hot", "quiet", "nodes", "spike", "gone", "count")),
+        "alarm_messages_twice",
+        "alarm_future_ignored",
+        "alarm_nag_reminded",
+        "alarm_count_lapsed",
+        "alarm_siesta_delayed",
+    ),
+    Mode.BROKER: (
+        "broker_acknowledged_qos_1",
+        "broker_sent_again_qos_2",
+        "broker_received_qos_2",
+        "broker_stand_ins",
+        "broker_operations_duplicate",
+        "broker_checked_retained",
+    ),
+    Mode.UPGRADING: ("log_write", "log_write_listed", "log_write_again_as_write_batch"),
+}
+"""The further events that a dozen whole seeds of a mode bring."""
 
 
-def test_the_sample_of_seeds_passes_every_checker() -> None:
-    summary = Summary()
-    for _, summary in run_swarm(map(Plan, SAMPLE), jobs=len(os.sched_getaffinity(0))):
-        assert not summary.failures, [(report.seed, report.failure) for report in summary.failures]
-    assert len(summary.reports) == len(SAMPLE)
-    assert [(report.seed, report.shortfall) for report in summary.short] == []
-    assert [name for name in OFTEN if not summary.counts[name]] == []
-    assert summary.simulated_s > 30 * len(SAMPLE)
+def require_passed(plan_of: Callable[[int], Plan], seed_count: int, events: Sequence[str] = ()) -> None:
+    """Run seeds until so many have done their work, and each of the events has happened."""
+    counts: Counter[str] = Counter()
+    for seed in range(seed_count + FURTHER_SEEDS_MAX):
+        report = run_seed(plan_of(seed))
+        assert report.failure is None, plan_of(seed)
+        counts += report.counts
+        counts["seeds"] += not report.shortfall
+        silent = [name for name in events if not counts[name]]
+        if counts["seeds"] >= seed_count and not silent:
+            return
+    pytest.fail(f"{counts['seeds']} seeds have done their work, and these never happened: {silent}")
 
 
+@pytest.mark.parametrize("mode", MODES, ids=lambda mode: mode.name)
+def test_a_few_brief_seeds_of_a_mode_pass_every_checker(mode: Mode) -> None:
+    require_passed(partial(swarm.brief_plan, mode=mode), 2, SIGNS[mode])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", MODES, ids=lambda mode: mode.name)
+def test_whole_seeds_of_a_mode_pass_every_checker(mode: Mode) -> None:
+    require_passed(partial(Plan, mode=mode), 10 if mode else 40, (*SIGNS[mode], *OFTEN[mode]))
+
+
+@pytest.mark.long
+def test_an_upgrade_with_alarms_passes_every_checker() -> None:
+    require_passed(
+        partial(Plan, mode=Mode.UPGRADING | Mode.ALARMS, size=3), 2, ("upgrades", "alarm_messages")
+    )
+
+
+@pytest.mark.long
 def test_a_long_run_of_one_seed_passes_every_checker() -> None:
-    summary = Summary()
-    for _, summary in run_swarm([Plan(7, size=3, fault_ns=90 * SECOND_NS)], jobs=1):
-        assert not summary.failures, summary.failures
-    assert summary.counts["client_acknowledged"] >= 1_000
+    require_passed(partial(Plan, size=3, fault_ns=90 * SECOND_NS), 1)
 
 
 def test_a_cluster_with_the_limits_of_production_passes_every_checker() -> None:
-    """A node that is far behind gets batches and chunks that are larger than the simulator's own lanes."""
-    for _, summary in run_swarm([Plan(3, has_real_limits=True)], jobs=1):
-        assert not summary.failures, summary.failures
+    require_passed(partial(swarm.brief_plan, has_real_limits=True), 1)
 
 
 def test_one_seed_in_ten_has_the_limits_of_production() -> None:
-    assert [seed for seed in SAMPLE if World(Plan(seed)).has_real_limits] == [9, 19, 29, 39]
-
-
-def test_a_watcher_that_moves_to_another_node_at_the_end_has_time_to_read() -> None:
-    """Seed 335152 moves a watcher at the very end. The last check must not report it as forgotten."""
-    for _, summary in run_swarm([Plan(335152)], jobs=1):
-        assert not summary.failures, summary.failures
-
-
-def test_a_leader_of_a_past_term_may_lack_entries_of_later_terms() -> None:
-    """Seed 336756 pauses a node while a vote for it is under way. When it resumes, it leads a term that is over."""
-    for _, summary in run_swarm([Plan(336756)], jobs=1):
-        assert not summary.failures, summary.failures
+    assert [seed for seed in range(20) if World(Plan(seed)).has_real_limits] == [9, 19]
 
 
 def test_a_seed_that_raises_is_reported_with_its_number(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,3 +135,18 @@ def test_a_seed_that_raises_is_reported_with_its_number(monkeypatch: pytest.Monk
     monkeypatch.setattr(World, "run", run)
     report = run_seed(Plan(5))
     assert (report.seed, report.failure) == (5, "bug: AssertionError: a bug")
+
+
+def test_each_exploration_has_new_seeds_in_every_mode_and_says_how_to_repeat_a_failure(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def fail(plan: Plan) -> Report:
+        return Report(plan.seed, 3, failure="a failure")
+
+    monkeypatch.setattr(command, "run_swarm", lambda plans, **_: ((plan, fail(plan)) for plan in plans))
+    monkeypatch.setattr(sys, "argv", ["simulate", "explore", "--minutes", "0"])
+    assert [command.main(), command.main()] == [1, 1]
+    replays = re.findall(r"script/check simulate (replay .*)", capsys.readouterr().out)
+    plans = [command.plan_of(command.parse(replay.split())) for replay in replays]
+    assert [plan.mode for plan in plans] == 2 * list(MODES)
+    assert len(set(plans)) == len(plans)

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, field
+from enum import Flag, auto
 
 from appliance.consensus import ConsensusOptions
 from appliance.errors import CorruptData, StorageFailed
@@ -55,6 +56,7 @@ from tests.simulation.mqtt.home import Home
 from tests.simulation.network import Network
 from tests.simulation.node import WAKE_US_MAX, ClusterOptions, Machine, Process, active
 from tests.simulation.ring_disk import RingDisk
+from tests.simulation.scene import leader_among
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, MachineClock, Schedule
 from tests.simulation.upgrades import EitherStateMachine, Upgrades
 from tests.simulation.workload import Client
@@ -105,11 +107,31 @@ LMDB_EVERY = 50
 """One seed in this many runs on real files."""
 
 
+class Mode(Flag):
+    """What a run has beside the usual clients and faults.
+
+    The command's options, the samples of `script/test` and the seeds of `script/check simulate` come from this list.
+    """
+
+    PLAIN = 0
+    CHANGING = auto()
+    YEARS = auto()
+    KEEPING = auto()
+    ALARMS = auto()
+    BROKER = auto()
+    UPGRADING = auto()
+
+
+MODES = tuple(Mode.__members__.values())
+"""Each mode by itself. Iterating over a Flag would leave out PLAIN."""
+
+
 @dataclass(frozen=True, slots=True)
 class Plan:
     """The fixed settings of a run. The seed draws all others, including `size` and `kinds` if they are None."""
 
     seed: int
+    mode: Mode = Mode.PLAIN
     size: int | None = None
     fault_ns: int = 30 * SECOND_NS
     kinds: frozenset[str] | None = None
@@ -126,23 +148,8 @@ class Plan:
     is_on_lmdb: bool | None = None
     """Whether the disks are real LMDB files. If None, they are in one seed of fifty."""
 
-    has_alarms: bool = False
-    """A household sets alarms, and the times of alarms are short."""
-
-    has_broker: bool = False
-    """The MQTT broker is on, and devices use it."""
-
-    is_upgrading: bool = False
-    """The machines begin with an earlier version, and are upgraded one by one."""
-
-    has_years: bool = False
-    """Each kind of fault in YEARS strikes, beside those that the seed draws."""
-
-    is_keeping: bool = False
-    """An owner sets policies and deletes, on small disks and with clocks that are ahead (keeping/world.py)."""
-
-    is_changing: bool = False
-    """True forces membership changes. If False, the seed decides."""
+    is_brief: bool = False
+    """Whether the faults end after `fault_ns`, however little work the seed has done."""
 
 
 @dataclass(slots=True)
@@ -177,7 +184,7 @@ class World:
             self.network.lane_bytes_max = PEER_IN_FLIGHT_BYTES_MAX
         self.phone = Phone(self.schedule, self._rng("phone"))
         # Each rebuild of a card takes one of the simulator's few machines.
-        weights = (1, 2, 6, 2, 0) if plan.has_years else (2, 1, 6, 4, 1)
+        weights = (1, 2, 6, 2, 0) if Mode.YEARS in plan.mode else (2, 1, 6, 4, 1)
         size = plan.size or rng.choices((1, 2, 3, 5, 7), weights)[0]
         is_tiny = rng.random() < 0.8 if plan.is_tiny is None else plan.is_tiny
         cluster = _cluster(rng, size, is_tiny=is_tiny and not self.has_real_limits)
@@ -205,7 +212,9 @@ class World:
         self.alarms: AlarmChecker | None = None
         self.history = History(self.reference)
         self.counts: Counter[str] = Counter()
-        self.members = MemberFaults(self, self._rng("members"), self.counts, is_certain=plan.is_changing)
+        self.members = MemberFaults(
+            self, self._rng("members"), self.counts, is_certain=Mode.CHANGING in plan.mode
+        )
         self.boards = BoardFaults(self, self._rng("boards"), self.counts)
         self.addresses = AddressFaults(
             self.machines,
@@ -219,10 +228,10 @@ class World:
         self.members.drawn += self.addresses.drawn
         self.members.kinds.update(self.boards.kinds)
         years = YEARS if size > 1 else YEARS_ALONE
-        if plan.has_years and size == 1:
+        if Mode.YEARS in plan.mode and size == 1:
             self.members.kinds[MOVE_ONLY_CARD] = (6 * SECOND_NS, self.boards.move_only_card)
             self.members.drawn = [MOVE_ONLY_CARD]
-        elif plan.has_years or (plan == Plan(plan.seed) and plan.seed % BOARDS_EVERY in BOARDS_AT):
+        elif Mode.YEARS in plan.mode or (plan == Plan(plan.seed) and plan.seed % BOARDS_EVERY in BOARDS_AT):
             self.members.drawn = [
                 *(one for one in self.members.drawn if one in COMPATIBLE),
                 *self.boards.kinds,
@@ -235,7 +244,7 @@ class World:
             self.restart,
             self.copy,
             members=self.members,
-            certain=years if plan.has_years else (),
+            certain=years if Mode.YEARS in plan.mode else (),
             only=plan.kinds,
         )
         self.upgrades = Upgrades(
@@ -245,7 +254,7 @@ class World:
             self.restart,
             self.counts,
             seed=plan.seed,
-            has_alarms=plan.has_alarms,
+            has_alarms=Mode.ALARMS in plan.mode,
         )
         client_count = rng.randint(3, 9)
         burst_max = rng.choice((2, 4, 8, 16))
@@ -262,11 +271,11 @@ class World:
             )
             for number in range(1, client_count + 1)
         ]
-        if plan.has_alarms:
+        if Mode.ALARMS in plan.mode:
             self._add_household()
         self.home: Home | None = None
         self.broker = BrokerChecker()
-        if plan.has_broker:
+        if Mode.BROKER in plan.mode:
             self.home = Home(self.machines, self.broker, self.schedule, self._rng("home"))
             self.checkers = (*self.checkers, self.broker, self.home)
         self.on_job: Callable[[Process, str, str], None] = lambda *_: None
@@ -288,7 +297,8 @@ class World:
             self.start()
             self.faults.start()
             self.run_for(self.plan.fault_ns)
-            while self.plan.kinds is None and self.shortfall() and self.schedule.now_ns < FAULT_NS_MAX:
+            may_go_on = self.plan.kinds is None and not self.plan.is_brief
+            while may_go_on and self.shortfall() and self.schedule.now_ns < FAULT_NS_MAX:
                 self.faults.ease()
                 self.run_for(SECOND_NS)
             self.heal()
@@ -301,18 +311,18 @@ class World:
         sizes = seams.draw_sizes(self._rng("sizes")) if is_drawn else seams.TINIEST
         if self.has_real_limits:
             sizes = ()
-        if self.plan.has_alarms:
+        if Mode.ALARMS in self.plan.mode:
             sizes = (*sizes, *seams.ALARM_TIMES)
-        if self.plan.has_broker:
+        if Mode.BROKER in self.plan.mode:
             sizes = (*sizes, *seams.SPOOL_TIMES)
-        if self.plan.is_keeping:
+        if Mode.KEEPING in self.plan.mode:
             sizes = (*sizes, *seams.KEEPING_SIZES)
-        if self.plan.is_upgrading:
+        if Mode.UPGRADING in self.plan.mode:
             sizes = (*sizes, (node_core, "StateMachine", EitherStateMachine))
         return seams.applied(active.seconds, self._rng("pysyncobj"), sizes, self.counts)
 
     def start(self) -> None:
-        if self.plan.is_upgrading:
+        if Mode.UPGRADING in self.plan.mode:
             self.upgrades.begin()
         for machine in self.machines:
             self.restart(machine)
@@ -332,14 +342,16 @@ class World:
         is_reached: Callable[[], bool],
         check: str = "liveness",
         *,
-        bound_ns: int = HEAL_NS_MAX,
-        step_ns: int = SECOND_NS // 10,
-    ) -> None:
-        """Run until the condition holds. If it does not in time, this check fails."""
-        deadline_ns = self.schedule.now_ns + bound_ns
+        bound_ns: int = 10 * SECOND_NS,
+        step_ns: int = 5 * MILLISECOND_NS,
+    ) -> int:
+        """Run until the condition holds, and return how many nanoseconds it took. If it is too late, `check` fails."""
+        begun_ns = self.schedule.now_ns
         while not is_reached():
-            require(self.schedule.now_ns < deadline_ns, check, self.describe())
+            if self.schedule.now_ns - begun_ns >= bound_ns:
+                raise CheckFailed(check, f"not within {bound_ns:,} ns: {self.describe()}")
             self.run_for(step_ns)
+        return self.schedule.now_ns - begun_ns
 
     def heal(self) -> None:
         """Repair all faults, let the clients finish, and wait until all nodes are at the same index."""
@@ -446,7 +458,7 @@ class World:
                 self._count_process(machine.process, counts)
         simulated_s = self.schedule.now_ns / SECOND_NS
         digest = self._digest.hexdigest()
-        shortfall = self.shortfall()
+        shortfall = "" if self.plan.is_brief else self.shortfall()
         return Report(self.plan.seed, len(self.machines), simulated_s, counts, digest, shortfall=shortfall)
 
     def shortfall(self) -> str:
@@ -595,8 +607,7 @@ class World:
         self.restart(machine)
 
     def leader(self) -> Machine | None:
-        leaders = [m for m in self.machines if m.process is not None and m.process.core.engine.is_leader]
-        return max(leaders, key=lambda m: m.process.core.engine.term if m.process else 0, default=None)
+        return leader_among(self.machines)
 
     def _checkers_of(self, process: Process) -> Sequence[Checker]:
         return self.checkers if process.machine.cluster.cluster_id == self.cluster_id else ()

@@ -17,7 +17,7 @@ from appliance.storage.store import StoreBatch
 from raftberry.internal.v1 import backup_pb2
 from tests.node.recovery.test_force_new_cluster import LAST, make_founder, open_directory
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, run_until
+from tests.simulation.script import calm_world
 
 
 def backup_of(disk: MemoryDisk) -> BackupReader:
@@ -32,7 +32,7 @@ def test_a_backup_holds_the_log_beyond_checkpoint_and_commit_index(is_tiny: bool
     with calm_world(size=1, is_tiny=is_tiny) as world:
         world.run_for(SECOND_NS)
         disk = world.machines[0].disk
-        run_until(world, lambda: disk.journal_state().last.index > disk.image.position.index + 1)
+        world.run_until(lambda: disk.journal_state().last.index > disk.image.position.index + 1)
         disk = disk.copy()
     before = (disk.image, disk.state)
     backup = backup_of(disk)

@@ -6,6 +6,8 @@ expectation of its own.
 
 from __future__ import annotations
 
+from statistics import median
+
 from appliance.model import Role
 from appliance.state.membership import AddLearner
 from tests.simulation.failure import require
@@ -16,7 +18,6 @@ from tests.simulation.script import (
     isolate,
     leader_of,
     process_of,
-    run_until,
     stage,
 )
 
@@ -74,23 +75,21 @@ def a_lone_voter_loses_its_term() -> None:
         added = AddLearner(learner.member_id, learner.name, learner.address, promote=False)
         deadline_ns = lone.clock.monotonic_ns() + SECOND_NS
         process_of(lone).call(lambda: core.change_members(added, deadline_ns, heard.append))
-        run_until(world, lambda: bool(heard))
+        world.run_until(lambda: bool(heard))
         world.connect_machine(learner, core.log.configuration)
-        run_until(
-            world, lambda: process_of(learner).core.engine.applied_index >= core.log.configuration.index
-        )
+        world.run_until(lambda: process_of(learner).core.engine.applied_index >= core.log.configuration.index)
         lone.crash()
         world.restart(lone)
         election = process_of(lone).core.engine._election
-        run_until(world, lambda: election.deadline_ns - lone.clock.monotonic_ns() < 10 * MILLISECOND_NS)
+        world.run_until(lambda: election.deadline_ns - lone.clock.monotonic_ns() < 10 * MILLISECOND_NS)
         lone.speed.stalled_until_ns = world.schedule.now_ns + 60 * SECOND_NS
-        run_until(world, lambda: process_of(lone).core.engine.is_leader)
+        world.run_until(lambda: process_of(lone).core.engine.is_leader)
         world.run_for(300 * MILLISECOND_NS)
         lone.crash()
         lone.speed.stalled_until_ns = 0
         isolate(world, learner)
         world.restart(lone)
-        run_until(world, lambda: process_of(lone).core.engine.has_committed_in_term)
+        world.run_until(lambda: process_of(lone).core.engine.has_committed_in_term)
         world.run_for(300 * MILLISECOND_NS)
         finish(world)
 
@@ -115,12 +114,16 @@ def a_follower_returns_from_a_partition() -> None:
 
 
 def the_leader_is_killed() -> None:
-    """Kill the leader. Its broken streams start an election before any timeout. This seed has no split vote."""
-    with calm_world(seed=2) as world:
-        old = leader_of(world)
-        old.crash()
-        taken_ns = run_until(world, lambda: world.leader() is not None)
-        require(taken_ns < 500 * MILLISECOND_NS, "prompt_succession", f"took {taken_ns} ns")
+    """Kill five leaders. Their broken streams start an election before any timeout, but votes may split."""
+    with calm_world(operations_per_second=5) as world:
+        taken_ns = []
+        for _ in range(5):
+            old = leader_of(world)
+            old.crash()
+            taken_ns.append(world.run_until(lambda: world.leader() is not None))
+            world.restart(old)
+            world.run_for(SECOND_NS // 2)
+        require(median(taken_ns) < 350 * MILLISECOND_NS, "prompt_succession", f"took {taken_ns} ns")
         finish(world)
 
 

@@ -19,6 +19,24 @@ from tests.simulation.script import (
 )
 
 
+def a_lone_voter_writes() -> None:
+    with stage(1) as s:
+        s.elect(s.nodes[0])
+        s.put(s.nodes[0])
+        s.finish()
+
+
+def a_leader_has_the_slowest_disk() -> None:
+    """Let both followers acknowledge an entry that the leader's own disk does not have yet."""
+    with stage() as s:
+        leader = s.nodes[0]
+        s.elect(leader)
+        s.stall(leader, 200)
+        s.put(leader)
+        s.wait(300)
+        s.finish()
+
+
 def entries_come_twice() -> None:
     """Deliver an old AppendEntries again: it says nothing of the entries that a follower acknowledged since."""
     with stage() as s:
@@ -66,7 +84,7 @@ def a_long_tail_conflicts() -> None:
     with stage() as s:
         old, new, _ = s.nodes
         s.elect(old)
-        s.replace(flow, "PEER_IN_FLIGHT_BYTES_MAX", 1 << 30)
+        s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 1 << 30)
         s.cut(old)
         s.propose(old, 300)
         s.elect(new)
@@ -161,7 +179,7 @@ def a_tail_is_left_unmatched() -> None:
         s.propose(b, 4)
         s.wait(50)
         s.cut(b, e)
-        s.replace(log, "LOG_SLICE_ENTRIES_MAX", 3)
+        s.patch.setattr(log, "LOG_SLICE_ENTRIES_MAX", 3)
         s.connect(b, e)
         s.wait(500)
         s.finish()

@@ -33,7 +33,7 @@ def fall_behind_the_log(s: Stage) -> tuple[Machine, Machine]:
     Frames between them are held in both directions.
     """
     leader, _, follower = s.nodes
-    s.replace(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 600)
+    s.patch.setattr(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 600)
     s.elect(leader)
     s.cut(follower)
     s.propose(leader, 80, size=60)
@@ -55,7 +55,7 @@ def a_second_transfer_follows_the_first() -> None:
     Here chunks end with records, so that only the order of chunks shows that they do not belong together.
     """
     with stage(node=SMALL) as s:
-        s.replace(sender, "encode_records", whole_records)
+        s.patch.setattr(sender, "encode_records", whole_records)
         leader, follower = fall_behind_the_log(s)
         s.links.deliver(leader.member_id, follower.member_id, 4, "bulk")
         for number in range(40):
@@ -111,8 +111,8 @@ def a_follower_takes_nothing() -> None:
     """Let a follower accept nothing: the bytes in flight to it stay below the bound plus one slice."""
     with stage() as s:
         leader, _, follower = s.nodes
-        s.replace(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
-        s.replace(log, "LOG_SLICE_BYTES_MAX", 1_200)
+        s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
+        s.patch.setattr(log, "LOG_SLICE_BYTES_MAX", 1_200)
         s.elect(leader)
         s.hold(leader, follower)
         for _ in range(40):
@@ -144,7 +144,7 @@ def the_log_begins_behind_a_follower() -> None:
                 raise CheckFailed("the_loop_ends", "one tick asked for a snapshot 100 times")
             needed(self, member)
 
-        s.replace(Guard, "on_snapshot_needed", count)
+        s.patch.setattr(Guard, "on_snapshot_needed", count)
         fall_behind_the_log(s)
         s.finish()
 

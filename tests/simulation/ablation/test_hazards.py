@@ -1,209 +1,194 @@
-"""Ablations: with one guard off the named checker fails, and with it on the same script or seed passes.
+"""Ablations: with one guard off the named checker fails, and with it on the same script passes.
 
-A script leads to each hazard. Where every seed reaches it, a few seeds do as well. Hazards of the plain library are
-in test_library.py.
+Hazards of the plain library are in test_library.py.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from tests.simulation.ablation import callers, guards, leaders, log, snapshots
+from tests.simulation.bugs import Bug, each_of
 
-import pytest
-
-from tests.simulation.ablation import callers as callers_scripts
-from tests.simulation.ablation import guards
-from tests.simulation.ablation import leaders as leaders_scripts
-from tests.simulation.ablation import log as log_scripts
-from tests.simulation.ablation import snapshots as snapshots_scripts
-from tests.simulation.failure import CheckFailed
-from tests.simulation.mutation import Patch
-from tests.simulation.swarm import run_seed
-from tests.simulation.world import Plan
-
-SECOND_NS = 1_000_000_000
-
-
-@dataclass(frozen=True, slots=True)
-class Case:
-    """A script, the guard that it needs, and the checks of which one must fail without the guard."""
-
-    hazard: str
-    ablate: Callable[[Patch], None]
-    script: Callable[[], None]
-    checks: set[str] = field(default_factory=set)
-
-    @property
-    def name(self) -> str:
-        return f"{self.hazard}_{self.ablate.__name__}"
-
-
-CASES = (
-    Case("h2", guards.truncate_always, log_scripts.entries_come_twice, {"index_order"}),
-    Case("h3", guards.move_next_index_back, log_scripts.acks_trail_the_entries, {"sent_once"}),
-    Case("h4", guards.step_back_by_one, log_scripts.a_long_tail_conflicts, {"converged"}),
-    Case("h4", guards.believe_every_rejection, log_scripts.a_rejection_points_beyond_the_log, {"converged"}),
-    Case(
-        "h5",
+ABLATIONS = (
+    Bug(
+        guards.promise_at_once, log.a_leader_has_the_slowest_disk, "promise_is_durable", "h1_promise_at_once"
+    ),
+    Bug(
+        guards.commit_alone_before_durable,
+        log.a_lone_voter_writes,
+        "durable_on_majority|index_order",
+        "h1_commit_alone_before_durable",
+    ),
+    Bug(
+        guards.count_acks_beyond_own_disk,
+        log.a_leader_has_the_slowest_disk,
+        "durable_on_majority|index_order",
+        "h1_count_acks_beyond_own_disk",
+    ),
+    Bug(guards.truncate_always, log.entries_come_twice, "index_order", "h2_truncate_always"),
+    Bug(guards.move_next_index_back, log.acks_trail_the_entries, "sent_once", "h3_move_next_index_back"),
+    Bug(guards.step_back_by_one, log.a_long_tail_conflicts, "converged", "h4_step_back_by_one"),
+    Bug(
+        guards.believe_every_rejection,
+        log.a_rejection_points_beyond_the_log,
+        "converged",
+        "h4_believe_every_rejection",
+    ),
+    Bug(
         guards.count_acks_of_older_terms,
-        log_scripts.an_ack_arrives_two_terms_late,
-        {"durable_on_majority"},
+        log.an_ack_arrives_two_terms_late,
+        "durable_on_majority",
+        "h5_count_acks_of_older_terms",
     ),
-    Case("h5", guards.hear_strangers, log_scripts.a_stranger_answers, {"no_bug"}),
-    Case(
-        "h6",
+    Bug(guards.hear_strangers, log.a_stranger_answers, "no_bug", "h5_hear_strangers"),
+    Bug(
         guards.commit_what_was_not_matched,
-        log_scripts.a_tail_is_left_unmatched,
-        {"state_machine_safety"},
+        log.a_tail_is_left_unmatched,
+        "state_machine_safety",
+        "h6_commit_what_was_not_matched",
     ),
-    Case(
-        "h7",
+    Bug(
         guards.install_always,
-        snapshots_scripts.a_snapshot_comes_twice,
-        {"local_reads_monotonic", "index_order"},
+        snapshots.a_snapshot_comes_twice,
+        "local_reads_monotonic|index_order",
+        "h7_install_always",
     ),
-    Case(
-        "h8",
+    Bug(
         guards.splice_transfers,
-        snapshots_scripts.a_second_transfer_follows_the_first,
-        {"state_machine_safety", "state_hash", "content"},
+        snapshots.a_second_transfer_follows_the_first,
+        "state_machine_safety|state_hash|content",
+        "h8_splice_transfers",
     ),
-    Case("h8", guards.take_any_chunk, snapshots_scripts.a_bit_flips_in_a_chunk, {"state_hash", "content"}),
-    Case(
-        "h8",
+    Bug(guards.take_any_chunk, snapshots.a_bit_flips_in_a_chunk, "state_hash|content", "h8_take_any_chunk"),
+    Bug(
         guards.acknowledge_a_failed_install,
-        snapshots_scripts.a_bit_flips_in_a_chunk,
-        {"promise_is_durable"},
+        snapshots.a_bit_flips_in_a_chunk,
+        "promise_is_durable",
+        "h8_acknowledge_a_failed_install",
     ),
-    Case(
-        "h9",
+    Bug(
         guards.take_answers_to_a_former_life,
-        callers_scripts.an_operation_outlives_the_process_that_sent_it,
-        {"acknowledged_is_applied"},
+        callers.an_operation_outlives_the_process_that_sent_it,
+        "acknowledged_is_applied",
+        "h9_take_answers_to_a_former_life",
     ),
-    Case("h9", guards.believe_every_refusal, callers_scripts.a_forward_is_sent_twice, {"exactly_once"}),
-    Case(
-        "h10", guards.wait_for_ever, callers_scripts.the_leader_of_a_caller_is_cut_off, {"answered_in_time"}
+    Bug(
+        guards.believe_every_refusal,
+        callers.a_forward_is_sent_twice,
+        "exactly_once",
+        "h9_believe_every_refusal",
     ),
-    Case("h11", guards.raise_refusals, callers_scripts.a_condition_fails, {"no_bug"}),
-    Case("h12", guards.send_in_parts, callers_scripts.an_entry_is_large, {"no_bug"}),
-    Case(
-        "h13",
+    Bug(
+        guards.wait_for_ever,
+        callers.the_leader_of_a_caller_is_cut_off,
+        "answered_in_time",
+        "h10_wait_for_ever",
+    ),
+    Bug(guards.raise_refusals, callers.a_condition_fails, "no_bug", "h11_raise_refusals"),
+    Bug(guards.send_in_parts, callers.an_entry_is_large, "no_bug", "h12_send_in_parts"),
+    Bug(
         guards.change_while_another_change_waits,
-        callers_scripts.a_leader_of_the_few_removes_the_others,
-        {"leader_completeness"},
+        callers.a_leader_of_the_few_removes_the_others,
+        "leader_completeness",
+        "h13_change_while_another_change_waits",
     ),
-    Case(
-        "h13",
+    Bug(
         guards.start_with_the_checkpoints_members,
-        callers_scripts.a_change_is_not_committed_before_a_restart,
-        {"configuration_survives"},
+        callers.a_change_is_not_committed_before_a_restart,
+        "configuration_survives",
+        "h13_start_with_the_checkpoints_members",
     ),
-    Case(
-        "h15", guards.send_without_bound, snapshots_scripts.a_follower_takes_nothing, {"under_way_is_bounded"}
+    Bug(
+        guards.send_without_bound,
+        snapshots.a_follower_takes_nothing,
+        "under_way_is_bounded",
+        "h15_send_without_bound",
     ),
-    Case(
-        "h15",
+    Bug(
         guards.push_the_whole_snapshot,
-        snapshots_scripts.a_follower_takes_no_chunk,
-        {"under_way_is_bounded"},
+        snapshots.a_follower_takes_no_chunk,
+        "under_way_is_bounded",
+        "h15_push_the_whole_snapshot",
     ),
-    Case(
-        "h15",
+    Bug(
         guards.spin_for_a_snapshot,
-        snapshots_scripts.the_log_begins_behind_a_follower,
-        {"the_loop_ends"},
+        snapshots.the_log_begins_behind_a_follower,
+        "the_loop_ends",
+        "h15_spin_for_a_snapshot",
     ),
-    Case("h16", guards.count_repeated_votes, leaders_scripts.a_vote_comes_twice, {"election_safety"}),
-    Case("h16", guards.ignore_older_terms, leaders_scripts.a_candidate_is_left_behind, {"converged"}),
-    Case(
-        "h16",
+    Bug(
+        guards.count_repeated_votes, leaders.a_vote_comes_twice, "election_safety", "h16_count_repeated_votes"
+    ),
+    Bug(guards.ignore_older_terms, leaders.a_candidate_is_left_behind, "converged", "h16_ignore_older_terms"),
+    Bug(
         guards.stand_without_a_pre_vote,
-        leaders_scripts.a_follower_returns_from_a_partition,
-        {"stable_leader"},
+        leaders.a_follower_returns_from_a_partition,
+        "stable_leader",
+        "h16_stand_without_a_pre_vote",
     ),
-    Case(
-        "h16", guards.believe_in_a_broken_stream, leaders_scripts.the_leader_is_killed, {"prompt_succession"}
+    Bug(
+        guards.believe_in_a_broken_stream,
+        leaders.the_leader_is_killed,
+        "prompt_succession",
+        "h16_believe_in_a_broken_stream",
     ),
-    Case("h17", guards.lead_for_half_a_minute, leaders_scripts.the_leader_is_cut_off, {"no_lonely_leader"}),
-    Case(
-        "h17",
+    Bug(
+        guards.lead_for_half_a_minute,
+        leaders.the_leader_is_cut_off,
+        "no_lonely_leader",
+        "h17_lead_for_half_a_minute",
+    ),
+    Bug(
         guards.take_own_commits_for_signs_of_life,
-        leaders_scripts.the_leader_is_cut_off,
-        {"no_lonely_leader"},
+        leaders.the_leader_is_cut_off,
+        "no_lonely_leader",
+        "h17_take_own_commits_for_signs_of_life",
     ),
-    Case(
-        "h18",
+    Bug(
         guards.read_without_a_round,
-        leaders_scripts.the_leader_that_was_deposed_is_asked,
-        {"linearizable_reads"},
+        leaders.the_leader_that_was_deposed_is_asked,
+        "linearizable_reads",
+        "h18_read_without_a_round",
     ),
-    Case(
-        "h18",
+    Bug(
         guards.read_before_the_terms_first_commit,
-        leaders_scripts.a_new_leader_is_asked_at_once,
-        {"linearizable_reads"},
+        leaders.a_new_leader_is_asked_at_once,
+        "linearizable_reads",
+        "h18_read_before_the_terms_first_commit",
     ),
-    Case(
-        "h21",
+    Bug(
         guards.start_as_the_library_does,
-        snapshots_scripts.all_restart_behind_a_checkpoint,
-        {"index_order"},
+        snapshots.all_restart_behind_a_checkpoint,
+        "index_order",
+        "h21_start_as_the_library_does",
     ),
-    Case(
-        "h22", guards.transfer_without_a_pause, callers_scripts.leadership_moves_under_load, {"handed_over"}
+    Bug(
+        guards.transfer_without_a_pause,
+        callers.leadership_moves_under_load,
+        "handed_over",
+        "h22_transfer_without_a_pause",
     ),
-    Case("h22", guards.pause_without_end, callers_scripts.the_heir_is_gone, {"answered_in_time"}),
-    Case(
-        "h23", guards.let_the_library_truncate, log_scripts.a_tail_conflicts_that_is_not_in_memory, {"no_bug"}
+    Bug(guards.pause_without_end, callers.the_heir_is_gone, "answered_in_time", "h22_pause_without_end"),
+    Bug(
+        guards.let_the_library_truncate,
+        log.a_tail_conflicts_that_is_not_in_memory,
+        "no_bug",
+        "h23_let_the_library_truncate",
     ),
-    Case(
-        "h37",
+    Bug(
         guards.lead_before_the_term_is_durable,
-        leaders_scripts.a_lone_voter_loses_its_term,
-        {"promise_is_durable"},
+        leaders.a_lone_voter_loses_its_term,
+        "promise_is_durable",
+        "h37_lead_before_the_term_is_durable",
     ),
-    Case(
-        "amnesia",
+    Bug(
         guards.believe_every_disk,
-        callers_scripts.an_old_card_is_put_back,
-        {"convergence", "amnesia"},
+        callers.an_old_card_is_put_back,
+        "convergence|amnesia",
+        "amnesia_believe_every_disk",
     ),
 )
 
 
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-def test_a_script_fails_when_its_guard_is_off(monkeypatch: pytest.MonkeyPatch, case: Case) -> None:
-    case.script()
-    with monkeypatch.context() as patch:
-        case.ablate(patch)
-        with pytest.raises(CheckFailed) as failed:
-            case.script()
-    assert failed.value.check in case.checks, failed.value
-
-
-@pytest.mark.parametrize(
-    ("ablate", "checks", "size"),
-    [
-        (guards.promise_at_once, {"promise_is_durable"}, 3),
-        (guards.commit_alone_before_durable, {"durable_on_majority", "index_order"}, 1),
-        (guards.count_acks_beyond_own_disk, {"durable_on_majority", "index_order"}, 3),
-    ],
-    ids=lambda value: value.__name__ if callable(value) else "",
-)
-def test_each_of_a_few_seeds_fails_if_promises_do_not_wait_for_the_disk(
-    monkeypatch: pytest.MonkeyPatch, ablate: Callable[[Patch], None], checks: set[str], size: int
-) -> None:
-    """The rule H1: promises wait for the disk."""
-    with monkeypatch.context() as patch:
-        ablate(patch)
-        reports = (run_seed(_short(seed, size)) for seed in range(5))
-        failed = next((report for report in reports if report.failure), None)
-    assert failed is not None, "no seed missed the guard"
-    assert failed.failure is not None
-    assert failed.failure.partition(":")[0] in checks, failed.failure
-    assert run_seed(_short(failed.seed, size)).failure is None
-
-
-def _short(seed: int, size: int) -> Plan:
-    return Plan(seed, size, fault_ns=5 * SECOND_NS)
+@each_of(ABLATIONS)
+def test_a_script_fails_when_its_guard_is_off(bug: Bug) -> None:
+    bug.require_found()

@@ -171,4 +171,4 @@ class Disks:
 def _used_bytes(machine: Machine) -> int:
     """Return the size of the records of store and journal."""
     disk = machine.disk
-    return sum(map(len, (*disk.image.records, *disk.image.records.values(), *disk.entries.values())))
+    return disk.image.size_bytes + sum(map(len, disk.entries.values()))

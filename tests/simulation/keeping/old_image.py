@@ -16,6 +16,7 @@ from tests.simulation.keeping.ledger import Content, Ledger, Reason, content_of
 from tests.simulation.keeping.requests import Store
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
+from tests.simulation.world import HEAL_NS_MAX
 
 if TYPE_CHECKING:
     from tests.simulation.keeping.world import KeepingWorld
@@ -46,7 +47,7 @@ class OldImage:
         image, image_ledger = voter.disk.copy(), world.ledger.fork()
         for number in range(ENTRIES_SINCE_IMAGE_MIN):
             self._work(0 if number else starts_before, count=self._rng.randint(1, 2))
-            world.run_until(lambda: _applied_index(replica) == world.ledger.index)
+            world.run_until(lambda: _applied_index(replica) == world.ledger.index, bound_ns=HEAL_NS_MAX)
         replica.crash()
         replica_ledger = world.ledger.fork()
         held = _content_on_disk(replica)
@@ -76,7 +77,7 @@ class OldImage:
             series = f"room{self._owner_count}", "temperature", float
             owner.ask(Store([owner.reading(series, self._world.schedule.true_ns())]))
             self._world.run_for(50 * MILLISECOND_NS)
-        self._world.run_until(lambda: not owner.is_busy)
+        self._world.run_until(lambda: not owner.is_busy, bound_ns=HEAL_NS_MAX)
         owner.is_stopped = True
 
     def _check(self, held: Content) -> None:

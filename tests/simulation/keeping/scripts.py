@@ -1,4 +1,4 @@
-"""Scripts in which a cluster is tempted to lose or re-time readings. Each leads there with any seed."""
+"""Scripts in which a cluster is tempted to lose or re-time readings."""
 
 from __future__ import annotations
 
@@ -13,32 +13,26 @@ from tests.simulation.keeping.old_image import OldImage
 from tests.simulation.keeping.owner import DIARY
 from tests.simulation.keeping.requests import SetPolicy, Store
 from tests.simulation.keeping.world import KeepingWorld
-from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
-from tests.simulation.script import NO_KINDS, finish, follower_of
-from tests.simulation.world import Plan
+from tests.simulation.schedule import SECOND_NS
+from tests.simulation.script import NO_KINDS, calm, finish, follower_of
+from tests.simulation.world import Mode, Plan
 from tests.simulation.wrong_clocks import DAY_NS
 
 
 @contextmanager
-def house(
-    seed: int, size: int, *, when_full: str = REFUSE, has_meters: bool = False
-) -> Iterator[KeepingWorld]:
+def house(size: int, *, when_full: str = REFUSE, has_meters: bool = False) -> Iterator[KeepingWorld]:
     """Yield a cluster at rest that has a history. Only the script acts in it, and the meters."""
-    world = KeepingWorld(Plan(seed, size=size, kinds=NO_KINDS, is_keeping=True), has_meters=has_meters)
+    world = KeepingWorld(Plan(1, Mode.KEEPING, size, kinds=NO_KINDS), has_meters=has_meters)
     world.set_options(when_full=when_full)
-    world.network.spike_rate = 0.0
-    world.network.delay_ns_max = 2 * MILLISECOND_NS
-    for machine in world.machines:
-        machine.speed.commit_ns_median = MILLISECOND_NS
     if world.home is not None:
         world.home.acknowledges_alone = True
-    with world.opened():
+    with calm(world):
         world.settle_in()
         yield world
 
 
-def a_single_node_starts_years_ahead(seed: int) -> None:
-    with house(seed, 1) as world:
+def a_single_node_starts_years_ahead() -> None:
+    with house(1) as world:
         (machine,) = world.machines
         world.ask(SetPolicy(Policy("*", "*", 365 * DAY_NS)))
         world.run_until(lambda: world.counts["absent_by_policy"] > 0)
@@ -50,8 +44,8 @@ def a_single_node_starts_years_ahead(seed: int) -> None:
         finish(world)
 
 
-def a_foreign_file_fills_a_follower(seed: int) -> None:
-    with house(seed, 3, when_full=DROP_OLDEST) as world:
+def a_foreign_file_fills_a_follower() -> None:
+    with house(3, when_full=DROP_OLDEST) as world:
         world.disks.put_foreign_file(follower_of(world), FREE_BYTES_MIN * 4 // 5)
         world.run_for(2 * SECOND_NS)
         for _ in range(100):
@@ -62,8 +56,8 @@ def a_foreign_file_fills_a_follower(seed: int) -> None:
         finish(world)
 
 
-def a_node_that_missed_readings_is_first_up(seed: int) -> None:
-    with house(seed, 3, has_meters=True) as world:
+def a_node_that_missed_readings_is_first_up() -> None:
+    with house(3, has_meters=True) as world:
         world.run_for(5 * SECOND_NS)
         first = follower_of(world)
         first.crash()
@@ -76,6 +70,6 @@ def a_node_that_missed_readings_is_first_up(seed: int) -> None:
         assert world.broker.counts["own_times_merged"], "no reading with its own time was spooled"
 
 
-def the_only_voter_starts_from_an_old_image(seed: int) -> None:
-    with house(seed, 2) as world:
-        OldImage(world, random.Random(seed)).play(starts_before=1, starts_after=1, writes_after=20)
+def the_only_voter_starts_from_an_old_image() -> None:
+    with house(2) as world:
+        OldImage(world, random.Random(1)).play(starts_before=1, starts_after=1, writes_after=20)

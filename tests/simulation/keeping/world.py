@@ -34,7 +34,7 @@ from tests.simulation.keeping.owner import DIARY, SERIES, WEIGHTS, Owner
 from tests.simulation.keeping.requests import Request
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
-from tests.simulation.world import HEAL_NS_MAX, Plan, World
+from tests.simulation.world import HEAL_NS_MAX, Mode, Plan, World
 
 OTHER_KINDS: Final = frozenset(
     {"crash_one", "crash_leader", "crash_all", "restart_storm", "fail_commit", "absence", "full_disk"}
@@ -77,10 +77,9 @@ class KeepingWorld(World):
         rng = self._keeping_rng = random.Random(f"{plan.seed}/keeping")
         size = plan.size or rng.choices((1, 2, 3, 5), (3, 3, 5, 0.5))[0]
         is_drawn = rng.random() < (0.6 if size > 2 else 0.15)
-        has_broker = (plan.has_broker or is_drawn) if has_meters is None else has_meters
-        fixed = dataclasses.replace(
-            plan, size=size, has_broker=has_broker, has_real_limits=False, is_tiny=False
-        )
+        has_broker = (Mode.BROKER in plan.mode or is_drawn) if has_meters is None else has_meters
+        mode = plan.mode | Mode.BROKER if has_broker else plan.mode
+        fixed = dataclasses.replace(plan, size=size, mode=mode, has_real_limits=False, is_tiny=False)
         super().__init__(fixed, trace, reference=Order())
         self.set_options(when_full=rng.choice((DROP_OLDEST, DROP_OLDEST, REFUSE)))
         self.replica = self.machines[1] if size == 2 else None
@@ -178,10 +177,15 @@ class KeepingWorld(World):
         for machine in self.machines:
             self.restart(machine)
         self.disks.start()
-        self.run_until(lambda: self._is_at_rest() and min(map(_level_of, self.machines)) == features.LEVEL)
+        self.run_until(
+            lambda: self._is_at_rest() and min(map(_level_of, self.machines)) == features.LEVEL,
+            bound_ns=HEAL_NS_MAX,
+        )
         if self.replica is not None:
             self.members._pursue(DemoteMember(self.replica.member_id), lambda _: None)
-            self.run_until(lambda: self._is_at_rest() and bool(self._membership().copies))
+            self.run_until(
+                lambda: self._is_at_rest() and bool(self._membership().copies), bound_ns=HEAL_NS_MAX
+            )
         for series in SERIES:
             self.owner.import_history(series, per_day=4 if series is DIARY else 1)
         self._rest(HEAL_NS_MAX)
@@ -238,4 +242,4 @@ def _level_of(machine: Machine) -> int:
 
 
 def world_of(plan: Plan, trace: Callable[[str], None] | None = None) -> World:
-    return (KeepingWorld if plan.is_keeping else World)(plan, trace)
+    return (KeepingWorld if Mode.KEEPING in plan.mode else World)(plan, trace)
