@@ -43,8 +43,8 @@ class Search:
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """`checks` names those that may notice the bug, with | between them. 
-    
+    """`checks` names those that may notice the bug, with | between them.
+
     `name` is for a plant that has none, and `is_long` for a script that takes seconds.
     """
 

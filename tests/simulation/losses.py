@@ -3,8 +3,9 @@
 Invariant: never more nodes are lost than a majority can spare. Then all acknowledged writes stay, no answer is wrong,
 and a node that lost data is excluded as soon as a peer that knows better has met it. Peers recognise lost data by
 what they have seen of a node. So such a card returns only while every sound peer is up, reachable and has seen more
-than the card holds, and no node crashes until it is excluded. Two of three voters that have lost data are beyond
-help. keeping/forgetful_majority.py has the card that no peer can exclude in time.
+than the card holds, and no node crashes until it is excluded (Reason.FALSE_FLUSH). Two of three voters that have lost
+data are beyond help (Reason.MAJORITY_LOST). keeping/forgetful_majority.py has the card that no peer can exclude in
+time.
 """
 
 from __future__ import annotations

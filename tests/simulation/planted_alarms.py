@@ -157,7 +157,9 @@ _SEEDS: Final = Search(partial(Plan, mode=Mode.ALARMS))
 
 BUGS: Final = (
     Bug(no_wait_for_reports, a_leader_that_hands_over_before_it_is_answered, "message_once"),
-    Bug(outage_taken_for_silence, an_outage_and_a_sensor_that_needs_time, "outage_is_no_silence", is_long=True),
+    Bug(
+        outage_taken_for_silence, an_outage_and_a_sensor_that_needs_time, "outage_is_no_silence", is_long=True
+    ),
     Bug(everybody_sends, _SEEDS, "message_once"),
     Bug(sent_before_the_commit, _SEEDS, "message_is_committed|message_once"),
     Bug(time_lost_at_a_restart, _SEEDS, "alarm|alarm_in_time|state_hash"),

@@ -13,6 +13,7 @@ from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.mqtt.broker.sessions import receiver
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.router import Router
+from appliance.mqtt.broker.sessions.sender import PublishSender
 from appliance.state.broker.sessions import SessionTable
 from appliance.state.broker.stamps import RetainedStamps, Stamp
 from appliance.state.broker.table import BrokerTable
@@ -113,6 +114,17 @@ def spool_lost_at_a_stop(patch: Patch) -> None:
 
 def acknowledged_before_the_spool_is_written(patch: Patch) -> None:
     patch.setattr(Spool, "durable_number", property(lambda spool: spool.last_number))
+
+
+def qos_2_repeated_without_a_commit(patch: Patch) -> None:
+    """Send a message that is in flight again at once, although the state may be outdated."""
+    mutate(
+        patch,
+        PublishSender,
+        "_enter_window",
+        "self._store_phase(place, DeliveryPhase.STORING_ID, place.phase)",
+        "pass",
+    )
 
 
 def never_alone(patch: Patch) -> None:

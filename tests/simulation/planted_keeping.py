@@ -1,16 +1,19 @@
-"""Planted bugs that lose or re-time acknowledged readings, each with its script and its check. See bugs.py."""
+"""Planted bugs that lose, re-time or falsify acknowledged readings, each with its script and its check. See bugs.py."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from appliance.ingest.spool.placement import LateReadings
 from appliance.node.membership import divergence
 from appliance.node.retention.eviction import Eviction
 from appliance.node.retention.keeper import RetentionKeeper
-from tests.simulation.bugs import Bug
+from appliance.state.corrections import CorrectionTable
+from tests.simulation.bugs import Bug, Search
 from tests.simulation.keeping import scripts
 from tests.simulation.mutation import Patch, mutate
+from tests.simulation.world import Mode, Plan
 
 
 def age_by_any_clock(patch: Patch) -> None:
@@ -46,7 +49,26 @@ def old_image_is_trusted(patch: Patch) -> None:
     patch.setattr(divergence, "has_forgotten", lambda *_: False)
 
 
+def deleted_correction_returns(patch: Patch) -> None:
+    """Leave a deleted correction in the checkpoint."""
+    mutate(patch, CorrectionTable, "_delete", "self.records.delete(encode_id(correction.id))", "pass")
+
+
+def corrections_rest_after_a_restart(patch: Patch) -> None:
+    """List the stored corrections after a restart, but apply none."""
+    mutate(patch, CorrectionTable, "load", "Corrections.of(self.by_id.values())", "Corrections.of(())")
+
+
 BUGS: Final = (
+    Bug(
+        deleted_correction_returns, scripts.a_single_node_restarts_after_corrections_and_deletes, "correction"
+    ),
+    Bug(
+        corrections_rest_after_a_restart,
+        scripts.a_single_node_restarts_after_corrections_and_deletes,
+        "correction",
+    ),
+    Bug(corrections_rest_after_a_restart, Search(partial(Plan, mode=Mode.KEEPING, size=1)), "correction"),
     Bug(age_by_any_clock, scripts.a_single_node_starts_years_ahead, "reading_lost"),
     Bug(drop_in_large_steps, scripts.a_foreign_file_fills_a_follower, "dropped_too_much"),
     Bug(merge_moves_own_times, scripts.a_node_that_missed_readings_is_first_up, "time_changed", is_long=True),

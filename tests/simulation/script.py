@@ -24,7 +24,7 @@ from tests.simulation.failure import require
 from tests.simulation.hand_links import HandLinks
 from tests.simulation.history import Attempted
 from tests.simulation.network import Endpoint
-from tests.simulation.node import ClusterOptions, Machine, Process
+from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 from tests.simulation.world import Mode, Plan, World
 

@@ -6,23 +6,24 @@ import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 from unittest.mock import patch
 
 from appliance.model import Role
 from appliance.mqtt.broker.commits.spooling import Majority
 from appliance.mqtt.message import Publication
 from tests.simulation import planted_broker as planted
-from tests.simulation.bugs import Bug, each_of
-from tests.simulation.checkers.device_order import WRONG_CLOCK_LIMIT, Sent, latest_number, retained_number
+from tests.simulation.bugs import Bug, each_of, replacing
+from tests.simulation.checkers.broker import BrokerChecker
+from tests.simulation.checkers.device_order import Sent, latest_number, retained_number
 from tests.simulation.failure import require
-from tests.simulation.mqtt.clients import Device, Publisher, Surroundings
+from tests.simulation.mqtt.clients import Device, Publisher, Subscriber, Surroundings
 from tests.simulation.mqtt.home import Home
 from tests.simulation.mqtt.serving import Period
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 from tests.simulation.script import NO_KINDS, calm, isolate, process_of
 from tests.simulation.world import Mode, Plan, World
+from tests.simulation.wrong_clocks import DAY_NS
 
 TOPIC = "home/door"
 LAMP = "home/lamp"
@@ -30,6 +31,13 @@ LAMP = "home/lamp"
 
 class Meter(Publisher):
     """A persistent publisher with QoS 2 that does only what the script says."""
+
+    def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
+        pass
+
+
+class Hub(Subscriber):
+    """A persistent subscriber that does only what the script says."""
 
     def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
         pass
@@ -57,6 +65,7 @@ class House:
         around = Surroundings(world.schedule, world.broker, self.home.periods)
         self.door = Door("door", around, random.Random(1), qos=qos)
         self.meter = Meter("meter", around, random.Random(1), qos=2, is_retained=False)
+        self.hub = Hub("hub", around, random.Random(1), qos=2, is_clean=False)
         self.first = self.named().process.machine
         self.others = [machine for machine in world.machines if machine is not self.first]
         self.connect(self.named())
@@ -74,7 +83,9 @@ class House:
         self.world.run_until(lambda: any(map(is_wanted, self.home.periods())))
         return next(filter(is_wanted, self.home.periods()))
 
-    def connect(self, period: Period, client: Publisher | None = None, *, wait_ms: int = 50) -> None:
+    def connect(
+        self, period: Period, client: Publisher | Subscriber | None = None, *, wait_ms: int = 50
+    ) -> None:
         """Let a client leave its connection for a new one. The door then sends its state."""
         moving = client or self.door
         moving.closed()
@@ -101,6 +112,11 @@ class House:
         require(sent is not None, "broker_progress", "the door has too many unacknowledged messages")
         assert sent is not None
         return sent.number
+
+    def set_clocks(self, offset_ns: int) -> None:
+        for machine in self.world.machines:
+            machine.clock.wall_offset_ns = offset_ns
+        self.wait(1_500)
 
     def mend(self) -> None:
         self.world.network.unblock_all()
@@ -188,7 +204,7 @@ def clock_of_the_cut_off_node_is_ahead() -> None:
 
 
 def test_a_fast_clock_decides_before_the_last_moments_of_a_replaced_broker() -> None:
-    """The merge keeps such a time of arrival, so the checker must allow it, and Promises must say so."""
+    """The merge keeps such a time of arrival, so the checker must allow it."""
     with house() as it:
         isolate(it.world, it.first)
         lone, successor = it.named([it.first]), it.named(it.others)
@@ -202,7 +218,7 @@ def test_a_fast_clock_decides_before_the_last_moments_of_a_replaced_broker() -> 
         it.retain(lone, 0)
         it.mend()
         assert it.stored() == (older, last)
-    assert WRONG_CLOCK_LIMIT in (Path(__file__).parents[2] / "docs/promises.md").read_text()
+        assert it.world.broker.counts["excused_dated_ahead"]
 
 
 def message_arrives_when_the_cable_returns() -> None:
@@ -225,7 +241,13 @@ def message_arrives_when_the_cable_returns() -> None:
 
 
 def device_returns_to_the_cut_off_node() -> None:
+    """Earlier, the clocks were ahead for a moment. That excuses only what they have dated, which is the meter's."""
     with house() as it:
+        it.connect(it.named(), it.meter, wait_ms=600)
+        it.set_clocks(DAY_NS)
+        assert it.meter.publish()
+        it.wait(600)
+        it.set_clocks(0)
         isolate(it.world, it.first)
         lone = it.named([it.first])
         it.connect(it.named(it.others))
@@ -417,8 +439,58 @@ def qos_2_is_under_way_when_the_last_node_restarts() -> None:
         )
 
 
+def qos_2_is_completed_while_a_stand_in_has_it_in_flight() -> None:
+    """The stand-in's state is outdated. It must not send the message again when the subscriber comes to it."""
+    with house(has_address=True) as it:
+        it.connect(it.named(), it.hub, wait_ms=600)
+        it.connect(it.named(), it.meter, wait_ms=600)
+        with patch.object(it.hub, "_send"):
+            assert it.meter.publish()
+            it.wait(600)
+            # Only a later entry tells the follower's disk that the packet id is committed.
+            it.retain(it.named(), 0)
+        alone = it.stand_in()
+        it.connect(it.named(), it.hub, wait_ms=600)
+        assert not it.hub._held_ids
+        it.connect(alone, it.hub, wait_ms=1_500)
+
+
+def lone_node_confirms_a_repeat_and_is_lost() -> None:
+    """The named node took the message in between and crashed. It has acknowledged nothing, so it owes nothing."""
+    with house(acknowledges_alone=True, has_address=True) as it:
+        it.connect(it.named(), it.meter, wait_ms=600)
+        alone = it.stand_in()
+        it.connect(alone, it.meter)
+        send_unanswered(it)
+        isolate(it.world, it.first)
+        it.first.speed.stalled_until_ns = it.world.schedule.now_ns + SECOND_NS
+        it.connect(it.named(), it.meter)
+        it.first.crash()
+        it.connect(alone, it.meter, wait_ms=1_000)
+        assert not it.meter.is_busy
+        lost = alone.process.machine
+        lost.crash()
+        lost.is_gone = True
+        del it.home.files[lost]
+        it.door.closed()
+        it.mend()
+        it.stored()
+        assert it.world.broker.counts["excused_lone_disk_lost"]
+
+
 @each_of(
     [
+        Bug(
+            planted.qos_2_repeated_without_a_commit,
+            qos_2_is_completed_while_a_stand_in_has_it_in_flight,
+            "broker_once",
+        ),
+        Bug(
+            replacing(BrokerChecker, "acknowledged", "machine = process.machine", "pass"),
+            lone_node_confirms_a_repeat_and_is_lost,
+            "broker_stored",
+            "the checker blames the last taker",
+        ),
         Bug(planted.early_puback, message_waits_at_the_serving_node_for_its_majority, "broker_stored"),
         Bug(planted.wills_of_a_replaced_node, cable_is_pulled, "broker_will"),
         Bug(planted.spool_replaces_the_successors_retained, cable_is_pulled, "broker_retained"),

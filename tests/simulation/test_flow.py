@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-import pytest
-
 from appliance.consensus import flow, log
 from appliance.limits import ENTRY_BYTES_MAX
 from appliance.state.membership import RemoveMember

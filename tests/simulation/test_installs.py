@@ -19,7 +19,6 @@ from appliance.storage.memory import MemoryInstaller
 from appliance.storage.store import Record
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.ablation.snapshots import SMALL
-from tests.simulation.lmdb_disk import LmdbDisk
 from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS
 from tests.simulation.script import Call, Stage, process_of, stage
 

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from tests.simulation.bugs import Bug
-from tests.simulation.mutation import Patch
-from collections.abc import Callable
-
 import pytest
 
 from appliance.consensus import Engine
 from appliance.errors import NotApplied, OutcomeUnknown
 from appliance.model import Configuration, Role
 from appliance.state.membership import AddLearner, Change, PromoteMember, RemoveMember
-from tests.simulation.failure import CheckFailed
+from tests.simulation.bugs import Bug
+from tests.simulation.mutation import Patch
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 from tests.simulation.script import (

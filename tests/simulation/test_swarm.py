@@ -26,7 +26,7 @@ SIGNS = {
     Mode.PLAIN: ("event_checkpointed", "checked_register_reads", "watch_seen"),
     Mode.CHANGING: ("member_added",),
     Mode.YEARS: ("fault_power_cut", "fault_change_addresses"),
-    Mode.KEEPING: ("checked_ledger",),
+    Mode.KEEPING: ("checked_ledger", "checked_corrections"),
     Mode.ALARMS: ("alarm_hot_began", "alarm_messages"),
     Mode.BROKER: ("broker_acknowledged_qos_2", "broker_checked_deliveries", "broker_checked_order"),
     Mode.UPGRADING: ("upgrades",),
@@ -59,6 +59,8 @@ OFTEN = {
         "absent_by_same_time",
         "checked_roll_ups",
         "full_stores",
+        "client_DeleteCorrection",
+        "client_DeleteSpan",
         "old_images",
     ),
     Mode.ALARMS: (

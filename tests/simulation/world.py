@@ -55,6 +55,7 @@ from tests.simulation.moved_cards import CARD_KINDS, COMPATIBLE, MOVE_ONLY_CARD,
 from tests.simulation.mqtt.home import Home
 from tests.simulation.network import Network
 from tests.simulation.node import WAKE_US_MAX, ClusterOptions, Machine, Process, active
+from tests.simulation.reasons import Reason
 from tests.simulation.ring_disk import RingDisk
 from tests.simulation.scene import leader_among
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, MachineClock, Schedule
@@ -523,7 +524,12 @@ class World:
     def passing_job(self, process: Process, name: str, phase: str) -> None:
         self.counts[f"job_{name}_{phase}"] += 1
         if (name, phase) == ("store", "after"):
-            check_segments(process)
+            try:
+                check_segments(process)
+            except CorruptData as error:
+                # Damage that a fault has made is left for the node to find.
+                is_damaged = Reason.DAMAGED.excuses(self.faults.is_suspect(process.machine), self.counts)
+                require(is_damaged, "segments_are_whole", f"{process.machine.name}: {error}")
         self.on_job(process, name, phase)
 
     def crashing(self, process: Process, phase: str) -> None:

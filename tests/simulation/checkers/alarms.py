@@ -18,6 +18,7 @@ from tests.simulation.checkers.base import Checker
 from tests.simulation.failure import require
 from tests.simulation.household import FLICKER, HOT, NAG, QUIET, SIESTA, Phone
 from tests.simulation.node import Machine, Process
+from tests.simulation.reasons import Reason
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Schedule
 
 LOOK_EVERY_NS = 50 * MILLISECOND_NS
@@ -145,14 +146,18 @@ class AlarmChecker(Checker):
                 self.counts["messages_twice"] += 1
                 was_well = self._unwell_ns.get(earlier.process, 0) < earlier.time_ns - LOOK_EVERY_NS
                 is_odd = earlier.is_answered and was_well and earlier.process.is_alive
-                require(not is_odd, "message_once", f"{name} again")
+                require(
+                    Reason.NOTIFIED_TWICE.excuses(not is_odd, self.counts), "message_once", f"{name} again"
+                )
 
     def check_end(self) -> None:
         """Check at the end that every message has arrived and that no alarm is overdue."""
         missing = [
             event.id
             for event in self._events.values()
-            if event.notices and event.id not in self._phone.received and event.id not in self._replaced
+            if event.notices
+            and event.id not in self._phone.received
+            and not Reason.REMINDER_REPLACED.excuses(event.id in self._replaced, self.counts)
         ]
         require(not missing, "message_arrives", f"{len(missing)} never did, {missing[:5]} among them")
         siesta = self._reference.watched.get(SIESTA.name)

@@ -19,6 +19,7 @@ from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.device_order import DeviceOrder, Sent, retained_number
 from tests.simulation.failure import require
 from tests.simulation.node import Machine, Process
+from tests.simulation.reasons import Reason
 
 
 def takes_part(machine: Machine) -> bool:
@@ -104,10 +105,16 @@ class BrokerChecker(Checker):
         self.counts["merged_readings"] += is_merge
         self.counts["stored_twice"] += len(entries) > 1
         is_once = len(entries) == 1 and not (is_merge and sent.qos == 2)
-        is_repeatable = (
-            sent.qos and not sent.connection and (sent.qos == 1 or self._is_taken_alone(sent.number))
+        is_sent_again = not sent.connection
+        require(
+            is_once
+            or Reason.UNNUMBERED_RETRY.excuses(is_sent_again and sent.qos == 1, self.counts)
+            or Reason.REPEATED_ALONE.excuses(
+                is_sent_again and sent.qos == 2 and self._is_taken_alone(sent.number), self.counts
+            ),
+            "broker_once",
+            f"{sent} is at {entries}",
         )
-        require(is_once or bool(is_repeatable), "broker_once", f"{sent} is at {entries}")
         self.order.note_kept(sent, index, is_merge=is_merge)
 
     def taken(
@@ -174,7 +181,11 @@ class BrokerChecker(Checker):
         """Check the serving node when all is stored. connected: the topics of the devices that are connected."""
         for sent, machine in self._acknowledged_alone:
             is_stored = sent.number in self._stored_at or sent.number in self._merged_at
-            require(is_stored or not takes_part(machine), "broker_stored", f"{machine.name} has lost {sent}")
+            require(
+                is_stored or Reason.LONE_DISK_LOST.excuses(not takes_part(machine), self.counts),
+                "broker_stored",
+                f"{machine.name} has lost {sent}",
+            )
         for topic, number in served.items():
             stored = retained_number(process, topic)
             require(
@@ -197,7 +208,7 @@ class BrokerChecker(Checker):
         machine, has_waived = takers[-1]
         if is_alone and any(taker is process.machine for taker, _ in takers):
             machine = process.machine
-        if is_alone or has_waived():
+        if Reason.NOT_QUEUED_ALONE.excuses(is_alone or has_waived(), self.counts):
             self.counts["acknowledged_alone"] += sent.number not in self._stored_at
             self._acknowledged_alone.append((sent, machine))
             return
@@ -230,9 +241,10 @@ class BrokerChecker(Checker):
             return
         self.counts[f"received_qos_{qos}"] += 1
         self._received[subscriber, number] += qos == 2
-        is_once = self._received[subscriber, number] <= 1 or self._is_taken_alone(number)
-        is_repeatable = (subscriber, number) in self._released_alone
-        require(is_once or is_repeatable, "broker_once", f"{subscriber} got message {number} of QoS 2 twice")
+        if self._received[subscriber, number] > 1:
+            was_alone = self._is_taken_alone(number) or (subscriber, number) in self._released_alone
+            is_excused = Reason.REPEATED_ALONE.excuses(was_alone, self.counts)
+            require(is_excused, "broker_once", f"{subscriber} got message {number} of QoS 2 twice")
 
     def released_alone(self, subscriber: str, number: int) -> None:
         """Note a PUBREL of a node that acknowledges alone. The next node may send that message again."""

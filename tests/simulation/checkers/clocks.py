@@ -16,6 +16,7 @@ from raftberry.internal.v1 import peer_pb2
 from tests.simulation.checkers.base import Checker
 from tests.simulation.failure import require
 from tests.simulation.node import Machine, Process
+from tests.simulation.reasons import Reason
 from tests.simulation.schedule import SECOND_NS, Schedule
 
 
@@ -57,10 +58,11 @@ class ClockChecker(Checker):
         self.stepped(process)
         self._index = applied.index
         time_ns = applied.command.time_unix_nano
-        if applied.term not in self._excused and self._time_ns:
-            self.counts["checked_stamps"] += 1
-            behind_ns = self._time_ns - time_ns
-            require(behind_ns <= 0, "stamps_go_on", f"entry {applied.index} goes back by {behind_ns:,} ns")
+        may_go_back = applied.term in self._excused
+        self.counts["checked_stamps"] += not may_go_back and self._time_ns > 0
+        if (behind_ns := self._time_ns - time_ns) > 0:
+            is_excused = Reason.TIME_SERVER.excuses(may_go_back, self.counts)
+            require(is_excused, "stamps_go_on", f"entry {applied.index} goes back by {behind_ns:,} ns")
         if time_ns >= CLOCK_EARLIEST_UNIX_NANO:
             self._time_ns = time_ns
 

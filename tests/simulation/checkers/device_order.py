@@ -3,6 +3,7 @@
 This is checked after each entry, for devices that never send a message again. A will counts as the last message of its
 connection, and no spool may bring one. A message from a spool may only lose against an earlier one that its node did
 not know, because no node can tell which of the two came first. Its reading may only lose if it was dated earlier.
+A wrong clock excuses only a reading that it has dated.
 """
 
 from __future__ import annotations
@@ -12,15 +13,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from appliance import features
-from appliance.node.clocks.cluster_clock import TimeSource
 from appliance.state.broker import records
 from raftberry.internal.v1.broker_pb2 import MqttMessage
 from tests.simulation.failure import require
 from tests.simulation.node import Machine, Process
+from tests.simulation.reasons import Reason
 from tests.simulation.schedule import SECOND_NS
 
-WRONG_CLOCK_LIMIT: Final = "One that a clock dated ahead may be the latest until that time has passed"
-"""The sentence of docs/promises.md that lets an older reading be the latest without an unknown order."""
+RIGHT_WITHIN_NS: Final = SECOND_NS // 2
+"""The error of a right clock. The product keeps the order in spite of it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +50,11 @@ class _Fate:
     time_ns: int
     """The node that took the message, the entry that it had applied then, and the time that it gave the reading."""
 
+    true_ns: int
+    error_ns: int
+    """The true time at that moment, and by how much that node's time was ahead of it."""
+
+    has_spools: bool
     index: int = 0
     """The first entry that has its reading."""
 
@@ -81,17 +87,18 @@ class DeviceOrder:
         self._last_kept: dict[str, Sent] = {}
         self._last_taken: dict[tuple[str, Machine], Sent] = {}
         self._changed: set[str] = set()
-        self._is_time_true = True
-        """Whether no clock has jumped. After a jump, the times of the serving node's own readings are in disorder."""
-
-        self._has_spools = True
 
     def note_taken(self, sent: Sent, process: Process, time_ns: int) -> None:
-        self._is_time_true &= abs(process.machine.clock.wall_offset_ns) <= SECOND_NS // 2
-        self._is_time_true &= process.core.cluster_clock.source is TimeSource.OWN_CLOCK
-        self._has_spools &= process.core.state.feature_level >= features.SPOOL
+        core, true_ns = process.core, process.machine.schedule.true_ns()
         self._last_taken[sent.topic, process.machine] = sent
-        self._fates[sent.number] = _Fate(process.machine, process.core.state.position.index, time_ns)
+        self._fates[sent.number] = _Fate(
+            process.machine,
+            core.state.position.index,
+            time_ns,
+            true_ns,
+            error_ns=core.cluster_clock.wall_ns() - true_ns,
+            has_spools=core.state.feature_level >= features.SPOOL,
+        )
 
     def note_retained(self, sent: Sent, machine: Machine) -> None:
         """Note that a broker has passed a retained value on. A full broker makes no reading of it."""
@@ -113,56 +120,66 @@ class DeviceOrder:
 
     def check(self, process: Process) -> None:
         """Check the topics that an entry has changed."""
-        for topic in sorted(self._changed) if self._has_spools else ():
+        for topic in sorted(self._changed):
             last = self._last_kept[topic]
             self._counts["checked_order"] += 1
             latest, retained = latest_number(process, topic), retained_number(process, topic)
-            if (
-                latest is not None
-                and self._is_time_true
-                and not self._was_overtaken(last, self._sent[latest])
-            ):
-                self._require_last(last, self._sent[latest], "broker_latest")
-                self._require_unmoved(last, self._sent[latest])
-            # A later value that is on its way may have taken the place of this one.
-            taken = self._last_taken[topic, self._fates[last.number].machine]
-            if retained is not None and taken.rank <= last.rank:
-                self._require_last(last, self._sent[retained], "broker_retained")
+            if latest is not None and self._sent[latest].rank < last.rank:
+                self._check_older_reading(last, self._sent[latest])
+            if retained is not None and self._sent[retained].rank < last.rank:
+                self._check_older_retained(last, self._sent[retained])
         self._changed.clear()
 
     def check_online(self, process: Process, connected: list[str]) -> None:
         """Check that the devices of these topics, which are connected, are not offline."""
         for topic in connected:
-            numbers = [retained_number(process, topic), *[latest_number(process, topic)] * self._is_time_true]
+            numbers = [retained_number(process, topic), latest_number(process, topic)]
+            if numbers[1] is not None and self._is_dated_ahead(
+                self._sent[numbers[1]], self._last_kept[topic]
+            ):
+                numbers.pop()
             is_online = all(number is not None and not self._sent[number].is_will for number in numbers)
             require(is_online, "broker_will", f"the device of {topic} is connected, but stored as {numbers}")
             self._counts["checked_online"] += 1
 
-    def _was_overtaken(self, last: Sent, found: Sent) -> bool:
-        """Return whether a spool's reading, which the other node did not know, is later only by its clock's lead.
-
-        WRONG_CLOCK_LIMIT allows that, whichever of the two is stored first.
-        """
-        own, other = self._fates[last.number], self._fates[found.number]
-        is_unknown = own.applied_index < other.index and not other.is_committed
-        lead_ns = other.machine.clock.wall_offset_ns - own.machine.clock.wall_offset_ns
-        return is_unknown and 0 <= other.time_ns - own.time_ns < lead_ns
-
-    def _require_unmoved(self, last: Sent, found: Sent) -> None:
-        own, other = self._fates[last.number], self._fates[found.number]
-        is_moved = found.rank < last.rank and other.time_ns < own.time_ns
-        require(
-            not is_moved, "broker_latest", f"{last} has moved before the older {found}: {own} and {other}"
-        )
-
-    def _require_last(self, last: Sent, found: Sent, check: str) -> None:
-        if found.rank >= last.rank:
+    def _check_older_reading(self, last: Sent, found: Sent) -> None:
+        if self._is_before_spools(last, found) or self._is_dated_ahead(found, last):
             return
+        own, other = self._fates[last.number], self._fates[found.number]
+        # A spool's reading, which the other node did not know, may be later by its clock's lead, however small.
+        is_unknown = own.applied_index < other.index and not other.is_committed
+        has_overtaken = is_unknown and 0 <= other.time_ns - own.time_ns < other.error_ns - own.error_ns
+        if not Reason.DATED_AHEAD.excuses(has_overtaken, self._counts):
+            self._require_unknown_order(last, found, "broker_latest")
+            is_moved = other.time_ns < own.time_ns
+            require(
+                not is_moved, "broker_latest", f"{last} has moved before the older {found}: {own} and {other}"
+            )
+
+    def _check_older_retained(self, last: Sent, found: Sent) -> None:
+        # A later value that is on its way may have taken the place of this one.
+        is_replaced = self._last_taken[last.topic, self._fates[last.number].machine].rank > last.rank
+        if not (
+            Reason.UNACKNOWLEDGED.excuses(is_replaced, self._counts) or self._is_before_spools(last, found)
+        ):
+            self._require_unknown_order(last, found, "broker_retained")
+
+    def _is_before_spools(self, *messages: Sent) -> bool:
+        fates = [self._fates[sent.number] for sent in messages if sent.number in self._fates]
+        return Reason.BEFORE_SPOOLS.excuses(not all(fate.has_spools for fate in fates), self._counts)
+
+    def _is_dated_ahead(self, older: Sent, later: Sent) -> bool:
+        """Return whether a wrong clock has given a message a time that had not come when a later one was taken."""
+        fate = self._fates[older.number]
+        is_ahead = fate.error_ns > RIGHT_WITHIN_NS and fate.time_ns > self._fates[later.number].true_ns
+        return Reason.DATED_AHEAD.excuses(older.rank < later.rank and is_ahead, self._counts)
+
+    def _require_unknown_order(self, last: Sent, found: Sent, check: str) -> None:
         own, other = self._fates[last.number], self._fates.get(found.number)
         if other is None:
             # A broker whose memory is full retains a message, and makes no reading of it.
             was_known = self._retained_at[found.number][0] <= own.applied_index
         else:
             was_known = other.machine is own.machine or 0 < other.index <= own.applied_index
-        self._counts["unknown_order"] += 1
-        require(not (own.is_committed or was_known), check, f"{found} counts, not {last}: {other} and {own}")
+        is_excused = Reason.CAME_LATE.excuses(not (own.is_committed or was_known), self._counts)
+        require(is_excused, check, f"{found} counts, not {last}: {other} and {own}")

@@ -53,7 +53,7 @@ class DiskView:
         """Return whether the disk has or had the entry.
 
         A card may have lost it by damage, or because an older image replaced its content. The peers exclude such a
-        node.
+        node: Reason.DAMAGED.
         """
         with suppress(CorruptData):
             if self.holds(index, term):

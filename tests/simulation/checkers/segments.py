@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
-from appliance.errors import CorruptData
 from appliance.storage.store import prefix_stop
 from appliance.tsdb.format.segments import read_segments
 from tests.simulation.failure import require
@@ -12,8 +9,8 @@ from tests.simulation.node import Process
 
 
 def check_segments(process: Process) -> None:
-    """Check the store as a start would find it now. Damage that a fault planted is left for the node to find."""
-    with suppress(CorruptData), process.core.store.snapshot() as reader:
+    """Check the store as a start would find it now. Raise CorruptData if it is damaged."""
+    with process.core.store.snapshot() as reader:
         for segment in read_segments(reader):
             row_groups = reader.scan("sheets", segment.key, prefix_stop(segment.key))
             size_bytes = sum(len(record) for _, record in row_groups)

@@ -1,7 +1,7 @@
 """One of three nodes is off, and another's disk forgets acknowledged writes. These two elect a leader without them.
 
-Raft cannot prevent this, so its checkers end here, and this is the last thing that happens in a world. ../losses.py has
-the losses that a majority outlives.
+Raft cannot prevent this (Reason.FALSE_FLUSH), so its checkers end here, and this is the last thing that happens in a
+world. ../losses.py has the losses that a majority outlives.
 
 Invariant: the third node never ends and never gives those writes up. Either the cluster gets them from it, or it stands
 by as diverged.
@@ -21,13 +21,15 @@ from appliance.state.operations import put_key
 from appliance.storage.memory import MemoryJournal, MemoryStore
 from tests.simulation.failure import require
 from tests.simulation.node import Machine
+from tests.simulation.reasons import Reason
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 
 if TYPE_CHECKING:
     from tests.simulation.world import World
 
 FORGOTTEN_MIN: Final = 3
-"""A node stores with its next entry that one is committed. So it cannot tell its last ones from unacknowledged ones."""
+"""A node stores with its next entry that one is committed. So it cannot tell its last ones from unacknowledged ones:
+Reason.LAST_WRITES_OF_WITNESS."""
 
 WAIT_NS_MAX: Final = 60 * SECOND_NS
 
@@ -61,7 +63,7 @@ class ForgetfulMajority:
         keys = self._write(forgetful, forgotten_count)
         if is_sound_trimmed:
             self._trim(sound)
-        # A disk that forgets a term can use it twice. Only `verify` notices that, as Promises says.
+        # A disk that forgets a term can use it twice.
         is_term_kept = image.journal_state().hard_state.term == sound.disk.journal_state().hard_state.term
         forgetful.crash()
         sound.crash()
@@ -73,7 +75,7 @@ class ForgetfulMajority:
         if later_count and are_others_trimmed:
             self._trim(forgetful)
             self._trim(behind)
-        if is_term_kept:
+        if not Reason.TERM_FORGOTTEN.excuses(not is_term_kept, world.counts):
             world.restart(sound)
             self._check(keys)
 

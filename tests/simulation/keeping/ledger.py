@@ -1,6 +1,6 @@
 """The ledger: the readings that the cluster owes, and the only reasons for which one may be absent.
 
-Invariant: an acknowledged reading is absent only for a reason in `Reason`, and a stored time never changes. The log
+Invariant: an acknowledged reading is absent only for a reason in reasons.py, and a stored time never changes. The log
 gives only the order in which requests took effect. What the leader decided to drop is never read: the ledger queries
 the state, and judges each missing reading by the simulator's true time and the true use of the disks.
 """
@@ -10,7 +10,6 @@ from __future__ import annotations
 import copy
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from enum import Enum
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -29,9 +28,12 @@ from raftberry.internal.v1 import command_pb2
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.series_numbers import Value
 from tests.simulation.failure import CheckFailed, require
+from tests.simulation.keeping.corrections import OwnersCorrections
 from tests.simulation.keeping.disks import Disks
 from tests.simulation.keeping.meters import Meters
 from tests.simulation.keeping.requests import (
+    AddCorrection,
+    DeleteCorrection,
     DeletePolicy,
     DeleteSeries,
     DeleteSpan,
@@ -40,6 +42,7 @@ from tests.simulation.keeping.requests import (
     Store,
 )
 from tests.simulation.node import Process
+from tests.simulation.reasons import Reason
 from tests.simulation.schedule import SECOND_NS, Schedule
 
 Content = dict[SeriesKey, dict[int, Value]]
@@ -56,21 +59,11 @@ _QUIET_KINDS: Final = frozenset(
 """The operations after which the query can wait. If one of them loses a reading, the next query finds that."""
 
 
-class Reason(Enum):
-    """Why an acknowledged reading may be absent. Each value is the passage of docs/promises.md that allows it."""
-
-    DELETE = "by a delete"
-    POLICY = "by a policy once it is really that old"
-    DROP_OLDEST = "by `drop_oldest` on a full store"
-    SAME_TIME = "**Keeping two readings of one series with the same time.**"
-    OLD_IMAGE = "**Noticing an old disk image without a witness.**"
-    NOT_ON_REPLICA = "**A second disk, if one machine votes and the other is"
-
-
-def content_of(state: StateMachine, reader: StoreReader) -> Content:
+def content_of(state: StateMachine, reader: StoreReader, *, is_raw: bool = True) -> Content:
     """Query all readings, with the roll-ups."""
+    spec = QuerySpec("", "", include_text=True)
     content: Content = defaultdict(dict)
-    for chunk in state.prepare_query(QuerySpec("", "", include_text=True).raw(), reader).run():
+    for chunk in state.prepare_query(spec.raw() if is_raw else spec, reader).run():
         key = key_of(chunk.sensor, chunk.metric)
         content[text_key(key) if chunk.is_text else key].update(
             zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
@@ -97,6 +90,7 @@ class Ledger(Checker):
         self.owed: Content = defaultdict(dict)
         self._policies: dict[tuple[str, str], Policy] = {}
         self.has_had_policy = False
+        self._corrections = OwnersCorrections()
         self._expired_until_ns: dict[tuple[SeriesKey, int], int] = {}
         """The readings that had expired when their policy changed, and until when a drop of them may be under way."""
 
@@ -105,6 +99,7 @@ class Ledger(Checker):
         other = copy.copy(self)
         other.owed = defaultdict(dict, {key: dict(readings) for key, readings in self.owed.items()})
         other._policies = dict(self._policies)
+        other._corrections = copy.deepcopy(self._corrections)
         other._expired_until_ns = dict(self._expired_until_ns)
         return other
 
@@ -123,11 +118,11 @@ class Ledger(Checker):
         for operation, result in zip(applied.command.operations, applied.results, strict=True):
             is_quiet &= operation.WhichOneof("kind") in _QUIET_KINDS
             if result.verdict is Verdict.APPLIED:
-                self._take(operation, applied.index)
+                self._take(operation, applied.index, process.core.state)
         if not is_quiet:
             self.check(process)
 
-    def _take(self, operation: command_pb2.Operation, index: int) -> None:
+    def _take(self, operation: command_pb2.Operation, index: int, state: StateMachine) -> None:
         if operation.WhichOneof("kind") in _QUIET_KINDS:
             self._disks.note_arrival(index, operation.ByteSize())
         if operation.change_broker.HasField("readings"):
@@ -139,6 +134,7 @@ class Ledger(Checker):
             case DeleteSeries(sensor, metric):
                 for key in (key_of(sensor, metric), text_key(key_of(sensor, metric))):
                     self.allow(Reason.DELETE, len(self.owed.pop(key, ())))
+                self._corrections.series_deleted((sensor, metric), state)
             case DeleteSpan(sensor, metric, is_text, span):
                 key = text_key(key_of(sensor, metric)) if is_text else key_of(sensor, metric)
                 self._forget(key, [time for time in self.owed[key] if time in span], Reason.DELETE)
@@ -149,6 +145,10 @@ class Ledger(Checker):
             case DeletePolicy(sensor, metric):
                 self._note_expired()
                 del self._policies[sensor, metric]
+            case AddCorrection(correction):
+                self._corrections.add(correction)
+            case DeleteCorrection(correction_id):
+                self._corrections.delete(correction_id)
 
     def _take_messages(self, operation: command_pb2.Operation) -> None:
         """Owe the readings of MQTT messages. The broker's checker requires that each acknowledged one gets here."""
@@ -189,6 +189,10 @@ class Ledger(Checker):
             self._forget(key, list(self._expired(key, missing)), Reason.POLICY)
             if missing := [time_ns for time_ns in missing if time_ns in owed]:
                 self._drop_oldest(key, missing, where)
+        if self._corrections.last_id:
+            self._counts["checked_corrections"] += len(self._corrections.by_id)
+            shown = content_of(core.state, core.store.snapshot(), is_raw=False)
+            self._corrections.check(core.state, self.owed, shown, where)
 
     def _drop_oldest(self, key: SeriesKey, missing: list[int], where: str) -> None:
         """Accept that `drop_oldest` took these readings, or fail: no other reason is left."""
@@ -246,7 +250,11 @@ class Ledger(Checker):
         """Check that the windows of these readings have the roll-ups that their policy keeps for ever."""
         policy = self._policy_of(key)
         # A full store drops old roll-ups, too.
-        if policy is None or is_text_key(key) or self._disks.may_drop():
+        if (
+            policy is None
+            or is_text_key(key)
+            or Reason.DROP_OLDEST.excuses(self._disks.may_drop(), self._counts)
+        ):
             return
         sensor, metric = names_of(key)
         for width in (one.width for one in policy.roll_ups if not one.keep_ns):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 
+from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
 from tests.simulation.checkers.broker import BrokerChecker
 from tests.simulation.checkers.device_order import Sent, series_of
@@ -12,6 +13,7 @@ from tests.simulation.failure import require
 from tests.simulation.mqtt.clients import Publisher, Surroundings
 from tests.simulation.mqtt.home import Home
 from tests.simulation.node import Machine, Process
+from tests.simulation.reasons import Reason
 from tests.simulation.schedule import SECOND_NS, Schedule
 
 CLOCK_ERRORS_NS = tuple(seconds * SECOND_NS for seconds in (0, 0, 0, -3, 20, -200))
@@ -59,8 +61,7 @@ class Meters(Home):
     def check_time(self, number: int, time_ns: int, *, is_merged: bool) -> None:
         """Check the time at which a message is stored. It is the one that the message got from its broker.
 
-        Promises, "The times of readings that waited in a spool", allows two changes, and only of a time of arrival:
-        the correction of a wrong clock, and a move to before the message that a successor has taken.
+        Only a merge may change a time, and only one of arrival.
         """
         checker = self._checker
         given_ns = checker.given_times_ns[number]
@@ -68,11 +69,17 @@ class Meters(Home):
         checker.counts["own_times_merged"] += has_own_time and is_merged
         if time_ns in given_ns:
             return
-        is_late = is_merged and time_ns < max(given_ns) and checker.has_successor(number)
+        distance_ns = min(abs(time_ns - one) for one in given_ns)
+        is_corrected = self._was_clock_wrong and distance_ns > CLOCK_AGREEMENT_NS
+        is_late = time_ns < max(given_ns) and checker.has_successor(number)
         require(
-            not has_own_time and (self._was_clock_wrong or is_late),
+            is_merged
+            and not has_own_time
+            and (
+                Reason.ARRIVAL_CORRECTED.excuses(is_corrected, checker.counts)
+                or Reason.PUT_BEFORE_SUCCESSOR.excuses(is_late, checker.counts)
+            ),
             "time_changed",
             f"message {number} to {checker.topic_of(number)} was dated {given_ns} "
             f"{'by its device' if has_own_time else 'on arrival'}, and is stored at {time_ns}",
         )
-        checker.counts["arrivals_moved"] += 1

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Final
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.storage.memory import MemoryJournal, MemoryStore
 from tests.simulation.failure import require
-from tests.simulation.keeping.ledger import Content, Ledger, Reason, content_of
+from tests.simulation.keeping.ledger import Content, Ledger, content_of
 from tests.simulation.keeping.requests import Store
 from tests.simulation.node import Machine
+from tests.simulation.reasons import Reason
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 from tests.simulation.world import HEAL_NS_MAX
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 ENTRIES_SINCE_IMAGE_MIN: Final = 3
 """A replica that loses power cannot know whether its last two entries ever were on the voter's disk. If an image lacks
-only these, it is no witness, and Promises says so."""
+only these, it is no witness: Reason.LAST_WRITES_OF_REPLICA."""
 
 
 class OldImage:

@@ -1,22 +1,27 @@
-"""The owner of a house with years of history, who writes, imports, deletes, and sets and deletes policies."""
+"""The owner of a house with years of history, who writes, imports, deletes, and changes policies and corrections."""
 
 from __future__ import annotations
 
 import base64
 import random
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import numpy as np
 
+from appliance.state.corrections import add_correction, delete_correction
 from appliance.state.operations import delete_series
 from appliance.state.retention.clock import confirm_time
 from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
+from appliance.tsdb.corrections import Correction, CorrectionKind
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.history import History
 from tests.simulation.keeping.requests import (
+    AddCorrection,
     ConfirmTime,
+    DeleteCorrection,
     DeletePolicy,
     DeleteSeries,
     DeleteSpan,
@@ -43,6 +48,7 @@ SERIES: Final[tuple[Series, ...]] = (
 )
 PATTERNS: Final = (("*", "*"), ("cellar", "*"), ("cellar", "temperature"), ("roof", "*"), ("*", "note"))
 KEEP_DAYS: Final = (250, 330, 380, 730, 730)
+ROLL_UP_WIDTHS_NS: Final = (7 * DAY_NS, 30 * DAY_NS)
 WEIGHTS: Final = {
     "new": 60,
     "import": 8,
@@ -52,6 +58,8 @@ WEIGHTS: Final = {
     "set_policy": 4,
     "delete_policy": 2,
     "confirm_time": 1,
+    "add_correction": 6,
+    "delete_correction": 3,
 }
 
 
@@ -74,6 +82,7 @@ class Owner(Client):
         self._requests = requests
         self._kinds = kinds
         self._last_write: Reading | None = None
+        self._correction_count = 0
 
     def import_history(self, series: Series, per_day: int) -> None:
         step_ns = DAY_NS // per_day
@@ -92,7 +101,7 @@ class Owner(Client):
 
     def draw_policy(self) -> SetPolicy:
         rng = self._rng
-        roll_up = RollUp(rng.choice((7, 30)) * DAY_NS, rng.choice((0, 0, 1_000 * DAY_NS)))
+        roll_up = RollUp(rng.choice(ROLL_UP_WIDTHS_NS), rng.choice((0, 0, 1_000 * DAY_NS)))
         roll_ups = (roll_up,) if rng.random() < 0.5 else ()
         return SetPolicy(Policy(*rng.choice(PATTERNS), rng.choice(KEEP_DAYS) * DAY_NS, roll_ups))
 
@@ -136,8 +145,35 @@ class Owner(Client):
                 return DeletePolicy(*rng.choice(PATTERNS))
             case "confirm_time":
                 return ConfirmTime(now_ns)
+            case "add_correction":
+                return AddCorrection(self._draw_correction(series, old_ns))
+            case "delete_correction":
+                return DeleteCorrection(rng.randint(1, max(self._correction_count, 1)))
         self._last_write = self.reading(series, now_ns)
         return Store([self._last_write])
+
+    def _draw_correction(self, series: Series, start_ns: int) -> Correction:
+        """Return a correction that changes readings. Some do not fit their series, and are refused."""
+        rng = self._rng
+        self._correction_count += 1
+        end_ns = rng.choice((start_ns + 30 * DAY_NS, start_ns + 1_000 * DAY_NS))
+        in_span = partial(Correction, *series[:2], start_time_unix_nano=start_ns, end_time_unix_nano=end_ns)
+        old_sensor, old_metric, _ = rng.choice(SERIES[1:])
+        return rng.choice(
+            (
+                in_span(CorrectionKind.STRIKE),
+                in_span(CorrectionKind.RANGE, min=0.25, max=2.0**47),
+                # These factors give the same bits by a product and by a quotient.
+                in_span(CorrectionKind.CONVERT, factor=rng.choice((0.5, 4.0)), offset=rng.random()),
+                Correction(
+                    *series[:2],
+                    CorrectionKind.CONTINUE,
+                    at_time_unix_nano=start_ns,
+                    old_sensor=old_sensor,
+                    old_metric=old_metric,
+                ),
+            )
+        )
 
     def _operation_of(self, request: Request) -> Sent | None:
         match request:
@@ -153,6 +189,10 @@ class Owner(Client):
                 return delete_policy(sensor, metric)
             case ConfirmTime(time_ns):
                 return confirm_time(time_ns)
+            case AddCorrection(correction):
+                return add_correction(correction)
+            case DeleteCorrection(correction_id):
+                return delete_correction(correction_id)
 
     def _span_delete(self, request: DeleteSpan) -> command_pb2.Operation | None:
         """Build the operation from the state of any node, as api/span_deletes.py does. None: there is nothing to do."""

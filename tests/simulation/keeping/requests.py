@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from appliance.state.retention.policies import Policy
+from appliance.tsdb.corrections import Correction
 from tests.state.alarms.batches import Reading
 
 
@@ -44,4 +45,23 @@ class ConfirmTime:
     time_ns: int
 
 
-Request = Store | DeleteSeries | DeleteSpan | SetPolicy | DeletePolicy | ConfirmTime
+@dataclass(frozen=True, slots=True)
+class AddCorrection:
+    correction: Correction
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteCorrection:
+    correction_id: int
+
+
+Request = (
+    Store
+    | DeleteSeries
+    | DeleteSpan
+    | SetPolicy
+    | DeletePolicy
+    | ConfirmTime
+    | AddCorrection
+    | DeleteCorrection
+)

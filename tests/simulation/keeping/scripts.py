@@ -5,13 +5,15 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from appliance.node.options import DROP_OLDEST, REFUSE
 from appliance.state.retention.policies import Policy
+from appliance.tsdb.corrections import Correction, CorrectionKind
 from tests.simulation.keeping.disks import FREE_BYTES_MIN
 from tests.simulation.keeping.old_image import OldImage
 from tests.simulation.keeping.owner import DIARY
-from tests.simulation.keeping.requests import SetPolicy, Store
+from tests.simulation.keeping.requests import AddCorrection, DeleteCorrection, DeleteSpan, SetPolicy, Store
 from tests.simulation.keeping.world import KeepingWorld
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import NO_KINDS, calm, finish, follower_of
@@ -68,6 +70,29 @@ def a_node_that_missed_readings_is_first_up() -> None:
         world.run_for(12 * SECOND_NS)
         finish(world)
         assert world.broker.counts["own_times_merged"], "no reading with its own time was spooled"
+
+
+def a_single_node_restarts_after_corrections_and_deletes() -> None:
+    """Let a checkpoint have two corrections, and the next one the delete of one of them and of a span."""
+    with house(1) as world:
+        (machine,) = world.machines
+        now_ns = world.schedule.true_ns()
+        week = range(now_ns - 7 * DAY_NS, now_ns)
+        in_week = partial(
+            Correction, "roof", "rain", start_time_unix_nano=week.start, end_time_unix_nano=week.stop
+        )
+        for requests in (
+            (
+                AddCorrection(in_week(CorrectionKind.STRIKE)),
+                AddCorrection(in_week(CorrectionKind.CONVERT, factor=0.5, offset=1.0)),
+            ),
+            (DeleteCorrection(1), DeleteSpan("cellar", "humidity", False, week)),
+        ):
+            for request in requests:
+                world.ask(request)
+            world.checkpoint()
+        machine.crash()
+        finish(world)
 
 
 def the_only_voter_starts_from_an_old_image() -> None:

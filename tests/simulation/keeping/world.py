@@ -1,4 +1,4 @@
-"""A world whose owner sets policies and deletes, on small disks and with wrong clocks. The ledger judges it.
+"""A world with policies, corrections and deletes, on small disks and with wrong clocks. The ledger judges it.
 
 The course of a run: a calm start, in which the history is imported; the faults and the end of every world; and for one
 voter with a replica, the return of an old image (old_image.py). Three voters end with a disk that forgets while
@@ -189,12 +189,15 @@ class KeepingWorld(World):
         for series in SERIES:
             self.owner.import_history(series, per_day=4 if series is DIARY else 1)
         self._rest(HEAL_NS_MAX)
+        self.checkpoint()
+        if self.home is not None:
+            self.home.start()
+
+    def checkpoint(self) -> None:
         for machine in self.machines:
             assert machine.process is not None
             machine.process.call(partial(machine.process.core.checkpoint, lambda _: None))
         self.run_for(2 * SECOND_NS)
-        if self.home is not None:
-            self.home.start()
 
     def ask(self, request: Request) -> None:
         """Send a request of the owner, and wait until all nodes have applied it."""

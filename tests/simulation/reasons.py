@@ -1,0 +1,50 @@
+"""The only reasons for which a checker lets a broken rule pass, or a fault is not made.
+
+Invariant: each value is the passage of docs/promises.md that allows it, and test_reasons.py finds it there. A reason
+excuses one reading or message, never the rest of a run.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from enum import Enum
+
+
+class Reason(Enum):
+    # An acknowledged reading is absent.
+    DELETE = "by a delete"
+    POLICY = "by a policy once it is really that old"
+    DROP_OLDEST = "by `drop_oldest` on a full store"
+    SAME_TIME = "**Keeping two readings of one series with the same time.**"
+    OLD_IMAGE = "**Noticing an old disk image without a witness.**"
+    NOT_ON_REPLICA = "**A second disk, if one machine votes and the other is"
+    LONE_DISK_LOST = "but not the loss of that card before a majority returns"
+
+    # A message is lost or repeated.
+    UNACKNOWLEDGED = "**Keeping what was not acknowledged.**"
+    NOT_QUEUED_ALONE = "Their places in queues survive neither."
+    REPEATED_ALONE = "One with QoS 2 may count twice."
+    UNNUMBERED_RETRY = "A write with neither a sequence number nor a time may count twice if it is sent again"
+    NOTIFIED_TWICE = "**Sending each message of an alarm only once**"
+    REMINDER_REPLACED = "A reminder that still waits gives way to the next."
+
+    # A time changes, or an older value is the latest.
+    ARRIVAL_CORRECTED = "is corrected if that node's clock was over a minute off"
+    PUT_BEFORE_SUCCESSOR = "is put before its successor's readings"
+    CAME_LATE = "Any other old value that came late may be the latest until the device sends again."
+    DATED_AHEAD = "One that a clock dated ahead may be the latest until that time has passed"
+    BEFORE_SPOOLS = "**The order of a device's messages while a node still runs 0.2.0.**"
+    TIME_SERVER = "**Protection from a wrong date that you or a time server confirm.**"
+
+    # A disk is damaged or forgets.
+    DAMAGED = "**A node that doubts its data does not vote**"
+    MAJORITY_LOST = "**Surviving the permanent loss of a majority.**"
+    FALSE_FLUSH = "**Surviving a false flush while another node is away.**"
+    LAST_WRITES_OF_WITNESS = "except for its last one or two writes"
+    LAST_WRITES_OF_REPLICA = "unless the image lacks only the last two writes before the copy lost power"
+    TERM_FORGOTTEN = "If the card forgot an election too, only `raftberry verify` may notice."
+
+    def excuses(self, is_the_case: bool, counts: Counter[str]) -> bool:
+        """Return `is_the_case`, and count it. So the figures of a run show how much each reason has let pass."""
+        counts[f"excused_{self.name.lower()}"] += is_the_case
+        return is_the_case
