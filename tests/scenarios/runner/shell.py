@@ -64,6 +64,9 @@ def _run_stage(stage, given, is_terminal):
     if not _IN_PROCESS.match(stage):
         ended = subprocess.run(["bash", "-c", stage], input=given, capture_output=True, check=False)
         return Outcome(ended.stdout, ended.stderr, ended.returncode)
+    if stage.endswith(" 2>&1"):
+        outcome = _run_stage(stage.removesuffix(" 2>&1"), given, is_terminal)
+        return Outcome(outcome.out + outcome.err, b"", outcome.status)
     if redirected := _REDIRECTION.fullmatch(stage):
         command, direction, name = redirected.groups()
         if direction == "<":
