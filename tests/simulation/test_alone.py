@@ -221,6 +221,18 @@ def test_a_fast_clock_decides_before_the_last_moments_of_a_replaced_broker() -> 
         assert it.world.broker.counts["excused_dated_ahead"]
 
 
+def test_a_time_server_that_is_behind_leaves_an_older_value_as_the_latest_until_it_has_caught_up() -> None:
+    with house() as it:
+        older = it.send()
+        it.wait(100)
+        it.set_clocks(-10 * SECOND_NS)
+        last = it.send()
+        assert it.stored() == (older, last)
+        it.wait(10_000)
+        last = it.send()
+        assert it.stored() == (last, last)
+
+
 def message_arrives_when_the_cable_returns() -> None:
     with house() as it:
         isolate(it.world, it.first)

@@ -60,6 +60,9 @@ class BrokerChecker(Checker):
         self.counts: Counter[str] = Counter()
         self.order = DeviceOrder(self._sent, self._retained_at, self.counts)
 
+    def stepped(self, process: Process) -> None:
+        self.order.note_clock(process.machine)
+
     def applied(self, process: Process, applied: Applied) -> None:
         if applied.index <= self._index or applied.command is None:
             return

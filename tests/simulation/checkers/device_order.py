@@ -87,9 +87,16 @@ class DeviceOrder:
         self._last_kept: dict[str, Sent] = {}
         self._last_taken: dict[tuple[str, Machine], Sent] = {}
         self._changed: set[str] = set()
+        self._misled_ns = 0
+        """The last true time at which a synchronised clock was behind."""
+
+    def note_clock(self, machine: Machine) -> None:
+        if machine.clock.is_synchronized and machine.clock.wall_offset_ns < -RIGHT_WITHIN_NS:
+            self._misled_ns = machine.schedule.true_ns()
 
     def note_taken(self, sent: Sent, process: Process, time_ns: int) -> None:
         core, true_ns = process.core, process.machine.schedule.true_ns()
+        self.note_clock(process.machine)
         self._last_taken[sent.topic, process.machine] = sent
         self._fates[sent.number] = _Fate(
             process.machine,
@@ -134,7 +141,7 @@ class DeviceOrder:
         """Check that the devices of these topics, which are connected, are not offline."""
         for topic in connected:
             numbers = [retained_number(process, topic), latest_number(process, topic)]
-            if numbers[1] is not None and self._is_dated_ahead(
+            if numbers[1] is not None and self._has_wrong_time(
                 self._sent[numbers[1]], self._last_kept[topic]
             ):
                 numbers.pop()
@@ -143,7 +150,7 @@ class DeviceOrder:
             self._counts["checked_online"] += 1
 
     def _check_older_reading(self, last: Sent, found: Sent) -> None:
-        if self._is_before_spools(last, found) or self._is_dated_ahead(found, last):
+        if self._is_before_spools(last, found) or self._has_wrong_time(found, last):
             return
         own, other = self._fates[last.number], self._fates[found.number]
         # A spool's reading, which the other node did not know, may be later by its clock's lead, however small.
@@ -168,11 +175,18 @@ class DeviceOrder:
         fates = [self._fates[sent.number] for sent in messages if sent.number in self._fates]
         return Reason.BEFORE_SPOOLS.excuses(not all(fate.has_spools for fate in fates), self._counts)
 
-    def _is_dated_ahead(self, older: Sent, later: Sent) -> bool:
-        """Return whether a wrong clock has given a message a time that had not come when a later one was taken."""
-        fate = self._fates[older.number]
-        is_ahead = fate.error_ns > RIGHT_WITHIN_NS and fate.time_ns > self._fates[later.number].true_ns
-        return Reason.DATED_AHEAD.excuses(older.rank < later.rank and is_ahead, self._counts)
+    def _has_wrong_time(self, older: Sent, later: Sent) -> bool:
+        """Return whether a wrong clock has dated one of two messages, so that their times are out of order."""
+        first, second = self._fates[older.number], self._fates[later.number]
+        if older.rank >= later.rank:
+            return False
+        is_ahead = first.error_ns > RIGHT_WITHIN_NS and first.time_ns > second.true_ns
+        is_behind = second.error_ns < -RIGHT_WITHIN_NS and first.time_ns > second.time_ns
+        # Only a time server may set the cluster's time back. A power cut may not.
+        was_set_back = is_behind and self._misled_ns >= first.true_ns
+        return Reason.DATED_AHEAD.excuses(is_ahead, self._counts) or Reason.TIME_SERVER.excuses(
+            was_set_back, self._counts
+        )
 
     def _require_unknown_order(self, last: Sent, found: Sent, check: str) -> None:
         own, other = self._fates[last.number], self._fates.get(found.number)
