@@ -15,7 +15,8 @@ from google.protobuf.message_factory import GetMessageClass
 from hypothesis import settings
 from hypothesis import strategies as st
 
-FACTOR: Final = float(os.environ.get("FUZZ_FACTOR", "1"))
+FACTOR: Final = float(os.environ.get("FUZZ_FACTOR", "0.15"))
+"""The share of the examples that run. `script/check fuzz` runs them all."""
 
 EDGES_64: Final = (
     0,
@@ -54,8 +55,8 @@ _SIGNED_32 = {FieldDescriptor.TYPE_INT32, FieldDescriptor.TYPE_SINT32, FieldDesc
 
 
 def examples(count: int) -> settings:
-    """Return settings for this many examples, times FUZZ_FACTOR."""
-    return settings(max_examples=max(1, int(count * FACTOR)))
+    """Return settings for this many examples, times FUZZ_FACTOR. The first that hypothesis tries are trivial."""
+    return settings(max_examples=max(5, int(count * FACTOR)))
 
 
 # bytes ---------------------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from importlib.resources import files
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance import limits
@@ -20,7 +20,6 @@ from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
 from appliance.ingest.left_out import LeftOut
 from appliance.names.from_tags import metric_name, sensor_name
-from tests.fuzz.mutation import examples
 from tests.mqtt.recording import FakeNode, received, recorder_for
 
 LINE = "lines"
@@ -367,7 +366,7 @@ PIECES = [
 NAMES = st.lists(st.sampled_from(PIECES), min_size=1, max_size=12).map("".join)
 
 
-@examples(300)
+@settings(max_examples=300)
 @given(NAMES, NAMES, st.none() | NAMES)
 def test_any_series_gets_a_device_and_a_name(sensor: str, metric: str, text: str | None) -> None:
     layer = describe_known(SeriesFacts(sensor_name(sensor), metric_name(metric), text_of=lambda _: text))
