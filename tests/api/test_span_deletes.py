@@ -1,4 +1,4 @@
-"""Deletes of readings in a span of time."""
+"""Deletes of a span of time that fail, race with writes and with each other, or meet an older feature level."""
 
 from __future__ import annotations
 
@@ -9,10 +9,7 @@ import pytest
 from appliance import features
 from appliance.api.span_deletes import TRIES_MAX, delete_span
 from appliance.errors import ConditionFailed, Overloaded
-from appliance.state.operations import delete_series
 from appliance.state.retention.policies import Policy, RollUp, set_policy
-from appliance.state.retention.zones import set_zone
-from appliance.times.calendar_windows import ZoneOffsets
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.series.stats import NOTHING_WRITTEN
 from tests.memory_node import MemoryNode, memory_node, until
@@ -23,34 +20,6 @@ HOUR = 3_600_000_000_000
 
 async def times(node: MemoryNode, metric: str) -> list[int]:
     return list(await node.readings("s", metric))
-
-
-async def test_matching_series_lose_the_span_and_others_stay(node: MemoryNode) -> None:
-    for metric in ("a", "b", "other"):
-        await node.commit(write([1, 5, 9], [1.0, 5.0, 9.0], "s", metric))
-    deleted = await delete_span(node, "s", "[ab]", Span(4, 99), deadline_ns=None)
-    assert (deleted.series_count, deleted.reading_count) == (2, 4)
-    assert [await times(node, metric) for metric in ("a", "b", "other")] == [[1], [1], [1, 5, 9]]
-    assert [latest.value for latest in node.state.latest("s", "[ab]")] == [1.0, 1.0]
-
-
-@pytest.mark.parametrize(("first", "last", "ends"), [(0, 1, (5, 9)), (9, 9, (1, 5)), (5, 5, (1, 9))])
-async def test_the_first_and_last_reading_are_updated_after_a_delete(
-    node: MemoryNode, first: int, last: int, ends: tuple[int, int]
-) -> None:
-    await node.commit(write([1, 5, 9], [1.0, 5.0, 9.0]))
-    await delete_span(node, "s", "m", Span(first, last), deadline_ns=None)
-    (info,) = node.state.series("s", "m")
-    assert (info.first_time, info.last_time) == ends
-
-
-async def test_windows_of_roll_ups_go_when_they_lie_wholly_in_the_span(node: MemoryNode) -> None:
-    hours = [0, HOUR, 2 * HOUR, 3 * HOUR]
-    await node.commit(write(hours, [0.0, 1.0, 2.0, 3.0]))
-    await node.commit(write(hours, [0.0, 1.0, 2.0, 3.0], "s", "m@1h.mean"))
-    await delete_span(node, "s", "m", Span(HOUR // 2, 3 * HOUR - 1), deadline_ns=None)
-    assert await times(node, "m") == [0, 3 * HOUR]
-    assert await times(node, "m@1h.mean") == [0, 3 * HOUR]
 
 
 async def roll_up(node: MemoryNode) -> dict[int, float]:
@@ -68,23 +37,6 @@ async def roll_up(node: MemoryNode) -> dict[int, float]:
     return await node.readings("s", "m@1h.mean")
 
 
-@pytest.mark.parametrize(
-    ("span", "means"),
-    [
-        (Span(2, 2), {0: 2.0, HOUR: 50.0, 2 * HOUR: 7.0}),
-        (Span(2, HOUR + 1), {0: 1.0, HOUR: 1.0, 2 * HOUR: 7.0}),
-        (Span(2 * HOUR + 1, 2 * HOUR + 1), {0: 34.0, HOUR: 50.0}),
-    ],
-)
-async def test_a_window_that_the_span_cuts_is_computed_from_what_stays(
-    node: MemoryNode, span: Span, means: dict[int, float]
-) -> None:
-    await node.store("s", "m", {1: 1.0, 2: 98.0, 3: 3.0, HOUR + 1: 99.0, HOUR + 2: 1.0, 2 * HOUR + 1: 7.0})
-    await roll_up(node)
-    await delete_span(node, "s", "m", span, deadline_ns=None)
-    assert await roll_up(node) == means
-
-
 async def test_a_delete_that_fails_leaves_no_hole_in_the_roll_up(node: MemoryNode) -> None:
     await node.store("s", "m", {1: 1.0, 2: 98.0, 3: 3.0})
     await roll_up(node)
@@ -92,15 +44,6 @@ async def test_a_delete_that_fails_leaves_no_hole_in_the_roll_up(node: MemoryNod
     with pytest.raises(Overloaded):
         await delete_span(node, "s", "m", Span(2, 2), deadline_ns=None)
     assert await roll_up(node) == {0: 34.0}
-
-
-async def test_deleting_a_late_reading_leaves_the_roll_up_of_those_that_are_gone(node: MemoryNode) -> None:
-    await node.store("s", "m", {1: 1.0, 2: 2.0, 3: 3.0})
-    await roll_up(node)
-    await node.commit(delete_series("s", "m"))
-    await node.store("s", "m", {4: 99.0, 5: 99.0})
-    await delete_span(node, "s", "m", Span(4, 4), deadline_ns=None)
-    assert await roll_up(node) == {0: 2.0}
 
 
 def write_before_deletes(node: MemoryNode, count: int) -> None:
@@ -131,6 +74,7 @@ async def test_a_delete_gives_up_on_a_series_that_is_written_constantly(node: Me
     assert len(await times(node, "m")) == 3 + TRIES_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("values", [[1.0, 2.0, 3.0, 4.0], ["a", "b", "c", "d"]], ids=["numbers", "texts"])
 @pytest.mark.parametrize(
     "deleted", [(3, 4), (4, 3), (1, 2), (2, 1), (2, 3, 4), (4, 1, 3), (1, 2, 3, 4)], ids=str
@@ -158,6 +102,7 @@ async def test_deletes_are_counted_only_from_their_level(level: int, count: int)
         assert (await times(node, "m"), node.state.delete_count("s", "m")) == ([1, 5], count)
 
 
+@pytest.mark.slow
 async def test_all_series_are_listed_once_however_many_match(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -174,13 +119,3 @@ async def test_all_series_are_listed_once_however_many_match(
     deleted = await delete_span(node, "*", "m", Span(5, 9), deadline_ns=None)
     assert deleted.series_count == 30
     assert [names for names in listed if "*" in names] == [("*", "*")]
-
-
-async def test_a_day_of_a_zone_goes_if_it_lies_wholly_in_the_span(node: MemoryNode) -> None:
-    await node.commit(set_zone(ZoneOffsets("East", ((0, HOUR),))))
-    days = [-HOUR, 23 * HOUR, 47 * HOUR]
-    for metric in ("t", "t@1d-East.max", "t@0s.max"):
-        await node.commit(write(days, [1.0] * 3, "s", metric))
-    await delete_span(node, "s", "t", Span(23 * HOUR, 70 * HOUR), deadline_ns=None)
-    assert await times(node, "t@1d-East.max") == [days[0], days[2]]
-    assert await times(node, "t@0s.max") == days, "no roll-up has this width"

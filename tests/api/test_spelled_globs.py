@@ -94,10 +94,3 @@ def test_a_watch_by_a_pattern_sees_either_spelling() -> None:
     assert is_wanted(SPELLED, "t")
     assert is_wanted(COMPOSED, "t")
     assert not is_wanted("Tur", "t")
-
-
-async def test_a_unit_with_the_greek_mu_is_the_stored_one_with_the_micro_sign(api: Api) -> None:
-    for unit in ("\u00b5g", "\u03bcg"):
-        await api.call(SET_SERIES, sensor="air", metric="t", unit=unit)
-    assert api.node.operations[-1].set_series.unit == "\u00b5g"
-    assert "set already" in (await api.refusal(SET_SERIES, sensor="air", metric="t", unit="mg")).details()

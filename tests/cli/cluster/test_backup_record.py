@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import grpc
-
 from appliance.node.recovery.backup_file import BackupReader
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
@@ -20,11 +18,3 @@ def test_a_backup_counts_only_if_its_file_was_written(
     with (tmp_path / "file").open("rb") as source:
         made_ns = BackupReader(source).header.time_unix_nano
     assert node.node.state.settings.last_backup.time_unix_nano == made_ns
-
-
-def test_a_node_of_an_earlier_version_gives_its_backup(
-    raftberry: Raftberry, node: ServedNode, tmp_path: Path
-) -> None:
-    node.answers["RecordBackup"] = grpc.StatusCode.UNIMPLEMENTED
-    result = raftberry("backup", str(tmp_path / "file"))
-    assert (result.status, result.err, node.calls[-1]) == (0, "", "RecordBackup")

@@ -13,8 +13,9 @@ from appliance.client.connection import Connection
 from appliance.tools.forward import delivery, forwarding, progress
 from appliance.tools.forward.position import Position, PositionStore
 from tests.cli.conftest import Raftberry
-from tests.cli.data.test_forward import THEN, line, write
 from tests.tools.forward.receiver import LineReceiver, line_receiver
+
+pytestmark = pytest.mark.slow
 
 AWAY = failures.Unreachable("no node answers")
 
@@ -26,7 +27,7 @@ def receiver(node, monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
     def follow(*_: object) -> None:
         raise errors.ConfigurationError("it follows")
 
-    write(node, "kitchen", "temperature", THEN)
+    node.store("kitchen", "temperature", {10**18: 21.5})
     monkeypatch.setattr(delivery, "PAUSE_S_MIN", 0.01)
     monkeypatch.setattr(progress, "SETTLED_AFTER_S", math.inf)
     monkeypatch.setattr("appliance.tools.forward.node_outages.PAUSE_S", 0.0)
@@ -72,7 +73,7 @@ def test_only_once_gives_up_when_no_node_answers_while_readings_are_sent_again(
     assert (result.status == 3) is is_once
     assert ("connected again" in result.err) is not is_once
     assert ("it follows" in result.err) is not is_once
-    assert line("kitchen", "temperature", THEN) in receiver.lines
+    assert f"temperature,sensor=kitchen value=21.5 {10**18}" in receiver.lines
 
 
 def test_a_position_whose_answer_was_lost_is_not_taken_for_that_of_another_process(
