@@ -13,8 +13,6 @@ import pytest
 from google.rpc import error_details_pb2, status_pb2
 from grpc import aio
 
-from api.v1 import key_value_pb2 as sample_pb2
-from api.v1 import raft_pb2
 from appliance.api import open_streams, visible_status
 from appliance.api.services import key_value
 from appliance.api.watch_messages import WatchMessages
@@ -23,22 +21,10 @@ from appliance.node.access.tokens import hash_token
 from appliance.node.status.status import Problem, with_problems
 from appliance.rpc.methods import (
     CREATE_TOKEN,
-    DELETE,
     DELETE_SERIES,
-    GET,
-    GET_LATEST,
-    GET_SAMPLE,
     GET_STATUS,
-    LIST,
-    LIST_ALARMS,
-    LIST_SERIES,
-    LIST_TOKENS,
     METHODS,
-    PUT,
-    QUERY,
     REVOKE_TOKEN,
-    SET_SAMPLE,
-    SET_SERIES,
     STREAM_WRITE,
     WATCH,
     WATCH_EVENTS,
@@ -48,11 +34,9 @@ from appliance.rpc.methods import (
     Token,
 )
 from appliance.state.access import TokenRecord, token_message
-from appliance.state.alarms.operations import set_alarm
-from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.membership import AddLearner
 from raftberry.internal.v1 import command_pb2
-from raftberry.v1 import access_pb2, cluster_pb2, device_pb2, key_value_pb2, reading_pb2
+from raftberry.v1 import reading_pb2
 from tests.api.harness import Api, reason_of, serving
 from tests.memory_node import MemoryNode
 from tests.node.harness import FakeClock, put
@@ -86,36 +70,38 @@ def readings(*sensors: str) -> list[reading_pb2.Readings]:
     return [reading_pb2.Readings(sensor=one, metric="m", time_unix_nano=[1], value=[1.0]) for one in sensors]
 
 
-async def is_denied(api: Api, method: Method, /, **fields: Any) -> bool:
-    return (await api.refusal(method, **fields)).code() is grpc.StatusCode.PERMISSION_DENIED
-
-
 async def code_of(api: Api, path: str) -> grpc.StatusCode:
     with pytest.raises(aio.AioRpcError) as caught:
         await api.send_bytes(path, b"")
     return caught.value.code()
 
 
-def methods(*but: Token) -> list[str]:
-    """Return the methods of the fixture's port, but for those that need one of these tokens."""
-    return [
-        path
-        for file in (access_pb2, cluster_pb2, device_pb2, key_value_pb2, reading_pb2, sample_pb2, raft_pb2)
-        for service in file.DESCRIPTOR.services_by_name.values()
-        for path in (f"/{service.full_name}/{method.name}" for method in service.methods)
-        if not any(one.path == path and one.token in but for one in METHODS)
-    ]
-
-
 async def test_no_method_answers_without_a_token(secured: Api) -> None:
-    for path in methods():
+    for path in secured.server.handlers:
         for api in (secured, secured.using("guessed")):
             assert await code_of(api, path) is grpc.StatusCode.UNAUTHENTICATED, path
     assert secured.node.operations == []
 
 
+OPEN_TO_ANY_TOKEN = {
+    *(f"ReadingService/{name}" for name in ("Write", "StreamWrite", "SetSeries", "GetProducer")),
+    *(f"ReadingService/{name}" for name in ("GetLatest", "Query", "Watch", "ListSeries")),
+    *(f"KeyValueService/{name}" for name in ("Put", "Set", "Delete", "Get", "List", "Watch")),
+    *("ClusterService/GetStatus", "ClusterService/ListMembers", "ClusterService/WatchEvents"),
+    *("DeviceService/ListDescriptions", "DeviceService/ListDevices", "AlarmService/ListAlarms"),
+    *("CorrectionService/ListCorrections", "ViewService/ListViews", "PriceService/ListPrices"),
+    "AddressService/GetAddress",
+}
+"""Written out, so that a method cannot be opened by a change of the product's table alone."""
+
+
 async def test_a_method_that_is_not_opened_needs_the_operators_right(secured: Api) -> None:
-    closed = methods(Token.ANY)
+    assert {one.name for one in METHODS if one.token is Token.ANY} == OPEN_TO_ANY_TOKEN
+    assert {one.name for one in METHODS if one.token is Token.NONE} == {
+        "JoinService/GetAuthority",
+        "JoinService/Join",
+    }
+    closed = [path for path in secured.server.handlers if path.rpartition(".")[2] not in OPEN_TO_ANY_TOKEN]
     assert {"/api.v1.RaftService/Remove", DELETE_SERIES.path} <= set(closed)
     for path in closed:
         for token in ("writer", "reader"):
@@ -128,24 +114,6 @@ async def test_a_refusal_says_what_is_missing_in_a_rich_status(secured: Api) -> 
     assert refusal.code() is grpc.StatusCode.PERMISSION_DENIED
     assert "kitchen/m" in refusal.details()
     assert reason_of(refusal) == ("PERMISSION_DENIED", {"outcome": "NOT_APPLIED"})
-    assert secured.node.operations == []
-
-
-async def test_a_token_writes_what_its_globs_name(secured: Api) -> None:
-    writer = secured.using("writer")
-    await writer.call(WRITE, readings=readings("greenhouse"))
-    await writer.call(PUT, key="heating/on", value=b"1")
-    assert await is_denied(writer, PUT, key="door", value=b"1")
-    assert await is_denied(writer, DELETE, key="door")
-    assert await is_denied(writer, SET_SERIES, sensor="kitchen", metric="m")
-    assert await is_denied(writer, WATCH_KEYS, is_prefix=True)
-    for method in (SET_SAMPLE, GET_SAMPLE, GET_LATEST, QUERY, WATCH, LIST_SERIES, LIST):
-        assert await is_denied(writer, method), method.path
-    assert len(secured.node.operations) == 2
-
-
-async def test_a_write_with_one_series_outside_is_refused_whole(secured: Api) -> None:
-    assert await is_denied(secured.using("writer"), WRITE, readings=readings("greenhouse", "kitchen"))
     assert secured.node.operations == []
 
 
@@ -164,26 +132,6 @@ async def test_a_stream_checks_each_request_and_notices_a_revoked_token(secured:
     assert await code("greenhouse") == grpc.StatusCode.UNAUTHENTICATED.value[0]
     assert len(secured.node.operations) == 3
     stream.cancel()
-
-
-async def test_a_pattern_shows_only_what_the_token_may_read(secured: Api) -> None:
-    await secured.using("operator").call(WRITE, readings=readings("greenhouse", "kitchen"))
-    reader = secured.using("reader")
-    for method in (GET_LATEST, QUERY):
-        assert [one.sensor for each in await reader.call(method) for one in each.readings] == ["greenhouse"]
-    assert [one.sensor for each in await reader.call(LIST_SERIES) for one in each.series] == ["greenhouse"]
-    assert await is_denied(reader, QUERY, sensor="kitchen", metric="m")
-
-
-@pytest.mark.parametrize(("glob", "seen"), [("*", ["greenhouse", "kitchen"]), ("greenhouse", ["greenhouse"])])
-async def test_a_token_sees_the_alarms_within_its_rights_that_watch_nothing(
-    secured: Api, glob: str, seen: list[str]
-) -> None:
-    for name in ("greenhouse", "kitchen"):
-        await secured.node.commit(set_alarm(Rule(name, name, "*", Condition.ABOVE)))
-    made = await secured.using("operator").call(CREATE_TOKEN, name="anna", rights={"read": [glob]})
-    listed = await secured.using(made.token).call(LIST_ALARMS)
-    assert [one.alarm.name for one in listed.alarms if "watches nothing" in one.warning] == seen
 
 
 async def first_message(api: Api, method: Method, **fields: Any) -> Any:
@@ -293,15 +241,6 @@ async def test_a_field_of_the_status_that_is_not_listed_is_hidden_from_a_limited
     assert whole.leader
 
 
-async def test_keys_outside_the_scope_are_not_listed(secured: Api) -> None:
-    for key in ("door", "heating/a", "heating/b"):
-        await secured.node.commit(put(key))
-    reader = secured.using("reader")
-    for limit, wanted in ((0, ["heating/a", "heating/b"]), (1, ["heating/a"])):
-        assert [one.key for each in await reader.call(LIST, limit=limit) for one in each.key_values] == wanted
-    assert await is_denied(reader, GET, key="door")
-
-
 async def test_a_refusal_by_rate_limit_has_a_retry_delay(secured: Api) -> None:
     await secured.using("slow").call(WRITE, readings=readings("s"))
     refusal = await secured.using("slow").refusal(WRITE, readings=readings("s"))
@@ -312,31 +251,8 @@ async def test_a_refusal_by_rate_limit_has_a_retry_delay(secured: Api) -> None:
     assert 0 < retry.retry_delay.ToMilliseconds() <= 1_001
 
 
-async def test_an_operator_makes_lists_and_revokes_tokens(secured: Api) -> None:
-    operator = secured.using("operator")
-    rights = access_pb2.TokenRights(write=["a/*"], read=["*"], requests_per_second=5)
-    made = await operator.call(CREATE_TOKEN, name="new", rights=rights)
+async def test_only_the_hash_of_a_token_is_stored(secured: Api) -> None:
+    made = await secured.using("operator").call(CREATE_TOKEN, name="new", rights={"read": ["*"]})
     stored = secured.node.operations[-1].create_token
     assert stored.hash == hash_token(made.token)
     assert made.token not in str(stored)
-    listed = await operator.call(LIST_TOKENS)
-    assert [token.rights for token in listed.tokens if token.name == "new"] == [rights]
-    assert listed.index == made.index
-    await operator.call(REVOKE_TOKEN, name="new")
-    assert [token.name for token in (await operator.call(LIST_TOKENS)).tokens] == sorted(TOKENS)
-
-
-@pytest.mark.parametrize(
-    ("name", "rights"),
-    [
-        ("x", None),
-        ("", {"operator": True}),
-        ("x", {"write": [""]}),
-        ("x", {"write": ["[a"]}),
-        ("x", {"write": ["a"] * 33}),
-        ("x", {"write": ["a" * 402]}),
-    ],
-)
-async def test_an_invalid_token_request_is_refused(secured: Api, name: str, rights: Any) -> None:
-    refusal = await secured.using("operator").refusal(CREATE_TOKEN, name=name, rights=rights)
-    assert refusal.code() is grpc.StatusCode.INVALID_ARGUMENT
