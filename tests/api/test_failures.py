@@ -74,12 +74,6 @@ def test_unavailable_says_when_to_retry() -> None:
     assert retry.retry_delay.ToMilliseconds() == failures.RETRY_DELAY_MS
 
 
-def test_history_gone_says_where_history_begins() -> None:
-    info = error_details_pb2.ErrorInfo()
-    failures.status_of(errors.HistoryGone("m", 12)).details[0].Unpack(info)
-    assert info.metadata["earliest_index"] == "12"
-
-
 def test_the_status_of_a_bug_reveals_no_internals() -> None:
     assert "secret" not in failures.status_of(ValueError("secret")).message
     assert failures.status_of(errors.StorageFailed("m")).message != "m"

@@ -52,16 +52,9 @@ def nodes() -> Iterator[list[ServedNode]]:
 
 
 @pytest.fixture
-def raftberry(
-    request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> Raftberry:
-    """Return a function that runs a command against the `nodes` of the test, node-1 first, or against `node`."""
-    nodes = (
-        request.getfixturevalue("nodes")
-        if "nodes" in request.fixturenames
-        else [request.getfixturevalue("node")]
-    )
-    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", ",".join(node.address for node in nodes))
+def without_node(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Raftberry:
+    """Return a function that runs a command. It finds no node, and never the service of this machine."""
+    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", "unix:/dev/null/raftberry.sock")
 
     def invoke(*arguments: str) -> Result:
         capsys.readouterr()
@@ -70,3 +63,17 @@ def raftberry(
         return Result(status, captured.out, captured.err)
 
     return invoke
+
+
+@pytest.fixture
+def raftberry(
+    request: pytest.FixtureRequest, without_node: Raftberry, monkeypatch: pytest.MonkeyPatch
+) -> Raftberry:
+    """Return a function that runs a command against the `nodes` of the test, node-1 first, or against `node`."""
+    nodes = (
+        request.getfixturevalue("nodes")
+        if "nodes" in request.fixturenames
+        else [request.getfixturevalue("node")]
+    )
+    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", ",".join(node.address for node in nodes))
+    return without_node

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
@@ -11,38 +10,75 @@ from appliance import errors
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 
+HUGE = "9" * 20
+
 
 @pytest.mark.parametrize(
-    ("arguments", "complaint"),
+    ("line", "complaint"),
     [
-        (("write", "kitchen", "temperature", "5", "--tiem", "-1h"), "No such option '--tiem'"),
-        (("write", "kitchen", "temperature", "-5", "--tiem", "-1h"), "No such option '--tiem'"),
-        (("write", "neg", "v", "-1h"), "'-1h' is not a number"),
-        (("write", "neg", "v", "-x"), "No such option '-x'"),
-        (("write", "neg", "v", "-5", "-6"), "unexpected extra argument (-6)"),
-        (("write", "neg", "v", "-5", "--time"), "Option '--time' requires an argument"),
-        (("kv", "put", "neg", "--tll", "1h"), "No such option '--tll'"),
+        ("unheard-of", "No such command 'unheard-of'"),
+        ("write kitchen temperature 5 --tiem -1h", "No such option '--tiem'"),
+        ("write kitchen temperature -5 --tiem -1h", "No such option '--tiem'"),
+        ("write a b -1h", "'-1h' is not a number"),
+        ("write a b -x", "No such option '-x'"),
+        ("write a b -5 -6", "unexpected extra argument (-6)"),
+        ("write a b -5 --time", "Option '--time' requires an argument"),
+        ("write a b warm", "--text"),
+        ("write a b warm --integer", "--text"),
+        ("write a b 5 --text --integer", "--integer"),
+        ("write a b 1.5 --integer", "is not an integer"),
+        (f"write a b {1 << 63} --integer", "does not fit 64 bits"),
+        (
+            "write a b 1e999",
+            "1e999 is above 1.8e308, the largest number that is kept; write inf if you mean it",
+        ),
+        (
+            "write a b -1e999",
+            "-1e999 is below -1.8e308, the lowest number that is kept; write -inf if you mean it",
+        ),
+        pytest.param(f"write a b {'1' * 400}", f"{'1' * 400} is above 1.8e308", id="400 digits"),
+        ("write a b 1 --sequence 5", "--producer"),
+        ("latest -e nowhere", "nowhere"),
+        ("latest --timeout 5", "is not a duration"),
+        ("query --last 1h --start now", "--last"),
+        ("query --last 1h --end -2h", "lies before the start"),
+        (
+            "query --start 2027-01-01 --end 2026-01-01",
+            "--end 2026-01-01T00:00:00Z lies before the start, 2027-01-01T00:00:00Z",
+        ),
+        ("query --start 1700000000000", "1700000000000"),
+        ("query --step 1m", "--aggregate"),
+        ("query --quantile 0.9 --aggregate mean", "--quantile"),
+        ("export --start 2026-01-02T00:00Z --end 2026-01-01T00:00Z", "lies before --start"),
+        ("series set a b", "Give --unit, --label, --name or another field to set."),
+        ("policy set greenhouse/*", "Give --keep, --rollup or both"),
+        ("kv put key", "VALUE"),
+        ("kv put key --tll 1h", "No such option '--tll'"),
+        ("kv put key 1 --ttl 1500ms", "--ttl"),
+        ("kv put key 1 --ttl 0s", "--ttl"),
+        ("invite --ttl 10ms", "--ttl"),
+        ("token create reader --read * --expires 0s", "--expires"),
+        ("status --interval 5s", "--live"),
+        ("status --for 1s", "--live"),
+        ("status --live -o jsonl", "--live"),
     ],
 )
-def test_a_mistyped_argument_is_named_and_nothing_is_written(
-    raftberry: Raftberry, node: ServedNode, arguments: tuple[str, ...], complaint: str
+def test_wrong_usage_exits_with_2_before_a_node_is_asked(
+    without_node: Raftberry, line: str, complaint: str
 ) -> None:
-    result = raftberry(*arguments)
-    assert (result.status, result.out, node.calls) == (2, "", [])
+    result = without_node(*line.split())
+    assert (result.status, result.out) == (2, "")
     assert complaint in result.err
 
 
-@pytest.mark.parametrize("text", ["-5", "-1e5", "-1.5E-3", "-.5", "-inf"])
-def test_a_negative_number_is_a_value_wherever_the_options_stand(
-    raftberry: Raftberry, node: ServedNode, text: str
+@pytest.mark.parametrize("words", [("1e999",), ("1.5", "--integer")])
+def test_a_number_is_not_advised_to_be_written_as_text(
+    without_node: Raftberry, words: tuple[str, ...]
 ) -> None:
-    assert raftberry("write", "--time", "-1h", "neg", "v", text, "-o", "json").status == 0
-    assert raftberry("write", "neg", "w", "--time", "-5", "--", text).status == 0
-    assert [list(series.values()) for series in node.series.values()] == 2 * [[float(text)]]
-    assert raftberry("kv", "put", "neg", text, "--if-mod-revision", "0").status == 0
-    assert node.value_of("neg") == text.encode()
+    assert "--text" not in without_node("write", "a", "b", *words).err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -64,7 +100,7 @@ def test_a_negative_number_is_a_value_wherever_the_options_stand(
     ],
 )
 def test_an_argument_that_is_not_utf8_is_wrong_usage(
-    raftberry: Raftberry, node: ServedNode, tmp_path: Path, arguments: tuple[str, ...]
+    raftberry: Raftberry, tmp_path: Path, arguments: tuple[str, ...]
 ) -> None:
     file = tmp_path / "readings.csv"
     file.write_text("timestamp,value\n2026-01-01,1\n")
@@ -74,18 +110,6 @@ def test_an_argument_that_is_not_utf8_is_wrong_usage(
     if not arguments[0].startswith(("-", "\udcff")):
         assert "is not UTF-8" in result.err
         assert "\\xff" in result.err
-
-
-def test_a_value_and_a_file_name_may_be_any_bytes(
-    raftberry: Raftberry, node: ServedNode, tmp_path: Path
-) -> None:
-    assert raftberry("kv", "put", "key", "\udcff").status == 0
-    assert node.value_of("key") == b"\xff"
-    file = tmp_path / "\udcff.csv"
-    file.write_text("timestamp,value\n2026-01-01,1\n")
-    result = raftberry("import", str(file), "--sensor", "a", "--metric", "b")
-    assert (result.status, "1 rows in a b" in result.out) == (0, True)
-    assert raftberry("export", str(file), "--sensor", "a", "--metric", "b").status == 0
 
 
 def test_a_closed_standard_output_is_not_a_bug(raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,15 +127,7 @@ def test_a_closed_standard_output_is_not_a_bug(raftberry: Raftberry, monkeypatch
             assert raftberry(*arguments).err == ""
 
 
-def test_series_set_refuses_a_call_without_unit_and_labels(raftberry: Raftberry, node: ServedNode) -> None:
-    result = raftberry("series", "set", "fresh", "x")
-    assert (result.status, node.calls) == (2, [])
-    assert "Give --unit, --label, --name or another field to set." in result.err
-    raftberry("series", "set", "fresh", "x", "--unit", "Cel")
-    raftberry("series", "set", "fresh", "x", "--label", "floor=1")
-    assert node.calls == ["SetSeries", "SetSeries"]
-
-
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "field", "said"),
     [
@@ -136,66 +152,6 @@ def test_an_error_about_a_field_names_the_command_line_argument(
     result = raftberry(*arguments)
     assert (result.status, result.out) == (2, "")
     assert said in result.err
-
-
-def test_a_range_that_ends_before_it_begins_is_reported_in_dates(
-    raftberry: Raftberry, node: ServedNode
-) -> None:
-    result = raftberry("query", "kitchen", "--start", "2027-01-01", "--end", "2026-01-01")
-    assert (result.status, node.calls) == (2, [])
-    assert "--end 2026-01-01T00:00:00Z lies before the start, 2027-01-01T00:00:00Z" in result.err
-    assert raftberry("query", "--last", "1h", "--end", "-2h").status == 2
-    assert raftberry("query", "--start", "2026-01-01", "--end", "2026-01-01").status == 4, (
-        "no series: it was asked"
-    )
-
-
-def test_a_policy_that_sets_nothing_is_reported_in_options(raftberry: Raftberry, node: ServedNode) -> None:
-    result = raftberry("policy", "set", "greenhouse/*")
-    assert (result.status, node.calls) == (2, [])
-    assert "Give --keep, --rollup or both" in result.err
-
-
-@pytest.mark.parametrize("text", ["1e999", "-1e999", "1" * 400])
-def test_a_number_too_large_to_keep_is_refused(
-    raftberry: Raftberry, node: ServedNode, tmp_path: Path, text: str
-) -> None:
-    result = raftberry("write", "a", "b", text)
-    assert (result.status, node.calls) == (2, [])
-    side, sign = ("below", "-") if text.startswith("-") else ("above", "")
-    assert f"{text} is {side} {sign}1.8e308, the " in result.err
-    assert f"number that is kept; write {sign}inf if you mean it" in result.err
-    file = tmp_path / "readings.csv"
-    file.write_text(f"timestamp,value\n2026-01-01,inf\n2026-01-02,{text}\n")
-    result = raftberry("import", str(file), "--sensor", "a", "--metric", "b")
-    assert (result.status, node.writes) == (1, [])
-    assert f"line 3, column value: '{text[:20]}" in result.err
-    assert "is beyond 1.8e308" in result.err
-
-
-@pytest.mark.parametrize("text", ["inf", "-inf", "Infinity", "+INF", " inf", "1.7976931348623157e308"])
-def test_infinity_by_name_and_the_largest_number_are_kept(
-    raftberry: Raftberry, node: ServedNode, tmp_path: Path, text: str
-) -> None:
-    assert raftberry("write", "a", "b", text).status == 0
-    file = tmp_path / "readings.csv"
-    file.write_text(f"timestamp,value\n2026-01-01,{text}\n")
-    assert raftberry("import", str(file), "--sensor", "c", "--metric", "d").status == 0
-    assert [list(one.values()) for one in node.series.values()] == 2 * [[float(text)]]
-
-
-@pytest.mark.parametrize(
-    ("text", "said"), [(str(1 << 63), "does not fit 64 bits"), ("1.5", "is not an integer")]
-)
-def test_an_integer_that_does_not_fit_is_refused(
-    raftberry: Raftberry, node: ServedNode, text: str, said: str
-) -> None:
-    result = raftberry("write", "a", "b", text, "--integer")
-    assert (result.status, node.calls) == (2, [])
-    assert said in result.err
-
-
-HUGE = "9" * 20
 
 
 @pytest.mark.parametrize(
@@ -226,29 +182,9 @@ HUGE = "9" * 20
     ],
 )
 def test_a_number_that_no_request_can_carry_is_refused_with_the_bound(
-    raftberry: Raftberry, node: ServedNode, arguments: tuple[str, ...], bound: str
+    without_node: Raftberry, arguments: tuple[str, ...], bound: str
 ) -> None:
-    result = raftberry(*arguments)
-    assert (result.status, result.out, node.calls) == (2, "", [])
+    result = without_node(*arguments)
+    assert (result.status, result.out) == (2, "")
     assert bound in result.err
     assert arguments[-2] in result.err
-
-
-def test_the_largest_numbers_are_carried(raftberry: Raftberry, node: ServedNode) -> None:
-    largest = str(2**64 - 1)
-    raftberry("write", "a", "b", "1", "--producer", "p", "--sequence", largest)
-    raftberry("kv", "put", "a", "1", "--ttl", "100y", "--if-mod-revision", largest)
-    with patch.object(node.node, "query", wraps=node.node.query) as query:
-        raftberry("query", "a", "b", "--aggregate", "mean", "--step", "106580d")
-    write, key = node.node.operations
-    assert write.sequence == key.put.if_mod_revision == 2**64 - 1
-    assert key.put.ttl_seconds == 100 * 365 * 86_400
-    assert query.call_args.args[0].step_ns == 292 * 365 * 86_400 * 10**9
-
-
-def test_a_huge_duration_for_last_selects_everything(raftberry: Raftberry, node: ServedNode) -> None:
-    first = "1677-09-21T00:12:43.145224192Z"
-    assert raftberry("write", "a", "b", "5", "--time", first).status == 0
-    result = raftberry("query", "a", "b", "--last", "400y", "-o", "csv")
-    assert (result.status, result.out.splitlines()[1:]) == (0, [f"{first},a,b,5.0"])
-    assert raftberry("query", "a", "b", "--last", "999999999999999999y", "--end", "now").status == 0

@@ -103,7 +103,11 @@ def test_an_export_is_written_to_the_host_and_imported_from_there(host: Host, no
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "broken", "status"),
-    [(("backup",), "cat", 1), (("backup",), "sync", 1), (("export", "--sensor", "none"), "", 4)],
+    [
+        pytest.param(("backup",), "cat", 1, marks=pytest.mark.long),
+        (("backup",), "sync", 1),
+        (("export", "--sensor", "none"), "", 4),
+    ],
 )
 def test_a_failure_on_either_side_leaves_the_old_file_and_records_nothing(
     host: Host, node: ServedNode, words: tuple[str, ...], broken: str, status: int

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from itertools import chain, count, repeat
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,7 +19,9 @@ from appliance.errors import InvalidArgument
 from appliance.rpc.methods import GET_STATUS, PUT
 from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.served_node import ServedNode
+from tests.cli.served_node import Answer, ServedNode
+
+pytestmark = pytest.mark.slow
 
 WRITE = ("write", "kitchen", "temperature", "1")
 
@@ -43,18 +46,70 @@ def test_a_single_endpoint_may_use_the_whole_timeout(
     assert waits_s == [30.0, connection.CONNECT_TIMEOUT_S]
 
 
-def test_a_write_that_was_not_applied_is_sent_to_another_node(
-    raftberry: Raftberry, nodes: list[ServedNode]
+@pytest.mark.parametrize(
+    ("words", "answer"),
+    [
+        (WRITE, errors.NoLeader("not now")),
+        (WRITE, errors.Overloaded("full")),
+        (WRITE, errors.RateLimited("too many", retry_ms=1)),
+        (("latest",), grpc.StatusCode.UNAVAILABLE),
+    ],
+)
+def test_a_call_that_changed_nothing_is_sent_to_another_node(
+    raftberry: Raftberry, nodes: list[ServedNode], words: tuple[str, ...], answer: Answer
 ) -> None:
-    nodes[0].answers["Write"] = errors.NoLeader("not now")
-    assert raftberry(*WRITE).status == 0
-    assert (nodes[0].calls, nodes[1].calls) == (["Write"], ["Write"])
+    nodes[0].store("kitchen", "temperature", {1: 21.5})
+    nodes[0].answers["*"] = answer
+    assert raftberry(*words).status == 0
+    method = "Write" if words is WRITE else "GetLatest"
+    assert [served.calls.count(method) for served in nodes] == [1, 1]
 
 
-def test_a_write_of_unknown_outcome_is_not_repeated(raftberry: Raftberry, nodes: list[ServedNode]) -> None:
-    nodes[0].answers["Write"] = grpc.StatusCode.UNAVAILABLE
-    assert raftberry(*WRITE).status == 1
-    assert nodes[1].calls == []
+@pytest.fixture
+def refusing(nodes: list[ServedNode], answer: Answer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let both nodes give the test's `answer`. No time is left for the pause before a second round."""
+    nodes[0].answers["*"] = nodes[1].answers["*"] = answer
+    monkeypatch.setattr(connection, "ROUND_PAUSE_S", 3_600.0)
+
+
+CLOSED = "the node closed the connection before it answered, or the connection broke"
+
+
+@pytest.mark.usefixtures("refusing")
+@pytest.mark.parametrize(
+    ("answer", "status", "is_unknown", "said"),
+    [
+        (errors.InvalidArgument("field", "what the node said"), 2, False, ""),
+        (errors.NoLeader("what the node said"), 3, False, ""),
+        (errors.NotFound("what the node said"), 4, False, ""),
+        (errors.ConditionFailed("what the node said"), 5, False, ""),
+        (errors.SequenceReused("what the node said"), 5, False, ""),
+        (errors.SequenceTooOld("what the node said"), 1, True, ""),
+        (errors.OutcomeUnknown("what the node said"), 1, True, ""),
+        (grpc.StatusCode.UNAVAILABLE, 1, True, CLOSED),
+        (grpc.StatusCode.CANCELLED, 1, True, CLOSED),
+        (grpc.StatusCode.INTERNAL, 1, True, ""),
+        (grpc.StatusCode.DEADLINE_EXCEEDED, 1, True, ""),
+        (grpc.StatusCode.RESOURCE_EXHAUSTED, 1, False, "{address} refused the request: what gRPC said"),
+    ],
+)
+def test_the_exit_status_tells_the_outcome_of_a_write_which_goes_on_only_without_a_leader(
+    raftberry: Raftberry, nodes: list[ServedNode], status: int, is_unknown: bool, said: str
+) -> None:
+    result = raftberry(*WRITE)
+    assert (result.status, result.out, "The outcome is unknown" in result.err) == (status, "", is_unknown)
+    assert re.search("what (the node|gRPC) said", result.err)
+    assert said.format(address=nodes[0].address) in result.err
+    assert (nodes[0].calls, nodes[1].calls) == (["Write"], ["Write"] if status == 3 else [])
+
+
+@pytest.mark.usefixtures("refusing")
+@pytest.mark.parametrize("answer", [grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED])
+def test_a_read_that_breaks_has_no_unknown_outcome(raftberry: Raftberry) -> None:
+    for line in ("query", "latest", "series", "members", "kv get key"):
+        result = raftberry(*line.split())
+        assert (result.status, "outcome" in result.err) == (1, False), line
+        assert "what gRPC said; nothing was changed, try again" in result.err, line
 
 
 def test_a_write_goes_on_if_its_node_closed_the_port_after_the_probe(
@@ -106,7 +161,7 @@ NO_LEADER = errors.NoLeader("no leader")
     ],
 )
 def test_a_later_attempt_without_a_verdict_leaves_an_unknown_outcome_unknown(
-    raftberry: Raftberry,
+    without_node: Raftberry,
     monkeypatch: pytest.MonkeyPatch,
     first: Exception,
     later: Exception,
@@ -116,7 +171,7 @@ def test_a_later_attempt_without_a_verdict_leaves_an_unknown_outcome_unknown(
     clock = SimpleNamespace(monotonic=count().__next__, sleep=lambda _: None)
     monkeypatch.setattr(connection, "time", clock)
     monkeypatch.setattr(connection.Connection, "call_at", Mock(side_effect=chain([first], repeat(later))))
-    result = raftberry(*WRITE, "--producer", "me", "--sequence", "7", "--timeout", "20s")
+    result = without_node(*WRITE, "--producer", "me", "--sequence", "7", "--timeout", "20s")
     assert (result.status, "The outcome is unknown" in result.err) == (status, is_unknown)
     assert str(later) in result.err
 
@@ -188,22 +243,3 @@ def test_no_call_exceeds_the_size_of_a_message(node: ServedNode) -> None:
         with pytest.raises(InvalidArgument, match=r"request: 4194305 bytes; a message has at most 4194304"):
             client.call(PUT, request)
     assert node.calls == ["Put"]
-
-
-def test_a_request_that_grpc_finds_too_large_is_not_repeated(
-    raftberry: Raftberry, nodes: list[ServedNode]
-) -> None:
-    nodes[0].answers["Write"] = grpc.StatusCode.RESOURCE_EXHAUSTED
-    result = raftberry(*WRITE)
-    assert (result.status, nodes[0].calls, nodes[1].calls) == (1, ["Write"], [])
-    assert f"{nodes[0].address} refused the request: what gRPC said" in result.err
-    assert "outcome is unknown" not in result.err
-
-
-@pytest.mark.parametrize("error", [errors.Overloaded("full"), errors.RateLimited("too many", retry_ms=1)])
-def test_a_node_that_has_no_room_now_is_tried_again(
-    raftberry: Raftberry, nodes: list[ServedNode], error: Exception
-) -> None:
-    nodes[0].answers["Write"] = error
-    assert raftberry(*WRITE).status == 0
-    assert nodes[1].calls == ["Write"]

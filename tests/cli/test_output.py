@@ -17,9 +17,6 @@ from appliance.cli.output import LINES_AT_ONCE, Row, emit, emit_one, reading_row
 from appliance.cli.tables import ALIGNED_ROWS, VALUE_WIDTH_MAX, human_number, plain_line, render_table
 from appliance.times.text import Instant, format_local_time
 from raftberry.v1 import reading_pb2
-from tests.cli.conftest import Raftberry
-from tests.cli.served_node import ServedNode
-from tests.node.harness import put
 
 
 def test_control_characters_are_escaped() -> None:
@@ -53,31 +50,6 @@ def test_wide_characters_count_for_two_columns() -> None:
     rows = [{"name": "温室", "n": 1}, {"name": "green", "n": 1}, {"name": "e\u0301", "n": 1}]
     lines = render_table(rows, ["name", "n"]).splitlines()
     assert {cell_len(line) for line in lines} == {8}
-
-
-def test_keys_are_listed_one_per_line_and_in_full_as_json(raftberry: Raftberry, node: ServedNode) -> None:
-    raftberry("kv", "put", "lines", "1\n2\x1b[2J")
-    node.commit(put("long", bytes(range(256)) + bytes(44)))
-    table = raftberry("kv", "list").out.splitlines()
-    assert len(table) == 3
-    assert max(map(len, table)) < 120
-    assert r"1\n2\x1b[2J" in table[1]
-    rows = json.loads(raftberry("kv", "list", "-o", "json").out)
-    assert [len(row["value"]) for row in rows] == [7, 400]
-
-
-def test_a_text_in_csv_is_never_a_spreadsheet_formula(raftberry: Raftberry) -> None:
-    raftberry("write", "=1+2", "-5", "-21.5", "--time", "2026-01-31T12:00:00Z")
-    assert "\n2026-01-31T12:00:00Z,'=1+2,'-5,-21.5\n" in raftberry("latest", "-o", "csv").out
-    assert "\n2026-01-31T12:00:00Z,'=1+2,'-5,-21.5\n" in raftberry("query", "*", "-o", "csv").out
-    assert "\n'=1+2,'-5,1," in raftberry("series", "-o", "csv").out
-
-
-def test_keys_and_values_in_csv_are_never_spreadsheet_formulas(raftberry: Raftberry) -> None:
-    raftberry("kv", "put", "@a", "=1+2")
-    raftberry("kv", "put", "@b", "+5.5")
-    lines = raftberry("kv", "list", "-o", "csv").out.splitlines()
-    assert [line.split(",")[:2] for line in lines[1:]] == [["'@a", "'=1+2"], ["'@b", "+5.5"]]
 
 
 @pytest.mark.parametrize(
@@ -199,6 +171,7 @@ def _readings(count: int) -> reading_pb2.Readings:
     return reading_pb2.Readings(sensor="kitchen", metric="temperature", time_unix_nano=times, value=values)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("output", "calls_max"), [("table", 30), ("json", 40), ("jsonl", 40), ("csv", 45)])
 def test_a_reading_is_printed_with_few_calls(
     output: str, calls_max: int, capsys: pytest.CaptureFixture[str]

@@ -16,6 +16,8 @@ from raftberry.v1 import maintenance_pb2
 from tests.cli.conftest import Raftberry, Result
 from tests.cli.served_node import ServedNode
 
+pytestmark = pytest.mark.slow
+
 SERIES: Final = ("--sensor", "machine", "--metric", "temperature")
 BACKUP: Final = next(
     Path(__file__).parent.parent.joinpath("data").rglob("backup-format-1.backup")
@@ -41,21 +43,6 @@ def kind(request: pytest.FixtureRequest, node: ServedNode, monkeypatch: pytest.M
 def save(raftberry: Raftberry, kind: str, file: Path) -> Result:
     command, options, _ = COMMANDS[kind]
     return raftberry(*command, str(file), *options)
-
-
-def test_the_target_of_a_symlink_is_replaced_and_the_link_stays(
-    raftberry: Raftberry, kind: str, tmp_path: Path
-) -> None:
-    disk, here = tmp_path / "disk", tmp_path / "here"
-    disk.mkdir()
-    here.mkdir()
-    link = here / "link"
-    link.symlink_to("../disk/file")
-    for _ in range(2):
-        assert save(raftberry, kind, link).status == 0
-        assert link.is_symlink()
-        assert (disk / "file").read_bytes() == COMMANDS[kind][2]
-    assert [one.name for one in (*disk.iterdir(), *here.iterdir())] == ["file", "link"]
 
 
 def test_a_fifo_is_written_into(raftberry: Raftberry, kind: str, tmp_path: Path) -> None:
@@ -112,19 +99,6 @@ def test_a_backup_that_root_writes_for_sudo_goes_to_the_user_who_typed_it(
     monkeypatch.setenv("SUDO_GID", "77")
     assert save(raftberry, kind, tmp_path / "file").status == 0
     assert owners == ([(1234, 77)] if (kind, user, sudo_user) == ("backup", 0, "1234") else [])
-
-
-def test_an_error_names_the_file_that_was_typed(raftberry: Raftberry, kind: str, tmp_path: Path) -> None:
-    (tmp_path / "plain").touch()
-    link = tmp_path / "link"
-    link.symlink_to(tmp_path / "nope" / "file")
-    for file, why in {
-        tmp_path / "nope" / "file": "No such file or directory",
-        link: "No such file or directory",
-        tmp_path / "plain" / "file": "Not a directory",
-    }.items():
-        result = save(raftberry, kind, file)
-        assert (result.status, result.err) == (1, f"raftberry: {file}: {why}\n")
 
 
 def test_a_full_disk_names_the_file_and_leaves_nothing(

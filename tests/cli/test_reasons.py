@@ -77,50 +77,51 @@ def unused_port() -> int:
         return port
 
 
-def test_a_port_without_a_listener_is_reported_as_refusing(raftberry: Raftberry) -> None:
+def test_a_port_without_a_listener_is_reported_as_refusing(without_node: Raftberry) -> None:
     address = f"127.0.0.1:{unused_port()}"
-    result = raftberry("latest", "-e", address)
+    result = without_node("latest", "-e", address)
     assert result.status == 3
     assert f"no node answers at {address}: refused: nothing listens there" in result.err
     assert "or name others with --endpoint" in result.err
-    assert f"{address}: refused" in raftberry("status", "-e", address).err
+    assert f"{address}: refused" in without_node("status", "-e", address).err
 
 
-def test_each_of_several_endpoints_has_its_own_reason(raftberry: Raftberry, tmp_path: Path) -> None:
-    result = raftberry("latest", "-e", f"127.0.0.1:{unused_port()}", "-e", f"unix:{tmp_path}/no.sock")
+def test_each_of_several_endpoints_has_its_own_reason(without_node: Raftberry, tmp_path: Path) -> None:
+    result = without_node("latest", "-e", f"127.0.0.1:{unused_port()}", "-e", f"unix:{tmp_path}/no.sock")
     assert "refused: nothing listens there" in result.err
     assert f"; at unix:{tmp_path}/no.sock: there is no such socket" in result.err
 
 
-def test_a_name_that_does_not_resolve_is_reported(raftberry: Raftberry) -> None:
-    assert "the name does not resolve" in raftberry("latest", "-e", "nosuch.invalid:7440").err
+def test_a_name_that_does_not_resolve_is_reported(without_node: Raftberry) -> None:
+    # No query can carry a label of 64 bytes, so no DNS server is asked.
+    assert "the name does not resolve" in without_node("latest", "-e", f"{'x' * 64}.invalid:7440").err
 
 
-def test_plaintext_to_a_secured_node_asks_for_its_ca(raftberry: Raftberry) -> None:
+def test_plaintext_to_a_secured_node_asks_for_its_ca(without_node: Raftberry) -> None:
     with secured_node(Authority.create(CLUSTER)) as address:
-        result = raftberry("latest", "-e", address)
+        result = without_node("latest", "-e", address)
     assert result.status == 3
     assert "a secured node: use sudo" in result.err
     assert "give --ca or a token" in result.err
 
 
-@pytest.mark.parametrize("command", ["status", "latest"])
+@pytest.mark.parametrize("name", ["status", "latest"])
 def test_a_command_without_sudo_on_a_secured_node_says_first_to_use_sudo(
-    raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch, command: str
+    without_node: Raftberry, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     monkeypatch.delenv("RAFTBERRY_ENDPOINTS")
     with secured_node(Authority.create(CLUSTER)) as address:
         monkeypatch.setattr(common, "default_endpoint", lambda: address)
-        result = raftberry(command)
+        result = without_node(name)
     assert result.status == 3
     assert result.err.startswith("raftberry: use sudo: ")
 
 
-def test_the_ca_of_another_cluster_is_named_as_the_cause(raftberry: Raftberry, tmp_path: Path) -> None:
+def test_the_ca_of_another_cluster_is_named_as_the_cause(without_node: Raftberry, tmp_path: Path) -> None:
     other = tmp_path / "other.pem"
     other.write_bytes(Authority.create(CLUSTER).pem)
     with secured_node(Authority.create(CLUSTER)) as address:
-        result = raftberry("latest", "-e", address, "--ca", str(other))
+        result = without_node("latest", "-e", address, "--ca", str(other))
     assert "its certificate is not of the CA" in result.err
 
 
@@ -133,9 +134,9 @@ def test_encryption_towards_a_plaintext_node_is_named_as_the_cause(
     assert "does not speak TLS: a node's web port, a node without encryption" in result.err
 
 
-def test_a_web_port_is_recognised(raftberry: Raftberry) -> None:
+def test_a_web_port_is_recognised(without_node: Raftberry) -> None:
     with web_server() as address:
-        assert "speaks no gRPC: a node's web port" in raftberry("latest", "-e", address).err
+        assert "speaks no gRPC: a node's web port" in without_node("latest", "-e", address).err
 
 
 @pytest.mark.parametrize(
@@ -162,14 +163,13 @@ def test_messages_of_grpc_are_explained(details: str, is_encrypted: bool, words:
     "content", [b"timestamp,value\n1,2\n", b"\xff\xfe", b"", b"-----BEGIN CERTIFICATE-----\nAAAA\n"]
 )
 def test_a_ca_that_is_not_a_certificate_is_refused_before_sending(
-    raftberry: Raftberry, node: ServedNode, tmp_path: Path, content: bytes
+    without_node: Raftberry, tmp_path: Path, content: bytes
 ) -> None:
     file = tmp_path / "garbage.csv"
     file.write_bytes(content)
-    result = raftberry("latest", "--ca", str(file))
+    result = without_node("latest", "--ca", str(file))
     assert result.status == 2
     assert f"{file} holds no certificate in PEM" in result.err
-    assert node.calls == []
 
 
 def test_a_command_for_the_local_socket_tells_the_user_to_type_it_on_the_node(
@@ -191,9 +191,9 @@ def test_a_port_without_the_method_is_reported_as_no_client_port(
     assert f"{node.address} is no client port of a node" in result.err
 
 
-def test_doctor_does_not_advise_to_start_a_node_that_may_run(raftberry: Raftberry) -> None:
+def test_doctor_does_not_advise_to_start_a_node_that_may_run(without_node: Raftberry) -> None:
     with secured_node(Authority.create(CLUSTER)) as address:
-        result = raftberry("doctor", "-e", address, "-o", "json")
+        result = without_node("doctor", "-e", address, "-o", "json")
     (node,) = [row for row in json.loads(result.out) if row["what"] == "node"]
     assert "a secured node: use sudo" in node["found"]
     assert node["advice"] == "if it does not run: systemctl start raftberry"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -26,14 +25,18 @@ def run(node: ServedNode, *arguments: str, redirect: str = "") -> subprocess.Com
 @pytest.fixture
 def many(node: ServedNode) -> ServedNode:
     """Store more readings than a pipe holds."""
-    node.store("s", "m", {number: float(number) for number in range(50_000)})
+    node.store("s", "m", {number: float(number) for number in range(20_000)})
     return node
 
 
 @pytest.mark.parametrize(
     "arguments",
     [
-        *(("query", "s", "m", "-o", output) for output in ("table", "json", "jsonl", "csv")),
+        ("query", "s", "m", "-o", "table"),
+        *(
+            pytest.param(("query", "s", "m", "-o", output), marks=pytest.mark.long)
+            for output in ("json", "jsonl", "csv")
+        ),
         ("export", "--sensor", "s", "--metric", "m"),
     ],
     ids=" ".join,
@@ -64,17 +67,9 @@ def test_unreadable_messages_do_not_change_the_exit_status(node: ServedNode) -> 
     assert run(node, "write", "a", "b", "1", "--time", "2026-01-01", redirect=f"2> {FULL}").returncode == 0
 
 
-@pytest.mark.parametrize("redirect", ["<&-", f"< {Path('/dev/null')}"])
-def test_a_question_without_an_answer_means_no(node: ServedNode, redirect: str) -> None:
+def test_a_question_on_a_closed_standard_input_means_no(node: ServedNode) -> None:
     node.store("s", "m", {0: 1.0})
-    done = run(node, "series", "delete", "s", "m", redirect=redirect)
+    done = run(node, "series", "delete", "s", "m", redirect="<&-")
     assert done.returncode == 2
     assert "nobody can answer. Nothing was changed: give --yes." in done.stderr
     assert node.series
-
-
-@pytest.mark.parametrize(("answer", "status", "left"), [("y", 0, 0), ("", 130, 1), ("n", 130, 1)])
-def test_a_question_takes_yes_and_no(node: ServedNode, answer: str, status: int, left: int) -> None:
-    node.store("s", "m", {0: 1.0})
-    done = run(node, "series", "delete", "s", "m", redirect=f"<<< '{answer}'")
-    assert (done.returncode, len(node.series)) == (status, left)

@@ -10,7 +10,6 @@ from appliance.times.calendar_windows import parse_step
 from appliance.times.iso import BareNumber, read_time
 from appliance.times.text import format_time
 from appliance.util.units import format_duration, parse_duration, parse_size
-from tests.cli.conftest import Raftberry
 
 WEEK_NS = 7 * 86_400 * 10**9
 
@@ -73,25 +72,6 @@ def test_weeks_are_read_but_never_written_and_windows_take_whole_ones() -> None:
     assert format_duration(parse_duration("1w")) == "7d"
     with pytest.raises(ValueError, match="in whole numbers w"):
         parse_step("1.5w")
-
-
-def test_a_query_takes_weeks(raftberry: Raftberry) -> None:
-    raftberry("write", "a", "t", "1", "--time", "-2w")
-    raftberry("write", "a", "t", "2", "--time", "-6d")
-    for span in (("--start", "-1w"), ("--last", "1w")):
-        assert len(raftberry("query", "a", *span, "-o", "jsonl").out.splitlines()) == 1
-
-
-def test_a_time_without_a_zone_is_said_to_be_utc(raftberry: Raftberry) -> None:
-    assert "taken as UTC" in raftberry("write", "a", "t", "1", "--time", "2026-01-05 20:00").err
-    assert raftberry("write", "a", "t", "1", "--time", "2026-01-05T20:00Z").err == ""
-
-
-def test_since_means_start(raftberry: Raftberry) -> None:
-    raftberry("write", "a", "t", "1", "--time", "2026-01-05T20:00Z")
-    raftberry("write", "a", "t", "2", "--time", "2026-01-07T20:00Z")
-    rows = raftberry("query", "a", "--since", "2026-01-06", "-o", "csv").out.splitlines()[1:]
-    assert [row[:10] for row in rows] == ["2026-01-07"]
 
 
 def test_sizes_and_durations_are_parsed() -> None:

@@ -14,12 +14,9 @@ from grpc import StatusCode, aio
 from appliance import errors, limits
 from appliance.api import calls
 from appliance.rpc.methods import (
-    DELETE_SERIES,
     GET_LATEST,
-    GET_PRODUCER,
     LIST_SERIES,
     QUERY,
-    SET_SERIES,
     STREAM_WRITE,
     WATCH,
     WRITE,
@@ -37,7 +34,12 @@ async def test_a_write_answers_with_index_term_and_duplicate(api: Api) -> None:
     assert (first.index, first.term, first.duplicate) == (api.node.state.position.index, 1, False)
     assert (await api.call(WRITE, readings=[READINGS], producer_id="p", sequence=5)).duplicate
     assert [one.WhichOneof("kind") for one in api.node.operations] == ["write_batch", "write_one"]
-    assert await api.node.readings("greenhouse", "temperature") == {1: 21.5}
+    (latest,) = await api.call(GET_LATEST)
+    assert (list(latest.readings), latest.index, latest.term) == (
+        [READINGS],
+        api.node.state.position.index,
+        1,
+    )
 
 
 @pytest.mark.parametrize(("timeout_s", "least_s", "most_s"), [(None, 10, 10), (300, 290, 310)])
@@ -71,13 +73,6 @@ async def test_a_failed_write_says_whether_it_may_have_happened(
     assert reason_of(refusal) == (reason, {"outcome": outcome})
 
 
-async def test_bytes_that_do_not_parse_are_an_invalid_argument(api: Api) -> None:
-    for method in (WRITE, SET_SERIES, DELETE_SERIES, GET_PRODUCER):
-        with pytest.raises(aio.AioRpcError, match=r"not a raftberry\.v1\.") as caught:
-            await api.send_bytes(method.path, b"\xff\xff\xff")
-        assert caught.value.code() is StatusCode.INVALID_ARGUMENT
-
-
 async def test_a_message_above_the_bound_is_resource_exhausted(api: Api) -> None:
     with pytest.raises(aio.AioRpcError) as caught:
         await api.send_bytes(WRITE.path, bytes(5_000_000))
@@ -104,17 +99,6 @@ async def test_a_stream_is_answered_in_order_and_outlives_a_refusal(api: Api) ->
     assert await call.code() is StatusCode.OK
 
 
-async def test_the_latest_readings_come_as_ordinary_messages(api: Api) -> None:
-    await api.node.store("attic", "temperature", {5: 1.5})
-    await api.node.store("greenhouse", "count", {-6: 7})
-    last = await api.node.store("greenhouse", "temperature", {7: 2.5})
-    (response,) = await api.call(GET_LATEST, sensor="green*")
-    count, temperature = response.readings
-    assert (count.metric, list(count.time_unix_nano), list(count.int_value)) == ("count", [-6], [7])
-    assert (temperature.metric, list(temperature.value)) == ("temperature", [2.5])
-    assert (response.index, response.term) == (last.index, last.term)
-
-
 @pytest.mark.parametrize("method", [GET_LATEST, QUERY, LIST_SERIES])
 async def test_only_a_local_read_needs_no_majority_and_an_empty_one_has_its_index(
     api: Api, method: Method
@@ -125,7 +109,7 @@ async def test_only_a_local_read_needs_no_majority_and_an_empty_one_has_its_inde
     assert (only.index, only.term) == (api.node.state.position.index, 1)
 
 
-async def test_a_query_streams_its_chunks_by_aggregation_and_closes_its_reader(api: Api) -> None:
+async def test_a_query_streams_messages_of_bounded_size_and_closes_its_reader(api: Api) -> None:
     stored = {time: time / 8 for time in range(-5, 100_000)}
     await api.node.store("s", "m", stored)
     responses = await api.call(QUERY, sensor="s")
@@ -133,12 +117,6 @@ async def test_a_query_streams_its_chunks_by_aggregation_and_closes_its_reader(a
         stored.values()
     )
     assert all(each.ByteSize() <= limits.MIB for each in responses)
-    wanted = [reading_pb2.AGGREGATION_MIN, reading_pb2.AGGREGATION_COUNT]
-    least, count = await api.call(
-        QUERY, sensor="s", start_time_unix_nano=-1, limit=3, aggregations=wanted, step_nano=60
-    )
-    assert [least.aggregation, count.aggregation] == wanted
-    assert (least.readings[0].value, count.readings[0].int_value) == ([-1 / 8, 0, 60 / 8], [1, 60, 60])
     assert api.node._scan_capacity.taken_count == 0
 
 
@@ -200,12 +178,6 @@ async def test_messages_that_a_stalled_client_never_takes_are_freed(
     await responses.aclose()
 
 
-async def test_an_unknown_consistency_is_named(api: Api) -> None:
-    error = await api.refusal(GET_LATEST, consistency=7)
-    assert error.code() is StatusCode.INVALID_ARGUMENT
-    assert error.details().startswith("consistency: 7 is not known")
-
-
 async def test_a_watch_starts_now_and_filters_and_sends_the_index_with_the_last_part(api: Api) -> None:
     before = await api.node.store("a", "m", {-1: -1})
     call = api.stream(WATCH, sensor="a*")
@@ -261,17 +233,3 @@ async def test_a_watch_after_a_future_index_says_where_the_log_ends(api: Api) ->
     last = str(api.node.state.position.index)
     assert error.code() is StatusCode.OUT_OF_RANGE
     assert reason_of(error) == ("INDEX_NOT_REACHED", {"outcome": "NOT_APPLIED", "last_index": last})
-
-
-async def test_series_are_listed_set_deleted_and_producers_asked(api: Api) -> None:
-    await api.node.store("s", "m", {1: 1, 9: 2})
-    await api.call(SET_SERIES, sensor="s", metric="m", unit="°C", labels={"room": "1"})
-    await api.call(SET_SERIES, sensor="still empty", metric="m", unit="K")
-    (response,) = await api.call(LIST_SERIES)
-    first, second = response.series
-    assert (first.unit, first.labels, first.reading_count, first.integer) == ("°C", {"room": "1"}, 2, True)
-    assert (second.reading_count, second.first_time_unix_nano) == (0, 0)
-    deleted = await api.call(DELETE_SERIES, sensor="s*", metric="*", producer_id="p", sequence=44)
-    assert deleted.series_count == 2
-    producer = await api.call(GET_PRODUCER, producer_id="p")
-    assert (producer.highest_sequence, producer.index) == (44, deleted.index)

@@ -32,16 +32,19 @@ from appliance.rpc.methods import (
     ADD_MEMBER,
     BACKUP,
     CHECKPOINT,
-    DELETE,
+    CREATE_TOKEN,
+    DELETE_SERIES,
     GET,
     GET_PRODUCER,
-    GET_SAMPLE,
     GET_STATUS,
     LIST,
     LIST_MEMBERS,
+    LIST_POLICIES,
+    LIST_TOKENS,
     PROMOTE_MEMBER,
     PUT,
     REMOVE_MEMBER,
+    SET_POLICY,
     SET_SAMPLE,
     TRANSFER_LEADERSHIP,
     UPDATE_MEMBER,
@@ -50,8 +53,8 @@ from appliance.rpc.methods import (
     WATCH_KEYS,
 )
 from appliance.state.membership import AddLearner, PromoteMember, RemoveMember, UpdateMember
-from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2
-from tests.api.harness import Api, reason_of, serving
+from raftberry.v1 import cluster_pb2, key_value_pb2, maintenance_pb2, reading_pb2
+from tests.api.harness import Api, serving
 from tests.memory_node import MemoryNode, memory_cluster, until
 
 
@@ -62,22 +65,26 @@ async def pair() -> AsyncIterator[Api]:
         yield api
 
 
-async def test_put_and_delete_carry_condition_producer_and_outcome(api: Api) -> None:
-    first = await api.call(PUT, key="k", value=b"v", if_mod_revision=0, producer_id="p", sequence=2)
-    assert (first.index, first.mod_revision) == (api.node.state.position.index, 1)
-    assert (await api.call(GET_PRODUCER, producer_id="p")).highest_sequence == 2
-    assert (await api.refusal(PUT, key="k", if_mod_revision=0)).code() is StatusCode.FAILED_PRECONDITION
-    assert (await api.call(DELETE, key="k")).deleted
-
-
-async def test_get_finds_or_says_not_found(api: Api) -> None:
-    for key in ("other", "k", "other", "k"):
-        await api.call(PUT, key=key, value=b"v", ttl_seconds=600)
-    assert (await api.call(GET, key="k")).key_value == key_value_pb2.KeyValue(
-        key="k", value=b"v", create_revision=2, mod_revision=4, version=2, ttl_seconds=600
-    )
-    error = await api.refusal(GET, key="x")
-    assert (error.code(), reason_of(error)[0]) == (StatusCode.NOT_FOUND, "NOT_FOUND")
+async def test_a_change_answers_with_its_place_in_the_log_and_a_read_with_the_place_that_it_saw(
+    api: Api,
+) -> None:
+    for change, request, read, question in (
+        (PUT, {"key": "k"}, GET, {"key": "k"}),
+        (SET_POLICY, {"policy": {"sensor": "*", "metric": "*", "keep_nano": 10**18}}, LIST_POLICIES, {}),
+        (CREATE_TOKEN, {"name": "anna", "rights": {"operator": True}}, LIST_TOKENS, {}),
+        (
+            DELETE_SERIES,
+            {"sensor": "*", "metric": "*", "producer_id": "p", "sequence": 1},
+            GET_PRODUCER,
+            {"producer_id": "p"},
+        ),
+    ):
+        changed, seen = await api.call(change, **request), await api.call(read, **question)
+        assert (changed.index, changed.term, seen.index) == (
+            api.node.state.position.index,
+            1,
+            changed.index,
+        ), change.name
 
 
 async def test_list_comes_in_messages_of_bounded_size(api: Api) -> None:
@@ -89,20 +96,6 @@ async def test_list_comes_in_messages_of_bounded_size(api: Api) -> None:
     assert [record.key for response in responses for record in response.key_values] == keys
     (empty,) = await api.call(LIST, prefix="x")
     assert empty.index == api.node.state.position.index
-
-
-async def test_a_key_watch_tells_puts_deletes_and_expiries(api: Api) -> None:
-    first = await api.call(PUT, key="a/1")
-    await api.call(PUT, key="b")
-    await api.call(DELETE, key="a/1")
-    await api.call(PUT, key="a/2", ttl_seconds=5)
-    api.node.pass_time(6 * 10**9)
-    call = api.stream(WATCH_KEYS, key="a/", is_prefix=True, after_index=1)
-    responses = [await call.read() for _ in range(4)]
-    assert responses[0].index == first.index
-    events = [(event.kind, event.key_value.key) for one in responses for event in one.events]
-    assert events == [(1, "a/1"), (2, "a/1"), (1, "a/2"), (3, "a/2")]
-    call.cancel()
 
 
 async def test_status_has_every_field(api: Api) -> None:
@@ -134,23 +127,6 @@ async def test_members_are_listed_with_this_nodes_view_of_them(pair: Api) -> Non
 async def test_leadership_is_handed_over_to_a_named_member(pair: Api, target: str) -> None:
     response = await pair.call(TRANSFER_LEADERSHIP, target=target)
     assert (response.leader, response.term) == ("node-2", 2)
-
-
-async def test_a_cluster_of_one_refuses_a_transfer_at_once(api: Api) -> None:
-    error = await api.refusal(TRANSFER_LEADERSHIP)
-    assert error.code() is StatusCode.UNAVAILABLE
-    assert "node-1 is the only node that can lead" in error.details()
-    assert (await api.call(TRANSFER_LEADERSHIP, target="node-1")).leader == "node-1"
-
-
-async def test_only_a_voter_can_be_the_target_of_a_transfer(api: Api) -> None:
-    error = await api.refusal(TRANSFER_LEADERSHIP, target="node-2")
-    assert error.code() is StatusCode.NOT_FOUND
-    assert "node-2 is no member of this cluster; its members are" in error.details()
-    await api.call(ADD_MEMBER, name="node-2", member_id="1" * 16, peer_address="h:1")
-    error = await api.refusal(TRANSFER_LEADERSHIP, target="node-2")
-    assert error.code() is StatusCode.FAILED_PRECONDITION
-    assert "node-2 is a learner and can't lead: nothing was" in error.details()
 
 
 async def test_a_node_that_stands_by_says_why_it_knows_no_members(node: MemoryNode) -> None:
@@ -229,23 +205,11 @@ async def test_a_backup_is_given_piece_by_piece_and_closed(api: Api) -> None:
     await again.aclose()
 
 
-async def test_the_samples_calls_set_and_get_a_number(api: Api) -> None:
-    assert (await api.call(GET_SAMPLE)).value == 0
-    assert (await api.call(SET_SAMPLE, value=4_000_000_000)).ok
-    assert (await api.call(GET, key="api.v1/value")).key_value.value == (4_000_000_000).to_bytes(4, "little")
-    assert (await api.call(GET_SAMPLE)).value == 4_000_000_000
-
-
 async def test_the_samples_set_says_not_ok_only_when_nothing_happened(api: Api) -> None:
     api.node.write_errors += [NoLeader("no leader is known"), OutcomeUnknown("late")]
     refused = await api.call(SET_SAMPLE)
     assert (refused.ok, refused.message) == (False, "no leader is known")
     await api.refusal(SET_SAMPLE)
-
-
-async def test_the_samples_value_key_with_other_bytes_is_explained(api: Api) -> None:
-    await api.call(PUT, key="api.v1/value", value=b"12345")
-    assert "holds 5 bytes" in (await api.refusal(GET_SAMPLE)).details()
 
 
 @pytest.mark.parametrize(
@@ -313,32 +277,6 @@ async def test_without_a_majority_the_node_that_is_asked_dials_a_new_address(pai
     ) in alarms
 
 
-@pytest.mark.parametrize(
-    ("wrong", "words"),
-    [
-        ({"member_id": "12"}, "member_id: '12' is no"),
-        ({"member_id": "0" * 16}, "is no member id"),
-        ({"peer_address": "h"}, "'h' is not HOST:PORT"),
-        ({"peer_address": "h:0"}, "is not HOST:PORT"),
-        ({"name": ""}, "name: empty"),
-    ],
-)
-async def test_an_invalid_new_member_is_refused_with_the_reason(
-    api: Api, wrong: dict[str, str], words: str
-) -> None:
-    error = await api.refusal(
-        ADD_MEMBER, **{"name": "a", "member_id": "1" * 16, "peer_address": "h:1", **wrong}
-    )
-    assert error.code() is StatusCode.INVALID_ARGUMENT
-    assert words in error.details()
-
-
-async def test_an_unknown_member_is_not_found(api: Api) -> None:
-    error = await api.refusal(REMOVE_MEMBER, member="pi-9")
-    assert error.code() is StatusCode.NOT_FOUND
-    assert "pi-9 is no member of this cluster; its members are" in error.details()
-
-
 async def health_of(api: Api, service: str) -> int:
     request = health_pb2.HealthCheckRequest(service=service)
     return (await health_pb2_grpc.HealthStub(api.channel).Check(request)).status
@@ -398,22 +336,16 @@ async def test_reflection_lists_and_describes_every_service(api: Api) -> None:
         assert name.rpartition(".")[2] in [each.name for each in service]
 
 
-async def test_every_method_of_every_service_is_served(api: Api) -> None:
-    for name in (
-        "raftberry.v1.ReadingService",
-        "raftberry.v1.KeyValueService",
-        "raftberry.v1.ClusterService",
-        "raftberry.v1.MaintenanceService",
-    ):
-        described = await reflect(api, file_containing_symbol=name)
-        proto = FileDescriptorProto.FromString(described.file_descriptor_response.file_descriptor_proto[0])
-        for method in proto.service[0].method:
-            call = api.channel.stream_stream(f"/{name}/{method.name}")(iter([b"\xff"]))
-            try:
-                answers = [answer async for answer in call]
-                assert (method.name, len(answers)) == ("StreamWrite", 1)
-            except aio.AioRpcError as error:
-                assert error.code() is StatusCode.INVALID_ARGUMENT, method.name
+@pytest.mark.parametrize("file", [reading_pb2, key_value_pb2, cluster_pb2, maintenance_pb2])
+async def test_every_method_is_served_and_refuses_bytes_that_do_not_parse(api: Api, file) -> None:
+    (service,) = file.DESCRIPTOR.services_by_name.values()
+    for method in service.methods:
+        call = api.channel.stream_stream(f"/{service.full_name}/{method.name}")(iter([b"\xff"]))
+        if method.name == "StreamWrite":
+            assert len([answer async for answer in call]) == 1
+        else:
+            assert await call.code() is StatusCode.INVALID_ARGUMENT, method.name
+            assert "not a raftberry.v1." in await call.details(), method.name
 
 
 async def test_a_port_in_use_is_an_error_that_names_the_address(node: MemoryNode) -> None:

@@ -15,7 +15,7 @@ from appliance.errors import ConditionFailed, InvalidArgument, NotApplied
 from appliance.tsdb.encoding.columns import CODEC_PCODEC, CODEC_RAW, decode_columns
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
-from tests.api.write.writing import NOW, WritingNode
+from tests.api.write.writing import NOW, WritingNode, delimited
 
 TIMES = [-5, 0, 2**63 - 1, -(2**63)]
 
@@ -31,11 +31,6 @@ def operation(*readings: reading_pb2.Readings, **fields: str | int) -> command_p
 
 def one(**fields: object) -> reading_pb2.Readings:
     return reading_pb2.Readings(**({"sensor": "s", "metric": "m"} | fields))  # type: ignore[arg-type]
-
-
-def delimited(number: int, content: bytes) -> bytes:
-    assert len(content) < 128
-    return bytes(((number << 3) | 2, len(content))) + content
 
 
 def columns_of(operation: command_pb2.Operation) -> tuple[list[int], list[float]]:
@@ -63,23 +58,40 @@ def test_nan_is_kept_bit_for_bit() -> None:
     assert write_operation(raw).write.columns[0].values == pattern
 
 
-def test_columns_in_several_pieces_are_joined() -> None:
-    body = b"\n\x01s\x12\x01m"
-    body += delimited(4, struct.pack("<q", 1)) + delimited(5, struct.pack("<dd", 0.5, 1.5))
-    body += delimited(4, struct.pack("<q", 2))
-    assert columns_of(write_operation(delimited(1, body))) == ([1, 2], [0.5, 1.5])
-
-
-def test_unpacked_columns_are_understood() -> None:
-    body = b"\n\x01s\x12\x01m"
-    body += b"\x21" + struct.pack("<q", 1) + b"\x29" + struct.pack("<d", 0.5)
-    body += delimited(4, struct.pack("<q", 2)) + b"\x29" + struct.pack("<d", 1.5)
-    assert columns_of(write_operation(delimited(1, body))) == ([1, 2], [0.5, 1.5])
-
-
-def test_fields_of_a_later_version_are_passed_over() -> None:
-    body = b"\n\x01s\x12\x01m" + delimited(4, bytes(8)) + delimited(5, bytes(8)) + delimited(9, b"later")
-    assert columns_of(write_operation(delimited(1, body))) == ([0], [0.0])
+@pytest.mark.parametrize(
+    "fields",
+    [
+        pytest.param(
+            [
+                delimited(4, struct.pack("<q", 1)),
+                delimited(5, struct.pack("<dd", 0.5, 1.5)),
+                delimited(4, struct.pack("<q", 2)),
+            ],
+            id="in several pieces",
+        ),
+        pytest.param(
+            [
+                struct.pack("<BqBd", 0x21, 1, 0x29, 0.5),
+                delimited(4, struct.pack("<q", 2)),
+                struct.pack("<Bd", 0x29, 1.5),
+            ],
+            id="unpacked",
+        ),
+        pytest.param(
+            [
+                delimited(4, struct.pack("<qq", 1, 2)),
+                delimited(5, struct.pack("<dd", 0.5, 1.5)),
+                delimited(9, b"later"),
+            ],
+            id="with a field of a later version",
+        ),
+    ],
+)
+def test_columns_are_understood_in_every_encoding(fields: list[bytes]) -> None:
+    assert columns_of(write_operation(delimited(1, b"\n\x01s\x12\x01m" + b"".join(fields)))) == (
+        [1, 2],
+        [0.5, 1.5],
+    )
 
 
 def test_long_columns_are_encoded_where_they_enter() -> None:

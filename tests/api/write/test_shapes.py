@@ -95,6 +95,7 @@ def test_many_elements_of_any_form_are_not_read_one_by_one(monkeypatch):
     assert written_rows(WritingNode(), raw) == rows_of(elements)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "new_count"), [(1, 0), (3, 0), (MANY, 5)])
 def test_a_damaged_request_has_the_outcome_of_reading_it_one_by_one(monkeypatch, count, new_count):
     rng, node = random.Random(count), WritingNode()
@@ -161,6 +162,7 @@ def test_a_text_that_is_not_utf8_is_refused(before):
         WritingNode().convert(raw)
 
 
+@pytest.mark.slow
 def test_the_limits_of_text_are_reached_and_not_passed():
     node = WritingNode()
     most = [str(number) for number in range(limits.TEXTS_PER_REQUEST_MAX)]

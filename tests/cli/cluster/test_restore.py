@@ -17,6 +17,8 @@ from tests.node.recovery import test_backup_file
 from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
 from tests.node.recovery.test_force_new_cluster import LAST, make_founder
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def _own_host(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -36,7 +38,7 @@ def _own_host(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_a_restored_node_is_as_open_as_the_old_cluster_was_but_not_in_a_script(
-    raftberry: Raftberry,
+    without_node: Raftberry,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     old_address: str,
@@ -51,29 +53,18 @@ def test_a_restored_node_is_as_open_as_the_old_cluster_was_but_not_in_a_script(
         monkeypatch.setenv(variable, value)
     file, data = tmp_path / "home.backup", tmp_path / "data"
     file.write_bytes(a_backup(an_alarmed_state()))
-    done = raftberry("restore", str(file), "--data", str(data), "--name", "new")
+    done = without_node("restore", str(file), "--data", str(data), "--name", "new")
     assert done.status == 0, done.err
     assert Keyring(data).advertised_host == host
     assert ("listens for other machines" in done.err) == bool(host)
 
 
-@pytest.mark.parametrize("is_terminal", [True, False])
-def test_a_check_tells_a_person_that_the_backup_is_sound(
-    raftberry: Raftberry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_terminal: bool
-) -> None:
-    monkeypatch.setattr(backup, "is_at_terminal", lambda: is_terminal)
-    file = tmp_path / "home.backup"
-    file.write_bytes(a_backup(an_alarmed_state()))
-    done = raftberry("restore", "--check", str(file))
-    assert (done.status, "is sound" in done.err) == (0, is_terminal)
-
-
 def test_restore_names_the_alarm_targets_but_not_their_secret_addresses(
-    raftberry: Raftberry, tmp_path: Path
+    without_node: Raftberry, tmp_path: Path
 ) -> None:
     file = tmp_path / "home.backup"
     file.write_bytes(a_backup(an_alarmed_state()))
-    done = raftberry("restore", str(file), "--data", str(tmp_path / "data"), "--name", "new")
+    done = without_node("restore", str(file), "--data", str(tmp_path / "data"), "--name", "new")
     assert done.status == 0, done.err
     assert "the new cluster sends messages about alarms to phone (http://phone.example)" in done.err
     assert "hook" not in done.out + done.err
@@ -81,27 +72,29 @@ def test_restore_names_the_alarm_targets_but_not_their_secret_addresses(
 
 @pytest.mark.parametrize("has_spool", [False, True])
 def test_restore_names_the_spool_that_it_sets_aside(
-    raftberry: Raftberry, tmp_path: Path, has_spool: bool
+    without_node: Raftberry, tmp_path: Path, has_spool: bool
 ) -> None:
     file, data = tmp_path / "home.backup", tmp_path / "data"
     file.write_bytes(a_backup(an_alarmed_state()))
     data.mkdir()
     name = "spool" if has_spool else "other"
     (data / name).write_bytes(b"waiting")
-    done = raftberry("restore", str(file), "--data", str(data), "--name", "new", "--replace")
+    done = without_node("restore", str(file), "--data", str(data), "--name", "new", "--replace")
     assert done.status == 0, done.err
     (kept,) = tmp_path.glob(f"data.replaced-*/{name}")
     assert kept.read_bytes() == b"waiting"
     assert ("has unstored messages" in done.err, str(kept) in done.err) == (has_spool, has_spool)
 
 
-def test_a_backup_is_read_from_the_directory_of_another_machine(raftberry: Raftberry, tmp_path: Path) -> None:
+def test_a_backup_is_read_from_the_directory_of_another_machine(
+    without_node: Raftberry, tmp_path: Path
+) -> None:
     make_founder(tmp_path)
     file = tmp_path / "card.backup"
-    done = raftberry("backup", str(file), "--data", str(tmp_path / "data"), "-o", "json")
+    done = without_node("backup", str(file), "--data", str(tmp_path / "data"), "-o", "json")
     assert done.status == 0, done.err
     assert (json.loads(done.out)["index"], json.loads(done.out)["keys"]) == (LAST, 6)
-    missing = raftberry("backup", str(tmp_path / "other.backup"), "--data", str(tmp_path / "missing"))
+    missing = without_node("backup", str(tmp_path / "other.backup"), "--data", str(tmp_path / "missing"))
     assert (missing.status, sorted(path.name for path in tmp_path.iterdir())) == (1, ["card.backup", "data"])
 
 

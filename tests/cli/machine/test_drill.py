@@ -41,20 +41,19 @@ def look(
     return Look(at_s, name, leads, term, commit, applied, "node-1")
 
 
-def test_the_gap_counts_from_the_last_acknowledgement_before_the_fault() -> None:
-    assert longest_gap_s([9.0, 9.9, 11.5, 11.6, 12.0, 20.0], 10.0, 12.1) == pytest.approx(1.6)
-
-
-def test_a_longer_pause_outside_the_window_does_not_count() -> None:
-    assert longest_gap_s([1.0, 9.9, 10.1, 10.2, 10.3, 30.0], 10.0, 10.3) == pytest.approx(0.2)
-
-
-def test_a_pause_counts_only_up_to_the_end_of_the_window() -> None:
-    assert longest_gap_s([9.9, 10.2, 10.4, 30.0], 10.0, 10.5) == pytest.approx(0.3)
-
-
-def test_without_any_acknowledgement_the_gap_is_the_window() -> None:
-    assert longest_gap_s([], 10.0, 14.0) == pytest.approx(4.0)
+@pytest.mark.parametrize(
+    ("times_s", "until_s", "gap_s"),
+    [
+        pytest.param([9.0, 9.9, 11.5, 11.6, 12.0, 20.0], 12.1, 1.6, id="from the last one before the fault"),
+        pytest.param([1.0, 9.9, 10.1, 10.2, 10.3, 30.0], 10.3, 0.2, id="not outside the window"),
+        pytest.param([9.9, 10.2, 10.4, 30.0], 10.5, 0.3, id="only up to the end of the window"),
+        pytest.param([], 14.0, 4.0, id="the whole window without any"),
+    ],
+)
+def test_the_gap_is_the_longest_pause_between_acknowledgements(
+    times_s: list[float], until_s: float, gap_s: float
+) -> None:
+    assert longest_gap_s(times_s, 10.0, until_s) == pytest.approx(gap_s)
 
 
 def test_elections_are_the_terms_that_began_in_the_window() -> None:
