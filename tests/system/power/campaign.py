@@ -23,6 +23,7 @@ from typing import Any
 import grpc
 
 from raftberry.v1 import cluster_pb2
+from tests.process.support.mqtt import set_broker
 from tests.system.power.cluster import (
     CLIENT_PORT,
     CUT,
@@ -30,6 +31,7 @@ from tests.system.power.cluster import (
     GUEST_ENVIRONMENT,
     Node,
     Others,
+    Publisher,
     Writers,
     members,
     write_ballast,
@@ -39,6 +41,8 @@ from tests.system.power.machine import Machine, copy_disk, wait_until
 ALONE = ("append", "drain", "checkpoint", "trim")
 """Phases of a cluster of one; the others need one of three."""
 TOGETHER = ("election", "snapshot install")
+WITHOUT_MAJORITY = ("spool",)
+PHASES = (*ALONE, *TOGETHER, *WITHOUT_MAJORITY)
 
 CUTS_OF_A_LIFE = 20
 """The number of cuts before a fresh disk is used: the emulated machine reads all readings back after every cut."""
@@ -112,9 +116,8 @@ class Campaign:
         self._unchecked.append(phase)
         print(f"{self.cuts.total() + len(self._unchecked):4} {phase:16} {detail}", flush=True)
 
-    def check(self, writers: Writers, node: Node, counts: tuple[int, int]) -> None:
-        missing = writers.missing(node, counts)
-        assert not missing, f"lost after a cut in {self._unchecked}: {missing[:10]} of {counts}"
+    def check(self, missing: list[str], acknowledged: object) -> None:
+        assert not missing, f"lost after a cut in {self._unchecked}: {missing[:10]} of {acknowledged}"
         self.cuts.update(self._unchecked)
         self._unchecked.clear()
         self.save()
@@ -128,8 +131,8 @@ class Campaign:
 
     def run(self, goal: int) -> None:
         """Run one series of cuts after another, until each phase has reached the goal."""
-        lives_max = MISSES * goal * len((*ALONE, *TOGETHER)) // CUTS_OF_A_LIFE + 2
-        while self.wanted((*ALONE, *TOGETHER), goal):
+        lives_max = MISSES * goal * len(PHASES) // CUTS_OF_A_LIFE + 2
+        while self.wanted(PHASES, goal):
             assert self.report["lives"] < lives_max, (
                 f"{lives_max} lives, and still not {goal} cuts of each phase and {goal // CUTS_PER_TEAR} torn pages"
             )
@@ -138,6 +141,8 @@ class Campaign:
             self.life_of_one(goal, life)
             with tempfile.TemporaryDirectory(dir=self.folder) as folder:
                 self.life_of_three(goal, 1_000 + life, Path(folder))
+            with tempfile.TemporaryDirectory(dir=self.folder) as folder:
+                self.life_without_majority(goal, Path(folder))
 
     # a cluster of one, which has no other copy to hide a loss ------------------------------------------------
 
@@ -156,7 +161,7 @@ class Campaign:
                     # A new leader has yet to commit and apply the entries from its journal. Until then its local
                     # reads lack the last of them.
                     self.wait_until_applied(node, found.last_index)
-                    self.check(writers, node, counts)
+                    self.check(writers.missing(node, counts), counts)
                     aim = self.wanted(ALONE, goal)
                     if number == CUTS_OF_A_LIFE or not aim:
                         break
@@ -233,7 +238,7 @@ class Campaign:
                     self.come_back(machine, node, environment)
                     writers = writers or Writers(others.endpoints, life, WRITER_PAUSE_S)
                     self.catch_up(node, others)
-                    self.check(writers, node, counts)
+                    self.check(writers.missing(node, counts), counts)
                     aim = self.wanted(TOGETHER, goal)
                     if number == CUTS_OF_A_LIFE or not aim:
                         break
@@ -316,6 +321,45 @@ class Campaign:
         finally:
             machine.stop()
 
+    # the last node of three, which acknowledges what is in its spool ------------------------------------------
+
+    def life_without_majority(self, goal: int, folder: Path) -> None:
+        if not self.wanted(WITHOUT_MAJORITY, goal):
+            return
+        copy_disk(self.folder / "data.img", self.disk)
+        environment = {**GUEST_ENVIRONMENT, "RAFTBERRY_CLUSTER__INITIAL_MEMBERS": members()}
+        others, node, publisher = self.others(folder), Node(CLIENT_PORT), Publisher()
+        others.start()
+        machine = self.machine()
+        try:
+            self.come_back(machine, node, environment)
+            set_broker(node, on=True, anonymous=True, acknowledge_alone=True)
+            self.catch_up(node, others)
+            # Without a majority, a start cannot learn that the last entries of its journal are committed.
+            node.checkpoint().result()
+            others.kill()
+            for _ in range(min(goal - self.cuts["spool"], CUTS_OF_A_LIFE)):
+                self.cut_spool(machine, publisher)
+                machine = self.machine()
+                machine.power_up(environment)
+            with publisher.connect() as device:
+                publisher.send_acknowledged(device, 1)
+            others.start()
+            self.check(publisher.missing(node), len(publisher.acknowledged()))
+            self.report["acknowledged"] += len(publisher.acknowledged())
+        finally:
+            machine.stop()
+            others.stop()
+            node.close()
+
+    def cut_spool(self, machine: Machine, publisher: Publisher) -> None:
+        with publisher.connect() as device:
+            publisher.send_acknowledged(device, self.rng.randrange(1, 10))
+            publisher.send(device, 50)
+            after = self.rng.randrange(8)
+            self.cut(machine, after)
+        self.count("spool", f"after {after} writes and flushes")
+
     # a disk that lies ------------------------------------------------------------------------------------------
 
     def lie_to_one(self) -> str:
@@ -394,7 +438,7 @@ class Campaign:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
-    parser.add_argument("--goal", type=int, default=40, help="cuts of each of the six phases")
+    parser.add_argument("--goal", type=int, default=40, help="cuts of each of the seven phases")
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
     # Exit through the cleanup, which stops all child processes.

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import grpc
+from paho.mqtt.client import MQTTMessageInfo
 
 from raftberry.v1 import (
     cluster_pb2,
@@ -25,8 +26,10 @@ from raftberry.v1 import (
     reading_pb2_grpc,
 )
 from tests.process.support.client import readings_of, write_request
+from tests.process.support.mqtt import Device, answer_to_connect
 from tests.process.support.nodes import CHANNEL_OPTIONS
 from tests.process.support.writers import FIRST_TIME, TimedWriter, UntimedWriter, Writer
+from tests.system.power.machine import BROKER_PORT, wait_until
 
 CUT: Final = "cut"
 CLIENT_PORT: Final = 18_460
@@ -39,6 +42,8 @@ OTHERS: Final = {"a": (18_440, 18_441, 18_442), "b": (18_450, 18_451, 18_452)}
 CALL_S: Final = 300.0
 """The machine is emulated, and the host may be busy."""
 
+CONNACK: Final = b"\x20\x02\x00\x00"
+
 DOWN_S: Final = 1_800.0
 """How long a writer goes on trying while the machine is without power or starts."""
 
@@ -47,6 +52,7 @@ GUEST_ENVIRONMENT: Final = {
     "RAFTBERRY_CLIENT__ADDRESS": "0.0.0.0:7440",
     "RAFTBERRY_PEER__ADDRESS": "0.0.0.0:7441",
     "RAFTBERRY_WEB__ADDRESS": "127.0.0.1:7442",
+    "RAFTBERRY_BROKER__ADDRESS": f"0.0.0.0:{BROKER_PORT}",
     "RAFTBERRY_SECURITY__INSECURE": "true",
     # Every checkpoint is followed by a trim.
     "RAFTBERRY_WATCH__KEEP_BYTES": "1KiB",
@@ -128,6 +134,8 @@ class Others:
                 for key, value in GUEST_ENVIRONMENT.items()
                 if "ADDRESS" not in key and "NAME" not in key
             }
+            # Only the machine's broker has clients.
+            environment |= {"RAFTBERRY_BROKER__ADDRESS": "", "RAFTBERRY_BROKER__TLS_ADDRESS": ""}
             log = (self._logs / f"{name}.log").open("ab")
             self._processes[name] = subprocess.Popen(
                 [sys.executable, "-m", "appliance", "serve", "--name", name, "--data", str(self._folder / name),
@@ -151,11 +159,14 @@ class Others:
     def resume(self, name: str) -> None:
         self._processes[name].send_signal(signal.SIGCONT)
 
-    def stop(self) -> None:
-        """Stop the nodes at once. Their data is no longer needed."""
+    def kill(self) -> None:
         for process in self._processes.values():
             process.kill()
             process.wait()
+
+    def stop(self) -> None:
+        """Stop the nodes at once. Their data is no longer needed."""
+        self.kill()
         for node in self.nodes.values():
             node.close()
 
@@ -223,6 +234,44 @@ class Writers:
             *(f"timed {n}" for n in range(1, counts[0] + 1) if timed.get(FIRST_TIME + n) != float(n)),
             *(f"untimed {n}" for n in range(1, counts[1] + 1) if untimed[float(n)] == 0),
             *(f"twice {value}" for value, count in untimed.items() if count > 1),
+        ]
+
+
+class Publisher:
+    """An MQTT device that sends rising numbers to the machine's broker, each only once."""
+
+    def __init__(self) -> None:
+        self._sent: list[MQTTMessageInfo] = []
+
+    def connect(self) -> Device:
+        address = f"127.0.0.1:{BROKER_PORT}"
+        wait_until(lambda: answer_to_connect(address) == CONNACK, CALL_S, "the broker does not serve")
+        return Device(address)
+
+    def send(self, device: Device, count: int) -> None:
+        for _ in range(count):
+            self._sent.append(device.send("faults/spooled", str(len(self._sent))))
+
+    def send_acknowledged(self, device: Device, count: int) -> None:
+        self.send(device, count)
+        wait_until(self._sent[-1].is_published, CALL_S, "the broker does not acknowledge alone")
+
+    def acknowledged(self) -> list[int]:
+        return [number for number, message in enumerate(self._sent) if message.is_published()]
+
+    def missing(self, node: Node) -> list[str]:
+        """Wait for the merge, which ends with the last message. Return those that are missing or stored twice."""
+
+        def stored() -> Counter[float]:
+            return Counter(
+                value for _, value in readings_of(node.channel, "faults", "spooled", is_local=True)
+            )
+
+        wait_until(lambda: stored()[len(self._sent) - 1], CALL_S, "the spool is not merged")
+        counts = stored()
+        return [
+            *(f"spooled {number}" for number in self.acknowledged() if not counts[number]),
+            *(f"twice {value}" for value, count in counts.items() if count > 1),
         ]
 
 

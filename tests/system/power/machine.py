@@ -18,6 +18,7 @@ from typing import Final
 HERE: Final = Path(__file__).resolve().parent
 CLIENT_PORT: Final = 7_440
 PEER_PORT: Final = 7_441
+BROKER_PORT: Final = 1_883
 BOOT_S: Final = 600.0
 """The longest wait for the emulated boot. It takes half a minute on an idle host, but the host may be busy."""
 
@@ -80,6 +81,7 @@ class Machine:
         wait_until(lambda: nbd.exists() and self._command.exists(), BOOT_S, "the disk does not start")
         forward = (
             f"hostfwd=tcp:127.0.0.1:{self._client_port}-:{CLIENT_PORT},"
+            f"hostfwd=tcp:127.0.0.1:{BROKER_PORT}-:{BROKER_PORT},"
             f"hostfwd=tcp:{self._address}:{PEER_PORT}-:{PEER_PORT}"
         )
         self.console = subprocess.Popen(
