@@ -27,8 +27,8 @@ from appliance.storage.records import decode_record
 KEYS_STOP: Final = b"\xff"
 """A key after all keys of journal and store."""
 
-_PAGE_SIZES: Final = (PAGE_BYTES, 16 * KIB, 64 * KIB)
-"""The usual size, and those of the kernels whose size early releases took."""
+_PAGE_SIZES: Final = (PAGE_BYTES, 16 * KIB, 32 * KIB)
+"""The usual size, and those of the kernels whose size early releases took. LMDB makes 32 KiB of 64."""
 
 _META_COUNT: Final = 2
 

@@ -1,0 +1,189 @@
+"""The small files of a data directory, the space that is reserved, and the readers over a store."""
+
+import errno
+import os
+import random
+from contextlib import closing, nullcontext
+
+import pytest
+
+from appliance.errors import CorruptData, DataDirectoryRefused, StorageFailed
+from appliance.model import Position
+from appliance.storage import files, layout
+from appliance.storage.batch import JournalState
+from appliance.storage.directory import DataDirectory, discard, kept_from_others, page_sizes, stored_name
+from appliance.storage.lmdb_journal import LmdbJournal
+from appliance.storage.lmdb_store import LmdbStore
+from appliance.storage.memory import MemoryDisk, MemoryStore
+from appliance.storage.overlay import Overlay
+from appliance.storage.records import encode_record
+from appliance.storage.store import StoreBatch
+from appliance.storage.wear import WRITTEN, WriteCount
+
+KIB = 1_024
+
+
+def open_directory(path, name="pi"):
+    return DataDirectory.open(path, name=name, machine_id="m", founders=[], draw_member_id=lambda: 1)
+
+
+def test_a_file_is_replaced_whole_over_what_a_failed_write_has_left(tmp_path):
+    (tmp_path / "file.tmp").write_bytes(b"a longer rest")
+    before_bytes = WRITTEN.total_bytes
+    files.write_file(tmp_path / "file", b"new")
+    assert ((tmp_path / "file").read_bytes(), WRITTEN.total_bytes - before_bytes) == (b"new", 28 * KIB)
+    with pytest.raises(StorageFailed, match=r"failed: No such file or directory \(.*missing/file.tmp\)"):
+        files.write_file(tmp_path / "missing/file", b"")
+
+
+def test_a_link_is_removed_and_not_what_it_names(tmp_path):
+    (tmp_path / "folder").mkdir()
+    for target in ("folder", "nothing"):
+        (tmp_path / "link").symlink_to(target)
+        files.remove(tmp_path / "link")
+    assert os.listdir(tmp_path) == ["folder"]
+
+
+def test_the_wear_is_taken_once():
+    count = WriteCount()
+    taken = []
+    for size_bytes in (1, 0, 4 * KIB + 1):
+        count.add_flush(size_bytes)
+        count.end_interval()
+        taken.append(count.take())
+    assert taken == [16 * KIB, 0, 20 * KIB]
+
+
+@pytest.mark.parametrize(("refusal", "is_reserved"), [(errno.ENOSPC, False), (errno.EOPNOTSUPP, True)])
+def test_the_journal_reserves_a_mebibyte_more_than_it_needs(tmp_path, monkeypatch, refusal, is_reserved):
+    asked = []
+
+    def allocate(_descriptor, size_bytes):
+        asked.append(size_bytes // KIB)
+        if len(asked) > 1:
+            raise OSError(refusal, "refused")
+
+    monkeypatch.setattr(files, "_fallocate", allocate)
+    with closing(LmdbJournal.create(tmp_path / "journal")) as journal:
+        assert [journal.reserve(kib * KIB) for kib in (4, 1_028, 1_029)] == [True, True, is_reserved]
+    assert asked == [8 + 4 + 1_024, 8 + 1_029 + 1_024]
+
+
+@pytest.mark.parametrize("content", [b"", b"1" * 30])
+def test_the_lock_names_its_holder_if_it_can(tmp_path, content):
+    (tmp_path / "LOCK").write_bytes(content)
+    with kept_from_others(tmp_path):
+        assert (tmp_path / "LOCK").read_text() == f"{os.getpid()}\n"
+        (tmp_path / "LOCK").write_bytes(b"")
+        with pytest.raises(DataDirectoryRefused, match="in use by process unknown;"):
+            discard(tmp_path)
+
+
+def test_opening_and_refusing_a_directory_leaves_no_file_open(tmp_path):
+    open_before = os.listdir("/proc/self/fd")
+    with open_directory(tmp_path) as directory:
+        assert directory.journal.recover().last == directory.store.checkpoint()
+        with pytest.raises(DataDirectoryRefused):
+            open_directory(tmp_path)
+    with pytest.raises(DataDirectoryRefused):
+        open_directory(tmp_path, "other")
+    with pytest.raises(DataDirectoryRefused):
+        DataDirectory.open_as_found(tmp_path, name="other")
+    assert (stored_name(tmp_path), page_sizes(tmp_path)["journal/data.mdb"]) == ("pi", 4 * KIB)
+    discard(tmp_path)
+    assert (stored_name(tmp_path), stored_name(tmp_path / "none"), page_sizes(tmp_path / "none")) == (
+        "",
+        "",
+        {},
+    )
+    with pytest.raises(DataDirectoryRefused, match="holds no node"):
+        DataDirectory.open_as_found(tmp_path)
+    assert os.listdir("/proc/self/fd") == open_before
+
+
+def test_a_renewed_cluster_forgets_the_marks_of_the_old_one_and_remembers_the_last_sixteen(tmp_path):
+    with open_directory(tmp_path) as directory:
+        for name in ("REMOVED", "DIVERGED"):
+            (tmp_path / name).write_bytes(bytes(9))
+        assert directory.diverged_reason == f"{tmp_path}/DIVERGED exists"
+        for cluster_id in range(1, 19):
+            directory.renew_cluster(cluster_id, (), 5, machine_id="m", last=Position(9, 2))
+        for cluster_id in (*range(21, 38), 37):
+            directory.outlive(cluster_id)
+        directory.remember_reached({2: "b:1", 1: "a:1"})
+    with open_directory(tmp_path) as directory:
+        found = directory.identity
+        assert (found.superseded, found.outlived) == (tuple(range(2, 18)), tuple(range(22, 38)))
+        assert (found.recovered_index, found.recovered_term, found.reached) == (
+            9,
+            2,
+            ((1, "a:1"), (2, "b:1")),
+        )
+        assert (directory.removed_reason, directory.diverged_reason) == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("key", "decode"),
+    [
+        (layout.STATE_KEY, layout.decode_state),
+        (layout.PEERS_KEY, layout.decode_peers),
+        (layout.LAP_KEY, layout.decode_lap),
+        (layout.entry_key(2), lambda record: layout.decode_entry(2, record)),
+        (b"e", layout.entry_index),
+    ],
+)
+def test_a_record_of_the_journal_with_a_right_checksum_and_a_wrong_size_is_damage(key, decode):
+    with pytest.raises(CorruptData):
+        decode(encode_record(key, bytes(7)))
+
+
+def test_an_overlay_reads_as_the_store_would_after_its_batches():
+    rng, store = random.Random(1), MemoryStore(MemoryDisk())
+    keys = [(table, key) for table in ("keys", "meta") for key in (b"a", b"aa", b"ab", b"b", b"ba")]
+    for index in range(2, 60):
+        if index % 5 == 2:
+            overlay = Overlay.over(store.snapshot())
+        puts = [(*key, b"%d" % index) for key in rng.sample(keys, 3)]
+        batch = StoreBatch(Position(index, 1), puts, rng.sample(keys, 1), rng.sample(keys, index % 2))
+        store.commit(batch)
+        overlay = overlay.after(batch)
+        found, expected = (
+            [
+                one.position,
+                *one.records(),
+                *one.keys("keys"),
+                *one.scan("meta", b"aa", b"b"),
+                *(one.get(*key) for key in keys),
+            ]
+            for one in (overlay, store.snapshot())
+        )
+        assert found == expected
+
+
+@pytest.mark.parametrize(("size_bytes", "error"), [(510, None), (511, AssertionError)])
+def test_a_key_of_the_store_has_what_lmdb_leaves_beside_the_tables_byte(tmp_path, size_bytes, error):
+    with open_directory(tmp_path) as directory, pytest.raises(error) if error else nullcontext():
+        directory.store.commit(StoreBatch(Position(2, 1), [("keys", bytes(size_bytes), b"")]))
+
+
+def test_a_store_takes_no_commit_after_one_has_failed(tmp_path):
+    with closing(LmdbStore.create(tmp_path, map_bytes=64 * KIB)) as store:
+        for size_bytes, words in ((64 * KIB, "the map is full"), (1, "an earlier commit failed")):
+            with pytest.raises(StorageFailed, match=words):
+                store.commit(StoreBatch(Position(2, 1), [("keys", b"k", bytes(size_bytes))]))
+
+
+def test_an_install_fills_its_pages_and_takes_records_in_any_order(tmp_path):
+    records = [("keys", b"%03d" % number, bytes(1_300)) for number in range(90)]
+    installer = LmdbStore.create(tmp_path).begin_install(Position(2, 1))
+    installer.add([*records, records[-1], records[0]])
+    with closing(installer.finish()) as store, store.snapshot() as reader:
+        assert list(reader.records()) == records
+        # Three records fit a page. The others are the branch, and the one that the position has split.
+        assert store.size_bytes() == store.pages().used_bytes <= 32 * 4 * KIB
+
+
+def test_a_term_that_falls_in_the_journal_is_damage():
+    chain = layout.EntryChain(JournalState())
+    with pytest.raises(CorruptData, match="entry 3: term 1 after term 2"):
+        chain.check_all(layout.encode_entry((b"", index, term)) for index, term in ((2, 2), (3, 1)))
