@@ -44,3 +44,42 @@ def memory_spool(
     spool = Spool(file, loop or AsyncioSpoolLoop(), clock, writer=writer, bytes_max=bytes_max)
     spool.begin(scan(file))
     return spool
+
+
+class Process:
+    """A spool with a clock, timers and a thread that only the test moves."""
+
+    def __init__(self, file, writer=1):
+        self.now_ns = 0
+        self.timers = []
+        self.jobs = []
+        self.spool = memory_spool(self, file, self, writer=writer)
+
+    def monotonic_ns(self):
+        return self.now_ns
+
+    def later(self, delay_ns, action):
+        self.timers.append((self.now_ns + delay_ns, action))
+
+    def in_thread(self, job, done):
+        assert not self.jobs, "one job at a time uses the file"
+        self.jobs.append((job, done))
+
+    def wait(self, duration_ns):
+        self.now_ns += duration_ns
+        for timer in [timer for timer in self.timers if timer[0] <= self.now_ns]:
+            self.timers.remove(timer)
+            timer[1]()
+
+    def end_job(self):
+        job, done = self.jobs.pop()
+        try:
+            result = job()
+        except StorageFailed as error:
+            result = error
+        done(result)
+
+    def settle(self, duration_ns=0):
+        self.wait(duration_ns)
+        while self.jobs:
+            self.end_job()

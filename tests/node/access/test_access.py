@@ -7,6 +7,7 @@ import pytest
 from appliance.errors import InvalidArgument, PermissionDenied, RateLimited, Unauthenticated
 from appliance.node.access import tokens
 from appliance.node.access.access import EVERYONE, Access, Bucket, Caller
+from appliance.node.access.logins import VIEWER
 from appliance.node.access.tokens import Secret, hash_token
 from appliance.state.access import AccessTable, TokenRecord, token_message
 from raftberry.internal.v1 import command_pb2
@@ -248,3 +249,48 @@ def test_a_text_that_was_cut_or_mistyped_is_noticed_and_not_repeated(start: str,
 
 def test_a_secret_does_not_show_in_its_repr() -> None:
     assert "55" not in repr(Secret(bytes(16), b"\x55" * 32))
+
+
+@pytest.mark.parametrize(
+    ("check", "arguments"),
+    [
+        ("check_operator", ["muting"]),
+        ("check_write", ["s", "m"]),
+        ("check_key_write", ["k"]),
+        ("check_key_read", ["k"]),
+        ("check_keys_read", []),
+    ],
+)
+def test_a_viewer_only_reads_series(check: str, arguments: list[str]) -> None:
+    assert VIEWER.check_read("s", "m") is None
+    with pytest.raises(PermissionDenied, match="needs an owner's login"):
+        getattr(VIEWER, check)(*arguments)
+
+
+@pytest.mark.parametrize("question", ["is_operator", "is_reader"])
+def test_a_token_of_an_open_page_loses_its_rights_with_its_time(question: str) -> None:
+    desk = Desk()
+    desk.add("t", read=("*/*",), is_operator=True, expires_unix_nano=desk.clock.now + 1)
+    desk.add("plain", read=("a",))
+    ask = getattr(desk.access, question)
+    assert [ask("t"), ask("plain"), ask("unknown")] == [True, False, False]
+    desk.clock.now += 1
+    assert not ask("t")
+
+
+def test_a_request_may_come_again_at_the_time_that_its_refusal_names() -> None:
+    bucket = Bucket(2)
+    times = [0, 0, 0, SECOND // 4, SECOND // 2, SECOND // 2]
+    assert [bucket.take(9 + time) for time in times] == [
+        0,
+        0,
+        SECOND // 2 + 1,
+        SECOND // 4 + 1,
+        0,
+        SECOND // 2 + 1,
+    ]
+
+
+def test_a_token_with_a_foreign_character_is_refused() -> None:
+    with pytest.raises(InvalidArgument, match="a character in it is none of ours"):
+        tokens.parse_token("rbt1_" + "A" * 60 + "!!!!")

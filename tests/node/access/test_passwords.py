@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+from base64 import b64encode
+from contextlib import nullcontext
 
 import pytest
 
@@ -74,3 +76,22 @@ def test_a_damaged_hash_is_refused_without_being_quoted_or_can_be_checked() -> N
             assert not parsed.matches(b"wrong")
     assert 1_000 < len(refusals) < 2_000
     assert not [text for text, reason in refusals if len(text) > 20 and text in reason]
+
+
+@pytest.mark.parametrize(
+    ("scheme", "salt_bytes", "digest_bytes", "is_taken"),
+    [
+        ("$argon2id$v=19$m=16,t=1,p=2", 8, 16, True),
+        ("$argon2id$v=19$m=15,t=1,p=2", 8, 16, False),
+        ("$argon2id$v=19$m=16,t=1,p=2", 7, 16, False),
+        ("$argon2id$v=19$m=16,t=1,p=2", 8, 15, False),
+        ("$6", 8, 63, False),
+        ("$5", 8, 64, False),
+    ],
+)
+def test_a_hash_needs_enough_salt_digest_and_memory(
+    scheme: str, salt_bytes: int, digest_bytes: int, is_taken: bool
+) -> None:
+    text = "$".join([scheme, *(b64encode(bytes(size)).decode() for size in (salt_bytes, digest_bytes))])
+    with nullcontext() if is_taken else pytest.raises(ValueError):
+        assert not parse_hash(text).matches(b"secret")

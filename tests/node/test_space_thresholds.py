@@ -1,0 +1,184 @@
+"""The sizes at which a node's space changes what it does, each at and beside its threshold."""
+
+from dataclasses import replace
+
+import pytest
+
+from appliance.model import Member, MemberId
+from appliance.node.clocks.cluster_clock import SAMPLE_AGE_MAX_NS
+from appliance.node.kept_size import KeptSize
+from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
+from appliance.node.space import Space
+from appliance.node.upkeep.members_with_space import MembersWithSpace
+from appliance.node.upkeep.space_refusals import SpaceRefusals
+from appliance.storage.store import StorePages
+from raftberry.internal.v1.peer_pb2 import ClockSample
+from tests.node.harness import FakeClock
+
+# Readings are dropped from 2,560 bytes on, less the log's 400 + 100. Writes stop at 2,720. The disk's floor is 400.
+OPTIONS = NodeOptions(
+    store_bytes_max=3_200, when_full=DROP_OLDEST, disk_free_bytes_min=1_600, checkpoint_bytes_min=50
+)
+REFUSING = {"when_full": REFUSE}
+OF_DISK = {"is_quota_of_disk": True}
+
+
+def space_with(store=0, kept=0, free=None, free_pages=0, held=0, options=None, **attributes):
+    changed = replace(OPTIONS, **options or {})
+    space = Space(lambda: changed, KeptSize(MemberId(1), None, kept, last_index=0))
+    space.disk.observe(free, StorePages(store + free_pages + held, store, free_pages))
+    vars(space).update(attributes, store_bytes=store)
+    return space
+
+
+@pytest.mark.parametrize(
+    ("question", "state", "answer"),
+    [
+        ("is_tight", {"store": 2_000, "journal_bytes": 559}, False),
+        ("is_tight", {"store": 2_000, "journal_bytes": 560}, True),
+        ("is_quota_full", {"store": 2_719}, False),
+        ("is_quota_full", {"store": 2_720}, True),
+        ("limit_bytes", {}, 2_720),
+        ("capacity_bytes", {"store": 1_000}, 1_560),
+        ("capacity_bytes", {"store": 1_000, "options": REFUSING}, 1_720),
+        ("capacity_bytes", {"store": 1_000, "free": 1_700}, 100),
+        ("capacity_bytes", {"store": 3_000}, 0),
+        ("quota_bytes", {"disk_quotas_bytes": [2_000]}, 3_200),
+        ("quota_bytes", {"disk_quotas_bytes": [2_000], "options": OF_DISK}, 2_000),
+        ("quota_bytes", {"kept": 3_000, "journal_bytes": 1_000, "options": OF_DISK}, 5_000),
+        ("quota_bytes", {"store": 2_000, "disk_quotas_bytes": [1_999, 2_000], "options": OF_DISK | REFUSING}, 2_000),
+        ("quota_bytes", {"store": 4_000, "disk_quotas_bytes": [2_000], "options": OF_DISK | REFUSING}, 3_200),
+        ("high_watermark_bytes", {}, 2_060),
+        ("high_watermark_bytes", {"options": {"watch_keep_bytes": 60}}, 2_500),
+        ("high_watermark_bytes", {"free": 1_900}, 300),
+        ("high_watermark_bytes", {"free": 1_000}, 100),
+        ("excess_bytes", {"store": 2_100, "kept": 2_070}, 30),
+        ("excess_bytes", {"store": 2_100, "options": REFUSING}, 0),
+        ("excess_bytes", {"store": 1_000, "free": 400}, 900),
+        ("excess_bytes", {"store": 1_000, "free": 399}, 0),
+        ("own_excess_bytes", {"store": 2_100, "kept": 2_070}, 40),
+        ("own_excess_bytes", {"store": 2_100, "kept": 2_070, "options": OF_DISK}, 30),
+        # 5% of the quota less the log's growth are 60 bytes. On the disk it is a quarter of the way to the floor.
+        ("is_drop_urgent", {"store": 2_120}, False),
+        ("is_drop_urgent", {"store": 2_121}, True),
+        ("is_drop_urgent", {"store": 150, "free": 600}, False),
+        ("is_drop_urgent", {"store": 151, "free": 600}, True),
+        ("is_drop_urgent", {"store": 100, "free": 300}, False),
+        ("is_drop_urgent", {"store": 101, "free": 400}, True),
+        ("may_free_soon", {"store": 2_060}, False),
+        ("may_free_soon", {"store": 2_061}, True),
+        ("may_free_soon", {"store": 2_061, "obstacle": "keys"}, False),
+        ("may_free_soon", {"log_can_shrink": True}, True),
+        ("may_free_soon", {"holds_deleted_readings": True}, True),
+        ("may_free_soon", {"holds_deleted_readings": True, "free": 399}, False),
+        ("may_free_soon", {"free": 1_000, "held": 600, "options": REFUSING}, True),
+        ("may_free_soon", {"store": 1, "free": 1_000, "held": 599, "options": REFUSING}, False),
+        ("log_bytes_kept", {"store": 2_560}, 400),
+        ("log_bytes_kept", {"journal_bytes": 2_720}, 0),
+        ("log_bytes_kept", {"journal_bytes": 2_720, "options": REFUSING}, 400),
+        ("log_bytes_kept", {"store": 2_720}, 400),
+        ("log_bytes_kept", {"store": 800, "free": 1_000}, 100),
+        ("segment_bytes_max", {"store": 2_060}, None),
+        ("segment_bytes_max", {"store": 2_080}, 65),
+        ("segment_bytes_max", {"store": 640, "free": 0}, 20),
+        ("segment_bytes_max", {"journal_bytes": 2_560}, 100),
+        ("quota_problem", {"store": 1_959}, ""),
+        ("quota_problem", {"store": 1_960, "options": REFUSING}, ""),
+        ("quota_problem", {"store": 2_720}, ""),
+    ],
+)  # fmt: skip
+def test_a_space_answers_by_its_sizes(question, state, answer):
+    found = getattr(space_with(**state), question)
+    assert (found() if callable(found) else found) == answer
+
+
+@pytest.mark.parametrize(
+    ("question", "state", "words"),
+    [
+        ("quota_problem", {"store": 1_960, "journal_bytes": 439}, "the store is 74% full: from 80% on"),
+        ("refusal", {"store": 3_199}, "store is 99% full (3199 bytes, limit 85%)"),
+        ("refusal", {"store": 3_000}, "retention; the oldest readings are being dropped"),
+        ("refusal", {"store": 3_000, "obstacle": "keys"}, "retention; keys"),
+        ("refusal", {"store": 3_000, "log_can_shrink": True}, "retention; a checkpoint is making room"),
+        ("refusal", {"store": 3_000, "options": REFUSING}, "retention; delete series"),
+        ("refusal", {"store": 1_000, "free": 500}, "of it, and the oldest readings are being dropped"),
+        ("refusal", {"store": 1_000, "free": 500, "obstacle": "keys"}, "of it, remove other files; keys"),
+    ],
+)
+def test_a_full_store_says_what_happens_next(question, state, words):
+    assert words in getattr(space_with(**state), question)()
+
+
+@pytest.mark.parametrize(
+    ("state", "kept", "is_charging"),
+    [
+        ({"store": 2_059, "free": 9_000}, 2_059, False),
+        ({"store": 2_060, "free": 9_000}, 2_060, True),
+        ({"store": 2_100, "free": 9_000, "options": REFUSING}, 2_060, False),
+        ({"store": 2_100, "free": 399}, 899, False),
+        ({"store": 2_100}, 0, True),
+    ],
+)
+def test_a_store_keeps_what_fits_a_known_disk_and_is_charged_from_its_limit_on(state, kept, is_charging):
+    space = space_with(**state)
+    space.update_kept_size()
+    assert space.kept.size_bytes == kept
+    assert any(space.kept.begin_checkpoint(1)[2][-8:]) is is_charging
+
+
+@pytest.mark.parametrize(
+    ("after", "watermark", "kept"), [(1_040, 2_000, 1_030), (1_400, 2_000, 1_375), (1_400, 900, 1_275)]
+)
+def test_charged_entries_have_their_share_of_the_growth_but_no_more_than_their_size(after, watermark, kept):
+    size = KeptSize(MemberId(1), None, 1_000, last_index=7)
+    size.note_space(0, is_full=True)
+    size.note_entry(7, 75)
+    size.note_entry(8, 20)
+    size.note_entry(9, 5)
+    record = size.begin_checkpoint(100)[2]
+    size.checkpointed(1_000, after, watermark)
+    assert size.size_bytes == kept
+
+    restarted = KeptSize(MemberId(1), record, after, last_index=10)
+    restarted.note_entry(10, 30)
+    restarted.note_entry(11, 70)
+    restarted.note_space(0, is_full=True)
+    assert int.from_bytes(restarted.begin_checkpoint(100)[2][-8:]) == 1_075 + 70
+    restarted.note_entry(12, 50)
+    restarted.reset(500)
+    assert int.from_bytes(restarted.begin_checkpoint(100)[2][-8:]) == 600
+
+
+def test_a_passing_refusal_lasts_after_three_seconds_and_is_logged_once_each_time(caplog):
+    clock = FakeClock()
+    refusals = SpaceRefusals(clock)
+    for _ in range(2):
+        refusals.note("", may_pass=True)
+        for step_ns, lasting in ((0, ""), (2_999_999_999, ""), (1, "full"), (1, "full")):
+            clock.now_ns += step_ns
+            refusals.note("full", may_pass=True)
+            assert refusals.lasting == lasting
+    assert caplog.messages.count("full") == 2
+
+
+def test_a_members_word_on_its_space_holds_until_it_is_old_or_replaced():
+    clock, one = FakeClock(), MemberId(1)
+    spaces, members = MembersWithSpace(clock), {one: Member(one, "n1", 1, "x:1")}
+
+    def known():
+        asked = (
+            spaces.has_reported_space(one),
+            spaces.lacks_majority(members),
+            spaces.excess_bytes(members, 0),
+        )
+        return *asked, spaces.refusal_of_leader(one)
+
+    for sample, answers in (
+        (ClockSample(no_room="full", disk_excess_bytes=7), (False, True, 7, "the leader has no space: full")),
+        (ClockSample(majority_refusal="others"), (True, False, 0, "others")),
+    ):
+        spaces.heard(one, sample)
+        clock.now_ns += SAMPLE_AGE_MAX_NS
+        assert known() == answers
+        clock.now_ns += 1
+        assert known() == (False, False, 0, "")
