@@ -79,6 +79,9 @@ class NotificationDelivery:
         self._inherited_to = 0
         """Number of the newest event from before this node led. Another node may have sent its messages."""
 
+        self._elapsed_ns = 0
+        """The greatest elapsed time that this leader has seen."""
+
         self._taken_at = 0
         self._tested_ns: dict[Target, int] = {}
         self._next_look_ns = 0
@@ -167,6 +170,7 @@ class NotificationDelivery:
             self._led_term = engine.term
             self._led_since_ns = self._node.clock.monotonic_ns()
             self._inherited_to = self._node.state.alarms.events.last_id
+            self._elapsed_ns = 0
 
     def _is_settled(self, now_ns: int) -> bool:
         return now_ns - self._led_since_ns >= REPORTS_WITHIN_NS
@@ -185,7 +189,9 @@ class NotificationDelivery:
 
     def _age_ns(self, event: Event) -> int:
         """Return the age of an event in the elapsed time of the state, which wrong clocks do not change."""
-        return max(0, self._node.state.elapsed_ns + self._node.writes.idle_ns() - event.elapsed_nano)
+        # A proposed entry has taken the idle time before it, which the state gets only when it applies that entry.
+        self._elapsed_ns = max(self._elapsed_ns, self._node.state.elapsed_ns + self._node.writes.idle_ns())
+        return max(0, self._elapsed_ns - event.elapsed_nano)
 
     def _take(self, keys: list[NotificationKey], failure: str = "") -> None:
         node = self._node
