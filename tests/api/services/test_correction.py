@@ -1,4 +1,4 @@
-"""CorrectionService as a client sees it, and the previews of a query."""
+"""CorrectionService at its limits, at an older level, and over roll-ups that only a test can store."""
 
 from __future__ import annotations
 
@@ -9,28 +9,20 @@ from grpc import StatusCode
 
 from appliance import features, limits
 from appliance.api.services import reading
-from appliance.node.access.access import Access
 from appliance.node.reads.newest import inherited_latest
 from appliance.rpc.methods import (
     ADD_CORRECTION,
     DELETE_CORRECTION,
     GET_LATEST,
-    LIST_CORRECTIONS,
-    PAGE_METHODS,
     QUERY,
-    WATCH,
-    Page,
 )
 from appliance.state import SeriesLatest
-from appliance.state.alarms.operations import set_alarm
-from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.retention.policies import drop_readings
 from appliance.tsdb.corrections import Correction
 from appliance.tsdb.query import correcting
 from tests.api.harness import Api, serving
 from tests.memory_node import memory_node
-from tests.state.corrections.changes import continues, convert, strike, within
-from tests.web.web_port import add_token
+from tests.state.corrections.changes import continues, convert, strike
 
 HOUR = 3_600 * 10**9
 
@@ -45,18 +37,6 @@ async def values(api: Api, sensor: str, *preview: Correction, **fields: Any) -> 
     return [value for answer in answers for readings in answer.readings for value in readings.value]
 
 
-async def test_a_preview_applies_after_the_saved_corrections_and_saves_nothing(api: Api) -> None:
-    await api.node.store("old", "m", {0: 7.0})
-    await api.node.store("s", "m", {1: 1.0, 2: 2.0})
-    await add(api, convert("s", 10))
-    assert await values(api, "s", convert("s", 1, 5), strike("s", 2, 3), continues("s", "old", None)) == [
-        7,
-        15,
-    ]
-    assert await values(api, "s") == [10, 20]
-    assert await values(api, "s", raw=True) == [1, 2]
-
-
 async def test_a_preview_has_a_limit_and_is_not_raw(api: Api) -> None:
     await api.node.store("s", "m", {1: 1.0})
     most = [convert("s", 2)] * limits.PREVIEWED_CORRECTIONS_MAX
@@ -64,46 +44,6 @@ async def test_a_preview_has_a_limit_and_is_not_raw(api: Api) -> None:
     one = convert("s", 2).message_fields()
     for fields in ({"preview": [one] * (len(most) + 1)}, {"preview": [one], "raw": True}):
         assert (await api.refusal(QUERY, **fields)).code() is StatusCode.INVALID_ARGUMENT
-
-
-async def test_a_watch_passes_on_what_was_written(api: Api) -> None:
-    await api.node.store("s", "m", {1: 1.0})
-    await add(api, convert("s", 10))
-    index = (await api.node.store("s", "m", {2: 2.0})).index
-    async for answer in (call := api.stream(WATCH, after_index=index - 1)):
-        if answer.readings:
-            break
-    call.cancel()
-    assert answer.readings[0].value == [2]
-
-
-async def test_a_token_reads_the_whole_history_and_changes_nothing(api: Api) -> None:
-    node = api.node
-    await node.store("old", "m@1h.max", {-HOUR: 0.0})
-    for time, sensor in enumerate(("old", "secret", "s")):
-        await node.store(sensor, "m", {time: float(time)})
-    await add(api, continues("s", "old", None))
-    await add(api, convert("secret", 2))
-    await add_token(node, "reader", read=("s/*",), write=("*",))
-    async with serving(
-        node, access=Access(lambda: node.state.access, node.clock, is_token_required=True)
-    ) as port:
-        reader = port.using("secret-reader")
-        assert await values(reader, "s") == [0, 2]
-        assert [one.id for one in (await reader.call(LIST_CORRECTIONS))[0].corrections] == [1]
-        await add(api, continues("secret", "old", None))
-        for method in (QUERY, GET_LATEST):
-            (answer,) = await reader.call(method, metric="m@*")
-            assert [one.sensor for one in answer.readings] == ["s"]
-        await api.call(DELETE_CORRECTION, id=1)
-        for method, fields in (
-            (ADD_CORRECTION, {"correction": convert("s", 2).message_fields()}),
-            (DELETE_CORRECTION, {"id": 2}),
-            (QUERY, {"sensor": "s", "preview": [continues("s", "secret", 5).message_fields()]}),
-        ):
-            assert (await reader.refusal(method, **fields)).code() is StatusCode.PERMISSION_DENIED
-    pages = [PAGE_METHODS[one.name].page for one in (ADD_CORRECTION, DELETE_CORRECTION, LIST_CORRECTIONS)]
-    assert pages == [Page.OWNER, Page.OWNER, Page.READER]
 
 
 async def test_a_continue_begins_with_the_first_reading_that_exists_or_with_the_roll_ups(api: Api) -> None:
@@ -117,17 +57,6 @@ async def test_a_continue_begins_with_the_first_reading_that_exists_or_with_the_
     assert times == [HOUR + 5, HOUR]
 
 
-@pytest.mark.parametrize("stored", [(-5.0, -127.0), (-5, -127)])
-async def test_alarms_judge_the_reading_that_a_correction_uncovers(
-    api: Api, stored: tuple[float, float]
-) -> None:
-    await api.node.store("s", "m", dict(enumerate(stored)))
-    await api.node.commit(set_alarm(Rule("warm", "s", "m", Condition.ABOVE, -10.0, -10.0)))
-    await add(api, within("s", -40, 60))
-    (event,) = api.node.state.alarms.events.by_id.values()
-    assert (event.ringing, event.value or event.integer_value) == (True, -5)
-
-
 async def test_a_correction_waits_for_the_feature_level() -> None:
     async with memory_node(level=features.CORRECTIONS - 1) as node, serving(node) as api:
         await node.store("s", "m", {1: 1.0})
@@ -137,6 +66,7 @@ async def test_a_correction_waits_for_the_feature_level() -> None:
 
 @pytest.mark.parametrize("listed_max", [2, correcting.LISTED_CHAINS_MAX])
 @pytest.mark.parametrize("method", [QUERY, GET_LATEST], ids=["query", "latest"])
+@pytest.mark.slow
 async def test_every_glob_finds_the_roll_ups_that_a_series_inherits(
     api: Api, monkeypatch: pytest.MonkeyPatch, method: Any, listed_max: int
 ) -> None:

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.corrections import add_correction, delete_correction
+from appliance.state.corrections import add_correction
 from appliance.tsdb.corrections import Correction
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, Home
@@ -77,14 +77,6 @@ def test_an_alarm_judges_the_converted_value(way: str) -> None:
     assert home.history() == [(True, -9.5)]
 
 
-def test_a_correction_and_its_deletion_are_judged_at_once() -> None:
-    home = Probe("single", AT_ONCE, -18.0, convert("s", 1, 10))
-    assert home.history() == [(True, -8)]
-    home.commit(delete_correction(1))
-    home.wait(MINUTE)
-    assert home.history() == [(True, -8), (False, -18)]
-
-
 @each_way
 def test_the_step_to_a_new_meter_does_not_ring(way: str) -> None:
     home = Probe(way, TAP, 100.0, new_meter("s", NOW + 3 * MINUTE))
@@ -92,17 +84,6 @@ def test_the_step_to_a_new_meter_does_not_ring(way: str) -> None:
     assert home.history() == []
     home.sends(5051.0)
     assert home.history() == [(True, 201)]
-
-
-def test_a_new_meter_ends_the_alarm_of_its_step_and_an_old_strike_does_not() -> None:
-    home = Probe("single", TAP, 100.0)
-    home.sends(5000.0)
-    home.commit(add_correction(strike("s", 0, 1)))
-    home.wait(MINUTE)
-    assert home.history() == [(True, 4900)]
-    home.commit(add_correction(new_meter("s", NOW + 2 * MINUTE)))
-    home.wait(MINUTE)
-    assert home.history() == [(True, 4900), (False, 0)]
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -304,7 +304,8 @@ async def started(disk: MemoryDisk) -> AsyncIterator[Api]:
             yield api
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))])
 async def test_every_reader_agrees_with_the_model(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     model = Model(

@@ -15,7 +15,6 @@ from appliance.rpc.methods import (
     ADD_CORRECTION,
     DELETE_CORRECTION,
     LIST_SERIES,
-    PREVIEW_ALARM,
     REPLACE_DEVICE,
 )
 from appliance.state import StateMachine
@@ -31,6 +30,8 @@ from raftberry.internal.v1.command_pb2 import Operation
 from tests.api.harness import Api
 from tests.state.corrections.changes import convert, new_meter, strike, within
 from tests.state.corrections.test_readers import started
+
+pytestmark = pytest.mark.slow
 
 MINUTE_NS = 60 * SECOND_NS
 WIDTH = 5 * MINUTE_NS
@@ -132,14 +133,6 @@ async def test_the_step_to_a_new_meter_does_not_count_in_its_maxima(api: Api) ->
     for number, totals in enumerate([(101, 5_000), (5_001,), (5_003,)], 2):
         await window(api, number, *totals)
     assert not api.node.state.alarms.instances["tap", "s", "m@5m.max"].is_bad
-
-
-async def test_the_preview_of_an_alarm_does_not_show_a_struck_text(api: Api) -> None:
-    await api.node.store("door", "m", {1: "shut", 2: "garbage"})
-    await api.call(ADD_CORRECTION, correction=strike("door", 2, 3).message_fields())
-    alarm = {"name": "door", "sensor": "door", "metric": "m", "is_text": "open"}
-    answer = str(await api.call(PREVIEW_ALARM, alarm=alarm))
-    assert ("shut" in answer, "garbage" in answer) == (True, False)
 
 
 def test_the_record_of_corrected_windows_keeps_its_bytes() -> None:

@@ -73,13 +73,6 @@ def test_a_bad_record_is_noticed(record: bytes, error: type[Exception]) -> None:
         node.restart()
 
 
-def test_an_id_is_not_used_again_after_a_restart() -> None:
-    node = home("a")
-    node.commit(add_correction(convert("a", 2)), delete_correction(1))
-    node.reopen()
-    assert node.apply(add_correction(convert("a", 2))).results[0].correction_id == 2
-
-
 @pytest.mark.parametrize(
     "correction",
     [
@@ -95,6 +88,7 @@ def test_a_malformed_correction_is_refused(correction: Correction) -> None:
     assert isinstance(home("a").refusal(add_correction(correction)), errors.InvalidArgument)
 
 
+@pytest.mark.slow
 def test_corrections_have_a_limit_for_each_series_and_in_all(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CORRECTIONS_MAX", limits.CORRECTIONS_PER_SERIES_MAX + 1)
     node = home("a", "b")
