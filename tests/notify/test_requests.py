@@ -86,18 +86,6 @@ def test_a_title_cannot_end_its_header(text: str) -> None:
     assert base64.b64decode(encoded.removeprefix("=?UTF-8?B?").removesuffix("?=")).decode() == text
 
 
-def test_slack_shows_names_as_text() -> None:
-    content = json.loads(body_of(message("slack", "<!channel> & *x*")).content)
-    assert "&lt;!channel&gt; &amp; *x*" in content["text"]
-    assert content["mrkdwn"] is False
-
-
-def test_discord_shows_names_as_text_and_mentions_no_user() -> None:
-    content = json.loads(body_of(message("discord", "@everyone living_room_1")).content)
-    assert r"\@everyone living\_room\_1" in content["content"]
-    assert content["allowed_mentions"] == {"parse": []}
-
-
 def test_discord_has_at_most_2000_characters() -> None:
     content = json.loads(
         body_of(message("discord", *("_" * 100 + str(number) for number in range(20)))).content

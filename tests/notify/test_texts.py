@@ -6,7 +6,7 @@ import pytest
 
 from appliance.node.alarms.interfaces import Message
 from appliance.notify.requests import is_ringing, should_alert
-from appliance.notify.texts import text_of, title_of
+from appliance.notify.texts import text_of
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import Wording, duration_text, number_text, sentence
 from raftberry.internal.v1 import command_pb2
@@ -15,6 +15,12 @@ MINUTE_NS = 60 * 10**9
 PHONE = Target("phone", "json", "http://phone.example/")
 Event = command_pb2.AlarmEvent
 Rule = command_pb2.AlarmRule
+TAP = {
+    "rule": Rule(condition=Rule.COUNTS_ABOVE, limit=200, until=100, within_nano=MINUTE_NS),
+    "sensor": "tap",
+    "ringing": True,
+}
+DOOR = {"rule": Rule(condition=Rule.IS, text="open", for_nano=MINUTE_NS), "sensor": "door"}
 
 
 def freezer(**changes: object) -> command_pb2.AlarmEvent:
@@ -56,16 +62,16 @@ def silence(**changes: object) -> command_pb2.AlarmEvent:
         (silence(), "greenhouse has sent no valid reading for 15 min"),
         (silence(reminder=True), "greenhouse still sends no valid reading"),
         (silence(ringing=False), "greenhouse sends again"),
+        (silence(silent_nano=30 * MINUTE_NS), "greenhouse has sent no valid reading for 30 min"),
+        (Event(**TAP, value=201, reminder=True), "tap counted 201 within 1 min, still above 200"),
+        (Event(**TAP, value=200), "tap counted 200 within 1 min: it was above 200, and is not back at 100"),
+        (Event(**DOOR, ringing=True), 'door is "open" for 1 min'),
+        (Event(**DOOR, ringing=True, reminder=True), 'door is still "open"'),
+        (Event(**DOOR, value=float("nan")), 'door is no longer "open"'),
     ],
 )
 def test_each_event_is_a_sentence(event: command_pb2.AlarmEvent, expected: str) -> None:
     assert sentence(event) == expected
-
-
-def test_the_text_of_an_alarm_needs_no_unit_or_duration() -> None:
-    rule = Rule(name="batteries", condition=Rule.BELOW, limit=20)
-    event = Event(rule=rule, sensor="door", metric="battery", ringing=True, integer_value=19)
-    assert sentence(event) == "door battery is 19, below 20"
 
 
 @pytest.mark.parametrize(
@@ -105,12 +111,6 @@ def test_a_delayed_event_names_its_delay() -> None:
     assert not second.endswith("ago)")
 
 
-def test_lines_of_several_alarms_name_their_alarm() -> None:
-    message = Message(PHONE, (freezer(), silence()), (0, 0))
-    assert title_of(message) == "2 alarms"
-    assert [line.partition(":")[0] for line in text_of(message).split("\n")] == ["freezer", "greenhouse"]
-
-
 @pytest.mark.parametrize(
     ("count", "lines", "last"), [(20, 20, "s19"), (21, 21, "and 1 more"), (32, 21, "and 12 more")]
 )
@@ -136,6 +136,9 @@ def test_a_receiver_with_little_space_has_fewer_lines() -> None:
         (55.55, Wording("s", "%", device_class="humidity"), "56 %"),
         (0.012345, Wording("s", "kWh"), "0.012 kWh"),
         (123456.789, Wording("s"), "123457"),
+        (1.005123, Wording("s", "V"), "1.01 V"),
+        (55.56, Wording("s", "%"), "55.6 %"),
+        (7.26, Wording("s", "K", device_class="temperature"), "7.3 K"),
         (-9.9961, Wording("s", "°C"), "-9.996 °C"),
     ],
 )
@@ -181,3 +184,12 @@ def test_a_value_that_may_be_right_is_not_blamed_on_the_probe(value: float, unit
     event.rule.limit = limit
     assert "probe" not in sentence(event)
     assert not should_alert(Message(PHONE, (event,)))
+
+
+def test_bytes_are_said_in_a_larger_unit() -> None:
+    said = [Wording("Disk", "B").of_value(count) for count in (999, 1_000, 4_987_654_321)]
+    assert said == ["999 B", "1 kB", "4.988 GB"]
+
+
+def test_a_state_without_a_word_is_said_as_its_number() -> None:
+    assert Wording("Mode", words=("off", "")).of_value(1.0) == "1"

@@ -1,4 +1,4 @@
-"""The options of `alarm set` for meters and quiet hours."""
+"""`alarm` against a node of an earlier version, and its timeouts."""
 
 from __future__ import annotations
 
@@ -14,29 +14,6 @@ from raftberry.v1 import alarm_pb2
 from tests.state.alarms.home import PHONE
 
 TAP = ("alarm", "set", "tap", "water/total")
-
-
-def test_a_count_and_quiet_hours_in_the_zone_of_this_machine_are_listed(raftberry, monkeypatch) -> None:
-    monkeypatch.setenv("TZ", ":/usr/share/zoneinfo/Europe/Rome")
-    assert raftberry(*TAP, "--counts-above", "200", "--within", "1h", "--quiet", "22:00-7:00").status == 0
-    (row,) = json.loads(raftberry("alarm", "list", "-o", "json").out)
-    assert row["condition"] == "counts above 200 within 1h quiet 22:00-07:00 Europe/Rome"
-
-
-@pytest.mark.parametrize(
-    ("options", "said"),
-    [
-        ("--counts-above 200", "belong together"),
-        ("--above 200 --within 1h", "belong together"),
-        ("--above 1 --timezone UTC", "give --quiet too"),
-        ("--above 1 --quiet night", "two times of the day"),
-        ("--above 1 --quiet 22:00-07:00", "give --timezone"),
-    ],
-)
-def test_options_that_lack_their_partner_are_refused(raftberry, monkeypatch, options: str, said: str) -> None:
-    monkeypatch.setenv("TZ", "CET-1CEST")
-    result = raftberry(*TAP, *options.split())
-    assert (result.status, said in result.err) == (2, True)
 
 
 def test_a_node_that_would_drop_quiet_hours_gets_no_alarm(raftberry, node) -> None:

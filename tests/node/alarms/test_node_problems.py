@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
@@ -17,14 +16,7 @@ from appliance.state.settings.operations import delete_address, set_address
 from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster
 
-
-@pytest.fixture
-def home() -> Iterator[Cluster]:
-    with cluster(consensus=RARE_HEARTBEATS) as made:
-        made.elect(MINUTE_MS)
-        made.run_for(20 * SECOND_MS)
-        submit(made, set_alarm_target(PHONE))
-        yield made
+pytestmark = pytest.mark.slow
 
 
 def told(made: Cluster) -> list[tuple[str, bool]]:

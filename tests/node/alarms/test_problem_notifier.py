@@ -13,22 +13,19 @@ from appliance.times.nanoseconds import SECOND_NS
 from tests.memory_node import memory_node
 from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
 from tests.node.alarms.test_node_problems import told
-from tests.node.harness import RARE_HEARTBEATS, cluster
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def home(monkeypatch):
+def home(home, monkeypatch):
     table = {
         "hot": NotifyRule("it is cool again"),
         "slow": NotifyRule("it is quick again", after_ns=120 * SECOND_NS),
         "shared": NotifyRule("that is over", by_leader=True),
     }
     monkeypatch.setattr(problem_notifier, "NOTIFY_RULES", table)
-    with cluster(consensus=RARE_HEARTBEATS) as made:
-        made.elect(MINUTE_MS)
-        made.run_for(20 * SECOND_MS)
-        submit(made, set_alarm_target(PHONE))
-        yield made
+    return home
 
 
 def problems_of(*machines):

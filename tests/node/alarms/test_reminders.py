@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
@@ -24,6 +23,7 @@ from tests.node.alarms.test_keeper import (
     ALARMS_ONLY,
     FREEZER,
     MINUTE_MS,
+    PHONE,
     SECOND_MS,
     SECOND_NS,
     isolate,
@@ -36,16 +36,9 @@ REPEATING = replace(FREEZER, for_ns=0, repeat_ns=300 * SECOND_NS)
 REFUSED = Delivery(DeliveryVerdict.FAILED, "the token is wrong", is_permanent=True)
 
 
-@pytest.fixture
-def home() -> Iterator[Cluster]:
-    with cluster(consensus=RARE_HEARTBEATS) as made:
-        made.elect(MINUTE_MS)
-        made.run_for(11 * SECOND_MS)
-        submit(made, set_alarm_target(ALARMS_ONLY))
-        yield made
-
-
+@pytest.mark.slow
 def test_a_new_leader_reminds_when_the_old_one_would_have(home: Cluster) -> None:
+    submit(home, set_alarm_target(ALARMS_ONLY))
     submit(home, set_alarm(REPEATING))
     read(home, -5.0)
     home.run_for(2 * MINUTE_MS)
@@ -73,7 +66,7 @@ def test_a_refused_message_waits_with_its_reason_until_the_target_is_mended(home
 
     def answer(_: MemberId, message: Message) -> Delivery:
         attempts.append(message.target.url)
-        return REFUSED if message.target == ALARMS_ONLY else Delivery(DeliveryVerdict.SENT)
+        return REFUSED if message.target == PHONE else Delivery(DeliveryVerdict.SENT)
 
     def failures() -> set[str]:
         return {one.core.state.alarms.events.by_id[1].notices[0].failure for one in home.machines.values()}
@@ -86,7 +79,7 @@ def test_a_refused_message_waits_with_its_reason_until_the_target_is_mended(home
     home.run_for(MINUTE_MS)
     assert (len(attempts), failures()) == (1, {REFUSED.reason})
     assert home.leader.core.state.position.index == index
-    submit(home, set_alarm_target(replace(ALARMS_ONLY, url="http://phone.example/mended")))
+    submit(home, set_alarm_target(replace(PHONE, url="http://phone.example/mended")))
     home.run_for(10 * SECOND_MS)
     assert (len(attempts), home.receiver.lines(), failures()) == (2, [1], {""})
 

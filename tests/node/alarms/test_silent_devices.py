@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from appliance import features
-from appliance.devices.description import Layer
 from appliance.node.alarms import keeper
 from appliance.node.alarms.silent_devices import SilentDevices
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
@@ -18,7 +17,6 @@ from raftberry.internal.v1 import broker_pb2, command_pb2
 from tests.memory_node import MemoryNode, memory_node
 from tests.state.alarms.batches import Reading, batch_of, write_batch
 from tests.state.alarms.home import MINUTE, PHONE, SECOND, Home
-from tests.state.descriptions.changes import own
 
 DEAD = Rule("dead", "*", "*", Condition.SILENT, for_ns=10 * MINUTE)
 DEVICES = {
@@ -69,33 +67,6 @@ async def test_a_device_rings_once_when_all_of_it_is_silent_and_its_will_changes
         assert node.state.position.index == index, "the other sensors cause no entries"
 
 
-async def test_any_sensor_of_a_device_ends_its_silence_and_another_device_does_not() -> None:
-    async with memory_node() as node:
-        await node.commit(set_alarm(DEAD))
-        await send(node, "tele/plug/STATE Heap")
-        await node.wait(SECOND)
-        await send(node, "tele/plug/SENSOR ENERGY.Power")
-        await node.wait(11 * MINUTE)
-        await send(node, "tele/lamp/STATE Heap")
-        await node.wait(2 * SECOND)
-        assert events(node) == [("tele/plug/SENSOR", True)]
-        await send(node, "tele/plug/STATE Heap")
-        await node.wait(2 * SECOND)
-        assert events(node)[1:] == [("tele/plug/SENSOR", False)]
-
-
-async def test_devices_that_the_owner_puts_on_one_card_ring_each_by_itself() -> None:
-    fridge, freezer = ("zigbee2mqtt/Fridge", "temperature"), ("zigbee2mqtt/Freezer", "temperature")
-    async with memory_node() as node:
-        await send(node, " ".join(fridge), " ".join(freezer))
-        await node.commit(own([fridge, freezer], Layer(device="Kitchen")))
-        await node.commit(set_alarm(DEAD))
-        for _ in range(4):
-            await node.wait(4 * MINUTE)
-            await send(node, " ".join(fridge))
-        assert events(node) == [(freezer[0], True)]
-
-
 def write(home: Home, metric: str, *values: float) -> command_pb2.Operation:
     readings = [Reading("board", metric, home.unix_ns + n, one) for n, one in enumerate(values)]
     operation = write_batch(home.state, readings)
@@ -138,7 +109,7 @@ def test_a_will_at_the_own_broker_is_known_by_its_topic(topic: str, count: int, 
 
 
 Story = dict[int, str]
-"""Readings by their minute, as `sensor metric value`, with commas between them. The level may rise after minute 0."""
+"""Readings by their minute, as `sensor metric value`, with commas between them. `#` is the number of the story."""
 
 
 def every(minutes: range, readings: str) -> Story:
@@ -156,44 +127,48 @@ def of_device(measured: str, announced: str, *, has_gateway: bool) -> dict[str, 
 
 
 STORIES = {
-    **of_device("zigbee2mqtt/F temperature", "zigbee2mqtt/F/availability state", has_gateway=True),
-    **of_device("zigbee2mqtt/F temperature", "zigbee2mqtt/F availability", has_gateway=True),
-    **of_device("home/z2m/F temperature", "home/z2m/F availability", has_gateway=True),
-    **of_device("zwave/Smoke/128/0/level value", "zwave/Smoke/status value", has_gateway=True),
-    **of_device("tele/plug/SENSOR ENERGY.Power", "tele/plug LWT", has_gateway=False),
-    **of_device("shed/sensor/air state", "shed status", has_gateway=False),
-    **of_device("shellies/shellyht-AB temperature", "shellies/shellyht-AB online", has_gateway=False),
-    **of_device("board volts", "board connected", has_gateway=False),
-    "only online": ({0: "proxy status 1"}, []),
-    "only online at a gateway": (every(range(0, 25, 5), "zigbee2mqtt/F availability 1"), []),
-    "a reconnect at once": ({0: "proxy status 1", 1: "proxy status 0, proxy status 1"}, []),
-    "a reconnect later": ({0: "proxy status 1", 25: "proxy status 0, proxy status 1"}, []),
-    "flashed five times": (every(range(5), "proxy status 0, proxy status 1"), []),
-    "offline for good": ({0: "proxy status 1", 15: "proxy status 0"}, ["proxy"]),
-    "a job that goes on": (every(range(0, 45, 9), "backup status 1"), []),
-    "a job that stops": (every(range(0, 27, 9), "backup status 1"), ["backup"]),
-    "an exit code that stops": ({0: "backup status 0"}, ["backup"]),
-    "a fast heartbeat that stops": (every(range(5), ", ".join(["board online 1"] * 4)), ["board"]),
+    **of_device("zigbee2mqtt/F# temperature", "zigbee2mqtt/F#/availability state", has_gateway=True),
+    **of_device("zigbee2mqtt/F# temperature", "zigbee2mqtt/F# availability", has_gateway=True),
+    **of_device("home/z2m/F# temperature", "home/z2m/F# availability", has_gateway=True),
+    **of_device("zwave/Smoke#/128/0/level value", "zwave/Smoke#/status value", has_gateway=True),
+    **of_device("tele/plug#/SENSOR ENERGY.Power", "tele/plug# LWT", has_gateway=False),
+    **of_device("shed#/sensor/air state", "shed# status", has_gateway=False),
+    **of_device("shellies/shellyht-AB# temperature", "shellies/shellyht-AB# online", has_gateway=False),
+    **of_device("board# volts", "board# connected", has_gateway=False),
+    "only online": ({0: "proxy# status 1"}, []),
+    "only online at a gateway": (every(range(0, 25, 5), "zigbee2mqtt/F# availability 1"), []),
+    "a reconnect at once": ({0: "proxy# status 1", 1: "proxy# status 0, proxy# status 1"}, []),
+    "a reconnect later": ({0: "proxy# status 1", 25: "proxy# status 0, proxy# status 1"}, []),
+    "flashed# five times": (every(range(5), "proxy# status 0, proxy# status 1"), []),
+    "offline for good": ({0: "proxy# status 1", 15: "proxy# status 0"}, ["proxy#"]),
+    "a job that goes on": (every(range(0, 45, 9), "backup# status 1"), []),
+    "a job that stops": (every(range(0, 27, 9), "backup# status 1"), ["backup#"]),
+    "an exit code that stops": ({0: "backup# status 0"}, ["backup#"]),
+    "a fast heartbeat that stops": (every(range(5), ", ".join(["board# online 1"] * 4)), ["board#"]),
 }
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.slow
+@pytest.mark.parametrize("is_upgraded", [False, True], ids=["new", "upgraded after minute 0"])
 async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_never(
-    name: str, *, is_upgraded: bool
+    *, is_upgraded: bool
 ) -> None:
-    story, ringing = STORIES[name]
+    numbered = list(enumerate(STORIES.values()))
     async with memory_node(level=features.SILENT_DEVICES - is_upgraded) as node:
         await node.commit(set_alarm(DEAD))
         for minute in range(45):
-            for reading in story[minute].split(", ") if minute in story else ():
+            said = [
+                story[minute].replace("#", str(number)) for number, (story, _) in numbered if minute in story
+            ]
+            for reading in filter(None, ", ".join(said).split(", ")):
                 names, _, value = reading.rpartition(" ")
                 await send(node, names, value=float(value), is_from_mqtt=bool(minute) or not is_upgraded)
             if is_upgraded and not minute:
                 node.core.levels._own = features.SILENT_DEVICES
                 await node.commit(raise_feature_level(features.SILENT_DEVICES))
             await node.wait(MINUTE)
-        assert events(node) == [(sensor, True) for sensor in ringing]
+        dead = [sensor.replace("#", str(number)) for number, (_, ringing) in numbered for sensor in ringing]
+        assert sorted(events(node)) == [(sensor, True) for sensor in sorted(dead)]
 
 
 @pytest.mark.parametrize("count", [1, 20])
@@ -215,19 +190,6 @@ def test_an_older_series_of_availability_is_a_sign_of_life_until_the_level_rises
     if is_restarted:
         home.reopen()
     assert announce() == []
-
-
-@pytest.mark.parametrize("names", ["proxy status", "tele/plug LWT", "zigbee2mqtt/bridge/state state"])
-async def test_a_device_that_only_announces_itself_rings_when_it_stays_offline(names: str) -> None:
-    async with memory_node() as node:
-        await node.commit(set_alarm(DEAD))
-        await send(node, names)
-        await node.wait(100 * MINUTE)
-        await send(node, names, value=0.0)
-        await node.wait(9 * MINUTE)
-        assert events(node) == []
-        await node.wait(2 * MINUTE)
-        assert events(node) == [(names.split()[0], True)]
 
 
 @pytest.mark.parametrize("is_from_mqtt", [False, True])

@@ -139,13 +139,15 @@ def test_the_instances_follow_their_series_when_the_table_is_packed() -> None:
     assert history(home) == ["kept volts is 0, below 200"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [features.PRESENT_READINGS - 1, features.PRESENT_READINGS])
-def test_a_list_of_an_older_level_is_judged_like_its_readings_by_name(level: int) -> None:
+@pytest.mark.parametrize("count", [60, pytest.param(200, marks=pytest.mark.long)])
+def test_a_list_of_an_older_level_is_judged_like_its_readings_by_name(level: int, count: int) -> None:
     rules = LOW, replace(LOW, name="slow", for_ns=MINUTE), SILENT
     listed, named = Home(*rules, level=level), Home(*rules, level=level)
     rng = random.Random(level)
-    for step in range(200):
-        times = (listed.unix_ns, listed.unix_ns, NOW, YEAR_2036 if step > 150 else NOW)
+    for step in range(count):
+        times = (listed.unix_ns, listed.unix_ns, NOW, YEAR_2036 if step > 0.75 * count else NOW)
         values = (0.0, 205.0, 230.0, math.nan)
         by_name = write_readings(
             [

@@ -8,11 +8,14 @@ from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.readings import Row, Value
 from appliance.state.alarms.forecast import READINGS_MAX, AlarmChange
 from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.corrections import add_correction
+from appliance.state.operations import put_key
 from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import ref_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.home import MINUTE, SECOND, Home
+from tests.state.corrections.changes import convert
 
 NAMES = ("s", "m")
 
@@ -79,3 +82,13 @@ def test_a_write_to_an_unknown_series_counts_as_a_change() -> None:
     assert (
         home.state.alarms.forecast.change_by(one_operation(ref_id(99, FLOAT_KIND), 1, 0)) is AlarmChange.YES
     )
+
+
+def test_a_key_changes_no_alarm_and_a_corrected_series_always_may() -> None:
+    home = Home(Rule("r", "s", "m", Condition.ABOVE, 10, 8))
+    home.read(1.0, *NAMES)
+    home.commit(add_correction(convert("s", 20)))
+    forecast = home.state.alarms.forecast
+    assert forecast.change_by(put_key("k", b"v")) is AlarmChange.NO
+    assert forecast.change_by_rows([(NAMES, home.unix_ns, b"a text")]) is AlarmChange.NO
+    assert forecast.change_by_rows([(NAMES, home.unix_ns, 1.0)]) is AlarmChange.YES

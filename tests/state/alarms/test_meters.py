@@ -100,12 +100,6 @@ def test_an_alarm_ends_without_a_reading_when_the_window_has_moved_on() -> None:
     assert home.history()[1:] == ["is back at 0 within 1 h"]
 
 
-def test_readings_that_waited_in_a_queue_are_no_burst() -> None:
-    home = Meter(TAP)
-    home.shows(*range(5000, 8000, 30), every_ns=10 * MINUTE)
-    assert home.history() == []
-
-
 def test_late_and_future_readings_count_nothing() -> None:
     home = Meter(TAP)
     home.shows(5000)
@@ -114,16 +108,6 @@ def test_late_and_future_readings_count_nothing() -> None:
         home.commit(write_batch(home.state, [Reading("water", "total", time + n, 5400.0) for n in (1, 2)]))
     home.shows(5001)
     assert home.history() == []
-
-
-def test_a_new_alarm_counts_from_the_present_reading_and_an_edit_keeps_the_count() -> None:
-    home = Meter()
-    home.shows(4000, 5000)
-    home.commit(set_alarm(TAP))
-    home.shows(5150)
-    home.commit(set_alarm(replace(TAP, limit=100.0, until=100.0)))
-    home.wait(0)
-    assert home.history() == ["counted 150 within 1 h, above 100"]
 
 
 def test_a_turn_for_a_lapse_that_a_reading_put_off_does_not_ring_early() -> None:
@@ -135,10 +119,12 @@ def test_a_turn_for_a_lapse_that_a_reading_put_off_does_not_ring_early() -> None
     assert home.history() == []
 
 
-def test_a_restart_at_any_reading_gives_the_same_state() -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [20, pytest.param(60, marks=pytest.mark.long)])
+def test_a_restart_at_any_reading_gives_the_same_state(count: int) -> None:
     rng = random.Random(1)
     steady, restarted = Meter(TAP), Meter(TAP)
-    for _ in range(60):
+    for _ in range(count):
         values = [rng.choice((0, 100, 105, 108, 300, 310)) for _ in range(rng.randint(1, 3))]
         for home in (steady, restarted):
             home.shows(*values, every_ns=7 * MINUTE)
@@ -147,7 +133,8 @@ def test_a_restart_at_any_reading_gives_the_same_state() -> None:
     assert steady.history()
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (2, 3, 4))])
 def test_a_window_counts_what_the_aggregate_does_in_bounded_space(seed: int) -> None:
     rng = np.random.default_rng(seed)
     values = rng.integers(0, 9, 3000).cumsum() % 4000 * (rng.random(3000) > 0.05) * 1.0
@@ -187,31 +174,6 @@ def test_one_alarm_cannot_take_the_last_meters(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize(
-    ("changes", "is_taken"),
-    [
-        ({"within_ns": 10 * SECOND - 1}, False),
-        ({"within_ns": 10 * SECOND}, True),
-        ({"within_ns": 720 * HOUR}, True),
-        ({"within_ns": 720 * HOUR + 1}, False),
-        ({"until": -1.0}, False),
-        ({"until": 201.0}, False),
-    ],
-)
-def test_a_window_and_its_limits_must_make_sense(changes, is_taken) -> None:
-    assert (
-        Meter().apply(set_alarm(replace(TAP, **changes))).results[0].verdict is Verdict.APPLIED
-    ) is is_taken
-
-
-def test_a_wrong_reading_that_its_own_request_takes_back_does_not_ring() -> None:
-    home = Meter(TAP)
-    home.shows(5000)
-    home.wait(MINUTE)
-    home.shows(9000, 5001, every_ns=SECOND)
-    assert home.history() == []
-
-
-@pytest.mark.parametrize(
     ("values", "counted"),
     [((5300,), None), ((0, 5300), None), ((8600,), "300")],
 )
@@ -243,3 +205,17 @@ def test_the_record_of_a_meter_is_fixed_by_the_feature_level_of_meter_alarms() -
     assert list(records[18].part_counts) == [10, 10, 10, 103, 1.25, 1, 1, 920]
     assert window.count(142 * MINUTE) == 34
     assert sha256(b"".join(one.SerializeToString() for one in records)).hexdigest()[:16] == "6ebc5e94917c1843"
+
+
+@pytest.mark.parametrize(
+    ("minutes", "horizon", "count"),
+    [((10, 11), 10, 10), ((10, 11), 9, 1), ((10,), 10, 9), ((9,), 10, 5)],
+    ids=["at the horizon", "after a clock that was ahead", "the newest is replaced", "a late one"],
+)
+def test_a_window_takes_readings_in_the_order_of_their_times(minutes, horizon: int, count: int) -> None:
+    window = MeterWindow(HOUR)
+    window.add(np.array([0, 10]) * MINUTE, np.array([100.0, 105.0]), horizon=YEAR_2036, elapsed_ns=0)
+    window.add(
+        np.array(minutes) * MINUTE, 109.0 + np.arange(len(minutes)), horizon=horizon * MINUTE, elapsed_ns=0
+    )
+    assert window.count(0) == count

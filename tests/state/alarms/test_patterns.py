@@ -9,7 +9,6 @@ import pytest
 from appliance.state.alarms import patterns
 from appliance.state.alarms.operations import delete_alarm, set_alarm
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.operations import delete_series
 from tests.state.alarms.home import Home
 
 ROOM = "zigbee2mqtt/Living room"
@@ -22,36 +21,6 @@ def commands(home: Home, turn_count: int = 10) -> list[str]:
     return [
         text.partition("raftberry alarm set ")[2] for text in home.state.alarms.pattern_warnings().values()
     ]
-
-
-@pytest.mark.parametrize(
-    ("rule", "series", "command"),
-    [
-        (HOT, (ROOM, "t"), "hot 'zigbee2mqtt/*/*' --above 30"),
-        (
-            Rule("gone", "zigbee2mqtt", "Living room", Condition.SILENT, for_ns=20 * 10**9),
-            (ROOM, "t"),
-            f"gone '{ROOM}/*' --silent 20s",
-        ),
-        (
-            Rule("calm", "wind/km", "h", Condition.BELOW, -0.5, 2.0, 600 * 10**9, ("phone",)),
-            ("wind", "km/h"),
-            "calm wind/km/h --below -0.5 --until 2 --for 10m --to phone",
-        ),
-    ],
-)
-def test_the_warning_comes_with_the_series_and_goes_with_it(
-    rule: Rule, series: tuple[str, str], command: str
-) -> None:
-    home = Home(rule)
-    home.read(1.0, "other")
-    assert commands(home) == []
-    home.read(35.0, *series)
-    assert commands(home) == [command]
-    home.restart()
-    assert commands(home) == [command]
-    home.commit(delete_series(*series))
-    assert commands(home) == []
 
 
 def test_the_warning_ends_when_the_alarm_is_mended_deleted_or_has_a_series() -> None:

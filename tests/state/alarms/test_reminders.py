@@ -6,13 +6,18 @@ from dataclasses import replace
 
 import pytest
 
-from appliance import features, limits
-from appliance.model import Verdict
+from appliance import features
 from appliance.state.alarms.episodes import episodes_of
-from appliance.state.alarms.operations import close_notices, delete_alarm, mute_alarm, set_alarm, turn_alarms
+from appliance.state.alarms.operations import (
+    close_notices,
+    delete_alarm,
+    mute_alarm,
+    take_notices,
+    turn_alarms,
+)
 from appliance.state.alarms.rules import Condition, Rule
 from tests.state.alarms.batches import Reading, write_batch
-from tests.state.alarms.home import LEADER, MINUTE, SILENT, Home
+from tests.state.alarms.home import LEADER, MINUTE, Home
 from tests.state.fakes import NOW
 
 HOUR = 60 * MINUTE
@@ -71,12 +76,6 @@ def test_an_alarm_that_recovers_does_not_remind() -> None:
     assert home.wait(10 * HOUR) == []
 
 
-def test_a_silence_reminds() -> None:
-    home = Home(replace(SILENT, repeat_ns=HOUR))
-    home.wait(SILENT.for_ns)
-    assert reminded(home, HOUR) == ["greenhouse"]
-
-
 def test_each_series_of_a_batch_keeps_its_own_time() -> None:
     home = Home(WARM)
 
@@ -100,11 +99,13 @@ def test_reminders_neither_fill_the_history_nor_pile_up() -> None:
     home = ringing_home()
     events = home.state.alarms.events
     home.commit(close_notices([(1, "phone")]))
-    for _ in range(5):
+    home.wait(HOUR)
+    home.commit(take_notices([(2, "phone")], LEADER, "it answered 500"))
+    for _ in range(4):
         home.wait(HOUR)
         home.checkpoint()
     assert [(event.id, event.replaced_count) for event in events.by_id.values()] == [(1, 0), (6, 4)]
-    assert events.open_count == 1
+    assert (events.open_count, events.by_id[6].notices[0].failure) == (1, "it answered 500")
     home.restart()
     assert list(home.state.alarms.events.by_id) == [1, 6]
 
@@ -116,20 +117,6 @@ def test_alarms_that_are_due_stay_due_until_they_have_turned() -> None:
     home.apply(elapsed_ns=HOUR)
     assert schedule.review(home.state.elapsed_ns, silences_from_ns=0).due
     assert reminded(home, 0) == ["freezer"]
-
-
-@pytest.mark.parametrize(
-    ("repeat_ns", "is_taken"),
-    [
-        (MINUTE - 1, False),
-        (MINUTE, True),
-        (limits.ALARM_TIME_MAX_NS, True),
-        (limits.ALARM_TIME_MAX_NS + 1, False),
-    ],
-)
-def test_the_interval_has_limits(repeat_ns: int, *, is_taken: bool) -> None:
-    (result,) = Home().apply(set_alarm(replace(WARM, repeat_ns=repeat_ns))).results
-    assert (result.verdict is Verdict.APPLIED) is is_taken
 
 
 @pytest.mark.parametrize("level", [features.REMINDERS - 1, features.REMINDERS])

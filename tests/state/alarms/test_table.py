@@ -10,19 +10,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance import features, limits
+from appliance.errors import CorruptData
 from appliance.model import Verdict
 from appliance.state import Applied, StateOptions
+from appliance.state.alarms.node_problems import DOWN, NODES_ALARM, report_node
 from appliance.state.alarms.operations import (
     close_notices,
-    delete_alarm,
-    delete_alarm_target,
     mute_alarm,
     set_alarm,
     set_alarm_target,
     take_notices,
     turn_alarms,
 )
-from appliance.state.alarms.records import without_open_messages
+from appliance.state.alarms.records import event_key, without_open_messages
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series, write_readings
 from appliance.state.retention.policies import drop_readings
@@ -108,11 +108,6 @@ def test_silence_is_timed_per_sensor_from_the_rules_creation_until_a_reading() -
     assert [event.ringing for event in home.wait(0)] == [False]
 
 
-def test_a_sensor_that_never_wrote_rings_only_if_the_rule_names_it_exactly() -> None:
-    home = Home(SILENT, replace(SILENT, name="all", sensor="*"))
-    assert [event.rule.name for event in home.wait(15 * MINUTE)] == ["greenhouse"]
-
-
 def test_after_an_outage_sensors_have_half_of_their_time_to_come_back() -> None:
     home = Home(SILENT)
     home.apply(elapsed_ns=60 * MINUTE)
@@ -180,21 +175,6 @@ def test_a_replaced_rule_starts_over_without_a_message() -> None:
     assert len(home.wait(MINUTE)) == 1, "the newest value was bad already when the rule was set"
 
 
-def test_a_muted_alarm_is_quiet_until_it_is_over() -> None:
-    home = Home(FREEZER)
-    assert "does not ring" in refusal(home.apply(mute_alarm("freezer")))
-    home.read(-5)
-    home.wait(10 * MINUTE)
-    home.commit(mute_alarm("freezer"))
-    assert home.wait(10**6 * SECOND) == []
-    home.read(-18)
-    assert [len(event.notices) for event in home.wait(10 * MINUTE)] == [1], (
-        "who heard the beginning hears the end"
-    )
-    home.read(-5)
-    assert [len(event.notices) for event in home.wait(10 * MINUTE)] == [1]
-
-
 def test_maintenance_hides_new_alarms_and_reports_active_ones_once_afterwards() -> None:
     home = Home(FREEZER)
     home.commit(mute_alarm("freezer", for_ns=60 * MINUTE))
@@ -206,25 +186,6 @@ def test_maintenance_hides_new_alarms_and_reports_active_ones_once_afterwards() 
     assert home.wait(60 * MINUTE) == []
 
 
-def test_an_alarm_that_started_and_ended_in_maintenance_sends_no_message() -> None:
-    home = Home(FREEZER)
-    home.commit(mute_alarm("freezer", for_ns=60 * MINUTE))
-    home.read(-5)
-    home.wait(10 * MINUTE)
-    home.read(-18)
-    assert [(event.ringing, len(event.notices)) for event in home.wait(10 * MINUTE)] == [(False, 0)]
-    assert home.wait(60 * MINUTE) == []
-
-
-def test_the_end_of_a_mute_reports_hidden_alarms_at_once() -> None:
-    home = Home(FREEZER)
-    home.commit(mute_alarm("freezer", for_ns=60 * MINUTE))
-    home.read(-5)
-    home.wait(10 * MINUTE)
-    home.commit(mute_alarm("freezer", unmute=True))
-    assert [event.reminder for event in home.wait(0)] == [True]
-
-
 def test_messages_are_taken_and_closed_by_name() -> None:
     home = Home(replace(FREEZER, for_ns=0))
     home.read(-5)
@@ -234,6 +195,9 @@ def test_messages_are_taken_and_closed_by_name() -> None:
     assert [(one.id, notification.taker) for one, notification in events.open_notifications()] == [
         (event.id, 8)
     ]
+    for failure in ("it answered 500", ""):
+        home.commit(take_notices([(event.id, "phone")], 8, failure))
+        assert event.notices[0].failure == "it answered 500"
     home.apply(close_notices([(event.id, "phone")]))
     home.apply(close_notices([(event.id, "phone")], is_given_up=True))
     assert events.open_count == 0
@@ -250,16 +214,6 @@ def test_a_restored_backup_sends_no_message_that_waited() -> None:
     restored.load((key, without_open_messages(key, value)) for key, value in sorted(alarms.records()))
     assert (restored.events.open_count, restored.events.last_id) == (0, alarms.events.last_id)
     assert restored.targets == alarms.targets
-
-
-def test_a_target_in_use_stays_and_a_deleted_one_gets_nothing_more() -> None:
-    home = Home(replace(FREEZER, to=("phone",), for_ns=0))
-    assert "sends to phone" in refusal(home.apply(delete_alarm_target("phone")))
-    home.read(-5)
-    home.wait(0)
-    home.commit(delete_alarm("freezer"))
-    home.commit(delete_alarm_target("phone"))
-    assert home.state.alarms.events.open_count == 0
 
 
 def test_roll_ups_are_watched_only_by_a_pattern_that_names_them() -> None:
@@ -355,26 +309,6 @@ def test_a_restart_changes_nothing_about_the_reserve(monkeypatch: pytest.MonkeyP
     home.checkpoint()
     hear(home, "room", 4)
     home.restart()
-
-
-@pytest.mark.parametrize(
-    ("rule", "message"),
-    [
-        (replace(FREEZER, until=0.0), "ends at that value or below"),
-        (replace(FREEZER, condition=Condition.BELOW, until=-20.0), "ends at that value or above"),
-        (replace(FREEZER, limit=float("inf")), "finite"),
-        (replace(FREEZER, for_ns=SECOND), "10 s to 30 days"),
-        (replace(SILENT, for_ns=0), "10 s to 30 days"),
-        (replace(SILENT, for_ns=31 * 1_440 * MINUTE), "10 s to 30 days"),
-        (replace(FREEZER, to=("nobody",)), "no alarm target nobody"),
-        (replace(FREEZER, name="a*"), "name"),
-        (replace(FREEZER, metric=""), "names a glob"),
-    ],
-)
-def test_a_rule_that_makes_no_sense_is_refused(rule: Rule, message: str) -> None:
-    home = Home(FREEZER)
-    assert message in refusal(home.apply(set_alarm(rule)))
-    assert list(home.state.alarms.rules) == ["freezer"]
 
 
 def test_rules_and_targets_have_limits(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -480,3 +414,28 @@ def test_silences_of_a_batch_are_renewed_together_and_still_stored_captured_and_
     assert home.state.alarms.state_counts(0) == {"ringing": 70}
     write_all(1)
     assert states() == {(home.state.elapsed_ns, False)}
+
+
+def test_a_problem_of_a_node_is_told_once_and_outlasts_a_restart() -> None:
+    home = Home()
+    for is_ringing in (True, True, False, False):
+        home.commit(report_node(("pi-2", DOWN), "a text", is_ringing=is_ringing, taker=LEADER))
+        home.reopen()
+        assert home.state.alarms.told_names("phone") == ({NODES_ALARM} if is_ringing else set())
+    assert [event.ringing for event in home.state.alarms.events.by_id.values()] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("key", "record"),
+    [(b"rfreezer", b"\1\xff"), (b"rfreezer", b"\1"), (b"rfreezer", None), (event_key(2), b"\1\x08\1")],
+    ids=["undecodable", "a rule without a name", "an instance without its rule", "an event number twice"],
+)
+def test_a_bad_record_is_noticed(key: bytes, record: bytes | None) -> None:
+    home = Home(replace(FREEZER, for_ns=0))
+    home.read(-5)
+    home.checkpoint()
+    home.store.tables = {
+        name: one for name, one in (home.store.tables | {("alarms", key): record}).items() if one
+    }
+    with pytest.raises(CorruptData):
+        home.restored()

@@ -68,6 +68,7 @@ def test_an_invalid_webhook_is_refused_without_showing_its_secrets(url: str) -> 
         ("https://discord.com/api/webhooks/1/x", "discord"),
         ("http://homeassistant.local:8123/api/webhook/x", "json"),
         ("mqtt:home/alarms", "mqtt"),
+        ("https://canary.discordapp.com/api/webhooks/1/x", "discord"),
     ],
 )
 def test_the_kind_is_guessed_from_the_host(url: str, kind: str) -> None:
@@ -81,14 +82,16 @@ def test_the_kind_is_guessed_from_the_host(url: str, kind: str) -> None:
         ("mqtt:home/", "mqtt", "comes a topic"),
         ("mqtt:$SYS/x", "mqtt", "comes a topic"),
         ("mqtt:home/#", "mqtt", "name one topic"),
+        ("mqtt:home/+/x", "mqtt", "name one topic"),
+        ("mqtt:a\tb", "mqtt", "comes a topic"),
         ("mqtt://broker.local/home", "mqtt", "write only mqtt:TOPIC"),
-        ("mqtt:" + "ü" * 101, "mqtt", "more than 200 bytes"),
+        ("mqtt:" + "ü" * 100 + "x", "mqtt", "more than 200 bytes"),
         ("mqtt:home", "json", "is mqtt:TOPIC"),
         ("https://x.example", "mqtt", "is mqtt:TOPIC"),
     ],
 )
 def test_a_topic_that_no_message_can_have_is_refused(url: str, kind: str, reason: str) -> None:
-    check_url("mqtt:home/alarms", "mqtt")
+    check_url("mqtt:" + "ü" * 100, "mqtt")
     with pytest.raises(InvalidArgument, match=reason):
         check_url(url, kind)
 
@@ -141,6 +144,9 @@ def test_the_kind_is_guessed_and_only_the_host_is_shown(url: str, kind: str, add
         ("email", "smtps://mail.example?to=a@b.example&to=c@d.example"),
         ("email", "smtps://mail.example?to=" + ",".join(f"{number}@b.example" for number in range(11))),
         ("email", "https://mail.example?to=a@b.example"),
+        ("email", "smtps://?to=a@b.example"),
+        ("email", "smtps://mail.example/x?to=a@b.example"),
+        ("email", "smtps://mail.example?to=a@b..example"),
         ("json", f"smtps://me:{SECRET}@mail.example?to=a@b.example"),
         ("telegram", f"https://api.telegram.org/bot1:{SECRET}/sendMessage"),
         ("telegram", f"https://api.telegram.org/{SECRET}/sendMessage?chat_id=1"),
