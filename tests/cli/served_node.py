@@ -101,9 +101,6 @@ class ServedNode:
         change = AddLearner(MemberId(9), "node-9", "node-9:7441", promote=False)
         self.run(lambda: self.node.change_members(change, deadline_ns=None))
 
-    def value_of(self, key: str) -> bytes:
-        return self.run(self.node.state.key, key).value
-
     @property
     def writes(self) -> list[command_pb2.Operation]:
         """The committed writes of readings that came through this node or another."""

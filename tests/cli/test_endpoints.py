@@ -14,6 +14,7 @@ import grpc
 import pytest
 
 from appliance import errors, limits
+from appliance.cli import common
 from appliance.client import connection, failures
 from appliance.errors import InvalidArgument
 from appliance.rpc.methods import GET_STATUS, PUT
@@ -24,6 +25,15 @@ from tests.cli.served_node import Answer, ServedNode
 pytestmark = pytest.mark.slow
 
 WRITE = ("write", "kitchen", "temperature", "1")
+
+
+def test_the_default_endpoint_is_the_local_socket_if_there_is_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(common, "LOCAL_SOCKET", tmp_path / "socket")
+    assert common.default_endpoint() == "127.0.0.1:7440"
+    (tmp_path / "socket").touch()
+    assert common.default_endpoint() == f"unix:{tmp_path}/socket"
 
 
 def test_the_next_endpoint_is_tried_when_one_is_down(raftberry: Raftberry, nodes: list[ServedNode]) -> None:
