@@ -125,6 +125,7 @@ def test_a_message_arrives_once_if_the_leader_is_killed_after_a_failed_attempt(
     assert len(receiver.messages) == 1
 
 
+@pytest.mark.long
 def test_alarms_wait_until_every_node_knows_them(start_cluster, receiver: Receiver) -> None:
     cluster = start_cluster(program=Program.variant("version_before_alarms"))
     sense(cluster, -7, "freezer")

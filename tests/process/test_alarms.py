@@ -106,7 +106,11 @@ def test_a_pending_alarm_survives_a_new_leader_and_a_restart_of_all(
         assert took_s <= 90
 
 
-@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=lambda fault: fault.name)
+@pytest.mark.parametrize(
+    "fault",
+    [signal.SIGKILL, pytest.param(signal.SIGSTOP, marks=pytest.mark.long)],
+    ids=lambda fault: fault.name,
+)
 def test_a_message_is_repeated_with_its_id_if_its_leader_dies_or_hangs_after_sending(
     cluster: Cluster, receiver: Receiver, fault: signal.Signals
 ) -> None:

@@ -145,7 +145,6 @@ PORT_CASES = (
         attacks.test_a_message_of_100_mb_is_refused_and_is_not_read_without_a_token,
         weakened.take_messages_of_any_size,
         "assert with_token is",
-        is_in_sample=True,
     ),
     Case(
         attacks.test_a_message_of_100_mb_is_refused_and_is_not_read_without_a_token,

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import grpc
+import pytest
 
 from appliance import features
 from appliance.model import hex_id, member_host
@@ -188,6 +189,7 @@ def test_an_excessive_message_length_is_refused_at_once(
     assert b"bad frame: a message of" in said
 
 
+@pytest.mark.long
 def test_lanes_that_send_single_bytes_are_closed(
     cluster: Cluster, meanwhile: Meanwhile, tmp_path: Path
 ) -> None:

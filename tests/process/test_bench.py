@@ -7,6 +7,8 @@ import re
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.process.support.nodes import Command, Node, wait_for
 
 
@@ -28,6 +30,7 @@ def test_bench_measures_every_kind_of_work_and_deletes_its_data(node: Node, tmp_
     assert list(disk.iterdir()) == []
 
 
+@pytest.mark.long
 def test_an_interrupted_run_deletes_its_series_too(node: Node) -> None:
     with Command(
         "bench", "-e", node.client_address, "--timeout", "120s", "--for", "3s", "--clients", "2"

@@ -10,6 +10,8 @@ import pytest
 
 from tests.process.support.nodes import Command, raftberry, wait_for
 
+pytestmark = pytest.mark.long
+
 
 def processes_below(folder: Path) -> list[int]:
     """Return the ids of processes whose command line names the folder."""
@@ -42,7 +44,6 @@ def test_a_drill_of_two_faults_loses_no_write_and_reports_both(tmp_path: Path) -
     assert processes_below(home) == []
 
 
-@pytest.mark.long
 def test_an_interrupted_drill_leaves_nothing_behind(tmp_path: Path) -> None:
     arguments = ["--fault", "leader-frozen", "--hold", "120s", "--settle", "100ms", "--rate", "20"]
     with Command("drill", "--directory", str(tmp_path), *arguments) as drill:

@@ -57,6 +57,7 @@ def make_btrfs(image: Path, size_bytes: int) -> None:
         pytest.skip(f"it needs root, btrfs-progs, and a kernel with btrfs and loop devices: {done.stderr!r}")
 
 
+@pytest.mark.long
 def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tmp_path: Path) -> None:
     make_btrfs(tmp_path / "image", 160 * MIB)
     node = node_on("mount -o loop image disk; chmod 700 disk", tmp_path)

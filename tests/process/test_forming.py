@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 from dataclasses import replace
 
+import pytest
+
 from appliance.daemon.joining import JOIN_FILE
 from appliance.model import Member, MemberId
 from appliance.node.access.tokens import SECRET_BYTES, format_invite, parse_invite
@@ -100,6 +102,7 @@ def test_a_node_with_data_of_its_own_joins_only_when_told_to_discard_it(start_cl
     assert str(folder) not in second.command("status").stderr
 
 
+@pytest.mark.long
 def test_a_node_with_the_data_of_another_machine_joins_with_one_command(start_cluster) -> None:
     first, second = start_cluster(size=2, secured=True)
     assert second.terminate() == 0
@@ -132,6 +135,7 @@ def test_a_join_continues_after_the_process_was_killed(start_cluster) -> None:
     assert not intent.exists()
 
 
+@pytest.mark.long
 def test_a_second_join_corrects_a_mistyped_port(start_cluster) -> None:
     first, second = start_cluster(size=2, secured=True)
     invite = first.invite()

@@ -41,7 +41,7 @@ def test_a_stopped_node_closes_its_ports_and_keeps_its_data(cluster: Cluster) ->
     assert key_of(cluster.nodes[1].channel, "kept").value == b"1"
 
 
-@pytest.mark.parametrize("has_nohup", [False, True])
+@pytest.mark.parametrize("has_nohup", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_hangup_stops_a_node_in_order_unless_it_is_ignored(tmp_path: Path, has_nohup: bool) -> None:
     with Cluster(tmp_path, size=1) as alone:
         (node,) = alone

@@ -55,6 +55,7 @@ def enlarge_pages(directory: Path) -> None:
     (directory / "large").rmdir()
 
 
+@pytest.mark.long
 def test_readings_survive_every_mix_of_page_sizes_of_kernel_and_files(
     tmp_path: Path, large_pages: tuple[str, ...]
 ) -> None:

@@ -134,6 +134,7 @@ def test_two_moved_cards_return_by_a_command_and_one_is_rebuilt_without(cluster:
 
 
 @pytest.mark.parametrize("size", [2])
+@pytest.mark.long
 def test_moved_cards_that_cannot_find_each_other_are_told_an_address(cluster: Cluster) -> None:
     first, second = cluster.nodes
     first.command("write", "kitchen", "temperature", "21.5")

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from raftberry.v1 import cluster_pb2
 from tests.process.support.membership import join, remove, stub_of
 from tests.process.support.nodes import Cluster, Node, free_address, wait_for
 from tests.process.support.writers import check_all, start_writers, wait_more
 
 
+@pytest.mark.long
 def test_a_replaced_board_keeps_its_name_and_the_old_card_stands_by(cluster: Cluster, tmp_path: Path) -> None:
     first, dead = cluster.nodes[0], cluster.nodes[2]
     writers = start_writers(cluster.endpoints[:2])
@@ -33,6 +36,7 @@ def test_a_replaced_board_keeps_its_name_and_the_old_card_stands_by(cluster: Clu
         print(f"a board replaced under load: {check_all(cluster, writers)}")
 
 
+@pytest.mark.long
 def test_nodes_that_return_with_other_addresses_are_found(
     cluster: Cluster,
 ) -> None:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from raftberry.v1 import cluster_pb2
 from tests.process.support.client import values_of
 from tests.process.support.nodes import wait_for
 
 
+@pytest.mark.long
 def test_the_readings_of_both_sides_come_together_again(start_cluster, tmp_path: Path) -> None:
     pi, nas = start_cluster(size=2, secured=True)
     nas.join(pi, pi.invite("--copy"))

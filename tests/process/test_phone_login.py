@@ -12,6 +12,8 @@ import ssl
 from pathlib import Path
 from typing import Any, Final
 
+import pytest
+
 from appliance.config.load import AUTO
 from tests.process.support.logins import CALL, new_link, secret_of
 from tests.process.support.network import NAME, SUBNET, in_network, make_pi, resolve
@@ -106,6 +108,7 @@ def open_beside(house: Node, fresh: Node) -> None:
     assert not new_link(fresh).startswith(ORIGIN)
 
 
+@pytest.mark.long
 @in_network
 def test_one_login_and_one_certificate_serve_a_phone_on_every_node(tmp_path: Path) -> None:
     nodes = start_nodes(tmp_path)

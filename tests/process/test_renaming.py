@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.process.support.client import write
 from tests.process.support.nodes import Node
 
@@ -15,6 +17,7 @@ def boot(node: Node, host: str) -> None:
     node.wait_serving()
 
 
+@pytest.mark.long
 def test_a_renamed_machine_keeps_its_node_and_its_readings(tmp_path: Path) -> None:
     with Node("renamed", tmp_path / "data") as node:
         boot(node, "raspberrypi")

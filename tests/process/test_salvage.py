@@ -99,6 +99,7 @@ def test_every_refusal_of_a_damaged_single_node_names_the_salvage(secured_node: 
     assert [time for time, _ in readings_of(node.channel, sensor, "m")] == [1, 2, 3, 4, 6]
 
 
+@pytest.mark.long
 def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(
     make_cluster, tmp_path: Path, receiver: Receiver
 ) -> None:

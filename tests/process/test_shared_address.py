@@ -16,6 +16,8 @@ import time
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from appliance.cli.cluster.address import PROBING_S
 from appliance.host.address_unit import SOCKET_PATH
 from raftberry.v1 import address_pb2, address_pb2_grpc
@@ -195,6 +197,7 @@ class Trial:
         wait_for("all units to end", lambda: all(unit.poll() == 0 for pi in self.pis for unit in pi.units))
 
 
+@pytest.mark.long
 @in_network
 def test_the_address_outlives_a_stop_a_power_cut_and_a_hang(tmp_path: Path) -> None:
     # This side never asks again by itself, so only a gratuitous ARP can lead it to a new holder.

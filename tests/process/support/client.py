@@ -16,6 +16,7 @@ from typing import Any, Final
 import grpc
 
 from appliance.model import NODE_HOST
+from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import CHANNEL_OPTIONS, READY_TIMEOUT_S, Endpoints, Node, plain_channel
 
@@ -86,7 +87,7 @@ class RotatingClient:
 
         `end` is a time.monotonic() at which to give up.
         """
-        timeout_s = ATTEMPT_TIMEOUT_S
+        timeout_s, pause_s = ATTEMPT_TIMEOUT_S, RetryDelay(0.01, 0.1)
         while True:
             try:
                 return getattr(stub_class(self.channel), method)(request, timeout=timeout_s)
@@ -97,7 +98,7 @@ class RotatingClient:
                     timeout_s = min(2 * timeout_s, ATTEMPT_TIMEOUT_S_MAX)
                 assert time.monotonic() < end, f"no acknowledgement of {method}: {error}"
                 self.rotate()
-                time.sleep(0.01)
+                time.sleep(pause_s.take())
 
     def write(self, request: reading_pb2.WriteRequest, *, end: float) -> reading_pb2.WriteResponse:
         answer: reading_pb2.WriteResponse = self.write_until_acknowledged(

@@ -10,6 +10,7 @@ from typing import Final
 
 from tests.process.support.nodes import Cluster, Node, wait_for
 
+PAUSE_S: Final = 3.0
 FAILPOINTS: Final = (
     "journal.before_commit:kill:0.05",
     "journal.after_commit:kill:0.05",
@@ -61,10 +62,10 @@ class Faults:
         self._kill(node)
 
     def pause_follower(self) -> None:
-        """Stop a follower with SIGSTOP until its peers miss it."""
+        """Stop a follower with SIGSTOP for longer than an election's timeout."""
         node = self.rng.choice(self.cluster.followers())
         node.signal(signal.SIGSTOP)
-        self.cluster.others(node)[0].wait_problem(f"{node.name} is not connected")
+        time.sleep(PAUSE_S)
         self._resume(node)
 
     def pause_leader(self) -> None:

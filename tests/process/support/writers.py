@@ -159,7 +159,7 @@ class StreamWriter(Writer):
             except grpc.RpcError as error:
                 check_retryable(error)
                 self.client.rotate()
-                time.sleep(0.01)
+                time.sleep(0.05)
 
     def _write_stream(self) -> None:
         slots: queue.SimpleQueue[bool] = queue.SimpleQueue()
