@@ -120,7 +120,7 @@ def test_a_turn_for_a_lapse_that_a_reading_put_off_does_not_ring_early() -> None
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("count", [20, pytest.param(60, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [30, pytest.param(60, marks=pytest.mark.long)])
 def test_a_restart_at_any_reading_gives_the_same_state(count: int) -> None:
     rng = random.Random(1)
     steady, restarted = Meter(TAP), Meter(TAP)
