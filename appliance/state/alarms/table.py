@@ -255,7 +255,7 @@ class AlarmTable:
             )
             if not is_there:
                 if instance.is_ringing:
-                    instance.set_bad(False, now)
+                    self._instances.set_bad(instance, False, now)
                     self._ringing.record(instance, now, None, is_deleted=True)
                 self._instances.drop(instance)
         self._forget_links()
