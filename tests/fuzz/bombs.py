@@ -109,8 +109,8 @@ def _block(count: int) -> bytes:
 
 
 def _tail(count: int) -> bytes:
-    """Replace the tail of the image's only series by one whose only chunk claims `count` readings."""
-    place = [table for table, _, _ in image_records_once()].index("heads")
+    """Replace the tail of the image's first series by one whose only chunk claims `count` readings."""
+    place = [table for table, _, _ in image_records_once(3)].index("heads")
     figures = _TAIL.pack(1, 0, 1, 0, 0, 1, 1, 1)
     return bytes([place, 2]) + figures + _chunk(count) + CONSTANT * 2 + _ROLL_UP.pack(0, 0, 0, 0)
 

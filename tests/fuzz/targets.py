@@ -128,7 +128,7 @@ from tests.ingest.spool.memory import MemorySpoolFile
 from tests.simulation.ring_disk import RingDisk
 from tests.state.broker.changes import one_of_each
 from tests.state.descriptions import changes as description_changes
-from tests.state.fakes import Cluster, FakeReader
+from tests.state.fakes import Cluster, FakeReader, write
 
 MEMBERS: Final = (Member(MemberId(1), "n1", 1, "n1:7441"), Member(MemberId(2), "n2", 2, "n2:7441"))
 DAMAGED: Final = (CorruptData, DataDirectoryRefused)
@@ -288,9 +288,10 @@ def _image(records: Sequence[Record]) -> None:
     list(machine.capture_checkpoint().batches(lambda: FakeReader(position, tables)))
 
 
-def image_records() -> list[Record]:
+@cache
+def _image_records(level: int) -> list[Record]:
     """Return the records of a small state that has something in every table and was saved in two checkpoints."""
-    made = Cluster(level=3)
+    made = Cluster(level=level)
     made.apply(
         command_pb2.Operation(found=command_pb2.FoundCluster(members=[_wire_member(m) for m in MEMBERS]))
     )
@@ -301,6 +302,7 @@ def image_records() -> list[Record]:
         write_readings([column_bytes(100, value_type=ValueType.FLOAT)]),
         delete_key("nobody", if_mod_revision=9),
     )
+    made.apply(write([1, 2], [1.0, 2.0], "short series"))
     made.apply(set_series("cellar", "temperature", unit="C", labels={"room": "1"}))
     made.apply(*description_changes.one_of_each())
     made.state.broker.apply_changes(one_of_each())
@@ -324,22 +326,19 @@ def _snapshot(data: bytes) -> None:
 
 
 def _store_record(data: bytes) -> None:
-    """Replace one record of a complete checkpoint. The first byte chooses the record, the rest is its value."""
-    records = image_records_once()
-    if data:
-        place = data[0] % len(records)
-        table, key, _ = records[place]
-        records[place] = (table, key, data[1:])
+    """Replace one record of a complete checkpoint. The first byte chooses the record, the rest is its value.
+
+    The records of the first release's checkpoint are counted first, and then those of today's.
+    """
+    old, new = image_records_once(3), image_records_once()
+    place = int.from_bytes(data[:1]) % len(old + new)
+    records, place = (old, place) if place < len(old) else (new, place - len(old))
+    records[place] = (*records[place][:2], data[1:])
     _image(records)
 
 
-_made: list[Record] = []
-
-
-def image_records_once() -> list[Record]:
-    if not _made:
-        _made.extend(image_records())
-    return list(_made)
+def image_records_once(level: int = features.LEVEL) -> list[Record]:
+    return list(_image_records(level))
 
 
 def _backup(data: bytes) -> None:
@@ -620,7 +619,8 @@ def _blocks() -> list[bytes]:
 
 
 def _store_records() -> list[bytes]:
-    return [bytes([place]) + value for place, (_, _, value) in enumerate(image_records_once())]
+    records = image_records_once(3) + image_records_once()
+    return [bytes([place]) + value for place, (_, _, value) in enumerate(records)]
 
 
 PEER_CALL = encode_call(ClusterId(1), MemberId(2), 7441)

@@ -43,8 +43,8 @@ def _inputs(target: Target) -> st.SearchStrategy[bytes]:
 
 def test_a_number_that_cannot_be_incremented_is_corrupt() -> None:
     """Check a case that atheris found: apply accepted such a number, and the next checkpoint ended the node."""
-    keys = [key for _, key, _ in image_records_once()]
-    tables = [table for table, _, _ in image_records_once()]
+    keys = [key for _, key, _ in image_records_once(3)]
+    tables = [table for table, _, _ in image_records_once(3)]
     for place, record in (
         (keys.index(STATE_KEY), b"\x01" + b"\xff" * 32),
         (tables.index("keys"), b"\x01" + b"\xff" * 32 + bytes(8)),

@@ -10,14 +10,18 @@ from numpy.typing import NDArray
 from appliance.errors import CorruptData
 from appliance.model import TEXT_TYPE
 from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.fields import check_countable
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
 from appliance.tsdb.format.legacy import stats_from_tails
 from appliance.tsdb.format.series import decode_series
 from appliance.tsdb.format.stats import StoredStats
 from appliance.tsdb.series.stats import (
+    NEXT_SEQUENCE,
     NOTHING_ELSE,
     ONLY_FROM_MQTT,
+    READING_COUNT,
     REF,
+    SIZE_BYTES,
     Extra,
 )
 
@@ -44,6 +48,7 @@ def load_series(reader: StoreReader, next_ref: int) -> LoadedSeries:
     has_stats = bool(groups)
     if has_stats:
         columns = np.concatenate([group.columns() for group in groups], axis=1)
+        _check_counters(columns)
         roll_ups = {ref: progress for group in groups for ref, progress in group.roll_ups.items()}
     else:
         columns, roll_ups = stats_from_tails(reader, next_ref)
@@ -68,3 +73,11 @@ def load_series(reader: StoreReader, next_ref: int) -> LoadedSeries:
     if wanted is not None:
         raise CorruptData("store series", f"series {wanted} has no name; rebuild this node from its peers")
     return LoadedSeries(columns, keys, extras, has_stats, origins)
+
+
+def _check_counters(columns: NDArray[np.int64]) -> None:
+    """Raise CorruptData if a counter of the stats has no space to grow."""
+    try:
+        check_countable(int(columns[[READING_COUNT, SIZE_BYTES, NEXT_SEQUENCE]].max(initial=0)))
+    except ValueError as error:
+        raise CorruptData("store facts", f"{error}; rebuild this node from its peers") from error
