@@ -1,7 +1,7 @@
 """An upgrade node by node under faults. The seed decides the feature level of the earlier version.
 
-At level 3, it has the state machine of tests/legacy/objects: it applies, stores and sends snapshots in its own way. At
-the later levels, it has today's state machine, and writes the operations of its time. The rest of its node is today's.
+The earlier version is today's node, held at that level, and it writes the operations of its time.
+tests/state/releases compares that state machine with those of the real releases.
 `script/check upgrade` runs whole versions, on real processes.
 
 Level 3 has no alarms, so a world with alarms begins at a later one.
@@ -11,69 +11,22 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
-from functools import cached_property
 from typing import Any
 
 from appliance import features
 from appliance.state import StateMachine, StateOptions
-from appliance.state.alarms.table import AlarmTable
-from appliance.state.log_times import LogTimes
-from appliance.state.retention.clock import RetentionClock
-from appliance.state.settings.table import SettingsTable
 from appliance.storage.store import StoreReader
 from raftberry.internal.v1 import command_pb2
-from tests.legacy.objects.machine import StateMachine as ObjectMachine
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS, Schedule
 from tests.state.alarms.batches import as_listed
 
-OBJECTS_LEVEL = features.ROLL_UPS_OUTLIVE
+FIRST_RELEASE_LEVEL = features.ROLL_UPS_OUTLIVE
 LISTING_LEVELS = (features.CALENDAR_ROLL_UPS, features.PRESENT_READINGS)
 UPGRADE_NS = 16 * SECOND_NS
 """The usual time until all machines are upgraded. Faults go on after it, at the new level."""
-
-
-class EarlierStateMachine(ObjectMachine):
-    """The earlier state machine, which tells today's node that it has no numbers, segments, alarms or settings."""
-
-    is_memory_full = False
-    memory_fill = 0.0
-    term_ends = ()
-
-    @cached_property
-    def alarms(self) -> AlarmTable:
-        return StateMachine().alarms
-
-    @cached_property
-    def settings(self) -> SettingsTable:
-        return SettingsTable()
-
-    @cached_property
-    def times(self) -> LogTimes:
-        return LogTimes()
-
-    @cached_property
-    def retention(self) -> Any:
-        """Its own policies, which go by the cluster's time."""
-        retention: Any = super().retention
-        retention.clock_after = lambda cluster_ns, _running: RetentionClock(cluster_ns)
-        return retention
-
-    def begin_checkpoint(self) -> Any:
-        work: Any = super().begin_checkpoint()
-        work.is_encoded = True  # Its first transaction is its last.
-        return work
-
-    def with_refs(self, operation: command_pb2.Operation) -> command_pb2.Operation:
-        return operation
-
-    def find_keys(self, numbers: Sequence[int], reader: StoreReader) -> None:
-        raise AssertionError("a write by number reached the earlier version")
-
-    def compact_some(self, read: object, *, bytes_max: int | None) -> None:
-        return None
 
 
 class ListingStateMachine(StateMachine):
@@ -89,8 +42,6 @@ class EitherStateMachine:
 
     @staticmethod
     def restore(reader: StoreReader, options: StateOptions) -> Any:
-        if options.feature_level_max == OBJECTS_LEVEL:
-            return EarlierStateMachine.restore(reader, options)
         is_listing = options.feature_level_max in LISTING_LEVELS
         return (ListingStateMachine if is_listing else StateMachine).restore(reader, options)
 
@@ -107,7 +58,7 @@ class Upgrades:
         seed: int,
         has_alarms: bool = False,
     ) -> None:
-        levels = LISTING_LEVELS if has_alarms else (*LISTING_LEVELS, OBJECTS_LEVEL)
+        levels = LISTING_LEVELS if has_alarms else (*LISTING_LEVELS, FIRST_RELEASE_LEVEL)
         self._earlier_level = levels[seed % len(levels)]
         self._machines = machines
         self._schedule = schedule

@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Any, Self
 
 import numpy as np
+import pytest
 
 from appliance import features
 from appliance.errors import NotApplied
@@ -228,6 +229,11 @@ class Cluster:
         series = self.state.find_series(*name)
         assert series is not None
         return series
+
+
+def seeds(usual_count: int, count: int) -> list[Any]:
+    """Return seeds to parametrize a test with. All but the first few run only in `script/check long`."""
+    return [pytest.param(seed, marks=[pytest.mark.long] * (seed >= usual_count)) for seed in range(count)]
 
 
 def small_blocks(page_bytes: int, **options: int) -> StateOptions:

@@ -11,10 +11,17 @@ from appliance import features, limits
 from appliance.errors import CorruptData
 from appliance.model import Position
 from appliance.state import StateMachine, StateOptions
-from appliance.state.operations import delete_series, put_key
+from appliance.state.operations import delete_series, encode_command, put_key
 from appliance.state.retention.policies import drop_readings
+from appliance.storage.store import StoreBatch
 from appliance.tsdb.format.blocks import Block, decode_block
-from tests.state.fakes import Cluster, FakeReader, columns, small_blocks, write
+from appliance.tsdb.format.stats import read_stats, stats_record
+from appliance.tsdb.series.stats import NEXT_SEQUENCE, READING_COUNT, SIZE_BYTES
+from tests.state.alarms.home import FREEZER, Home
+from tests.state.fakes import NOW, Cluster, FakeReader, columns, seeds, small_blocks, write
+from tests.state.random_operations import OPTIONS
+from tests.state.releases.histories import random_history
+from tests.state.releases.replay import STEPS
 
 
 def test_a_batch_holds_its_position_whatever_is_applied_before_it_is_encoded() -> None:
@@ -32,7 +39,6 @@ def test_a_batch_holds_its_position_whatever_is_applied_before_it_is_encoded() -
     node.state.checkpoint_done(work)
     assert node.hash() == live
     node.restart()
-    assert node.hash() == live
 
 
 def test_an_unchanged_state_writes_only_its_position() -> None:
@@ -90,18 +96,15 @@ def test_large_chunks_are_stored_as_they_came_several_to_a_block() -> None:
     assert next(node.state.series("", "")).size_bytes == sizes
 
 
+@pytest.mark.slow
 def test_small_chunks_are_encoded_anew_and_fill_pages() -> None:
     node = Cluster()
     values = noisy(list(range(30_000)))
     for begin in range(0, 30_000, 50):
         node.apply(write(list(range(begin, begin + 50)), values[begin : begin + 50]))
-    before = node.hash()
-    node.checkpoint()
-    assert node.hash() == before
+    node.reopen()
     assert page_share(node) > 0.95
     assert len(blocks_of(node)) < 30_000 * 3 // 8_000 + 2
-    node.restart()
-    assert node.hash() == before
 
 
 def test_blocks_are_bounded_where_readings_compress_to_nothing() -> None:
@@ -109,14 +112,13 @@ def test_blocks_are_bounded_where_readings_compress_to_nothing() -> None:
     count = 3 * limits.BLOCK_READINGS_MAX
     node.apply(write(list(range(count)), [1.0] * count))
     node.apply(write(list(range(count, 2 * count)), [1.0] * count))
-    before = node.hash()
-    node.checkpoint()
+    node.reopen()
     sizes = [chunk.count for block in blocks_of(node) for chunk in block.chunks]
     assert sum(sizes) == 2 * count
     assert max(sizes) <= limits.BLOCK_READINGS_MAX
-    assert node.hash() == before
 
 
+@pytest.mark.slow
 def test_single_readings_fill_blocks_and_the_rest_stays_tail() -> None:
     node = Cluster(small_blocks(1024))
     total = 3_005
@@ -131,6 +133,7 @@ def test_single_readings_fill_blocks_and_the_rest_stays_tail() -> None:
 HOUR = 3_600 * 10**9
 
 
+@pytest.mark.slow
 def test_a_backfill_beside_live_readings_rewrites_no_block_and_leaves_them_narrow() -> None:
     """A year of hours is filled in while a reading a second comes in: each block is written once."""
     node = Cluster(small_blocks(512))
@@ -191,6 +194,7 @@ def test_the_cost_of_a_checkpoint_follows_the_amount_of_change() -> None:
 
 
 @pytest.mark.parametrize("level", [features.LEVEL, 3])
+@pytest.mark.slow
 def test_the_cost_estimates_what_a_checkpoint_writes(level: int) -> None:
     node = Cluster(StateOptions(page_bytes=1024), level=level)
     rng = np.random.default_rng(5)
@@ -220,7 +224,11 @@ def test_the_cost_estimates_what_a_checkpoint_writes(level: int) -> None:
 
 @pytest.mark.parametrize(
     ("level", "table", "what"),
-    [(features.LEVEL, "meta", "there is none"), (features.LEVEL, "facts", "has no head"), (3, "heads", "has no head")],
+    [
+        (features.LEVEL, "meta", "there is none"),
+        (features.LEVEL, "facts", "has no head"),
+        (3, "heads", "has no head"),
+    ],
 )
 def test_a_store_with_records_missing_is_refused(level: int, table: str, what: str) -> None:
     node = Cluster(level=level)
@@ -229,3 +237,42 @@ def test_a_store_with_records_missing_is_refused(level: int, table: str, what: s
     tables = {key: value for key, value in node.store.tables.items() if key[0] != table}
     with pytest.raises(CorruptData, match=what):
         StateMachine.restore(FakeReader(node.store.position, tables))
+
+
+def test_a_checkpoint_and_a_hash_keep_a_ringing_alarm_whose_series_is_deleted_meanwhile() -> None:
+    home = Home(replace(FREEZER, for_ns=0))
+    home.read(5.0)
+    check_captures_during(home, encode_command([delete_series("*", "*")], time_unix_nano=NOW, elapsed_nano=1))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(1, 20))
+def test_no_entry_changes_a_checkpoint_or_a_hash_that_is_under_way(seed: int) -> None:
+    node = Cluster(OPTIONS, level=features.FIRST)
+    for step in random_history(features.LEVEL, seed, entry_count=150 if seed else 50):
+        if step not in STEPS:
+            check_captures_during(node, bytes.fromhex(step))
+
+
+def check_captures_during(node: Cluster, command: bytes) -> None:
+    """Apply an entry after a checkpoint and a hash have begun. Both must show the state before it."""
+    before = node.hash()
+    node.begin_checkpoint()
+    prepared = node.state.begin_hash(node.store.reader())
+    node.state.apply(node.state.position.index + 1, 1, command)
+    while not prepared.capture_some():
+        pass
+    node.end_checkpoint()
+    assert (prepared.run(), node.restored().hash(node.store.reader())) == (before, before)
+
+
+@pytest.mark.parametrize("column", [READING_COUNT, SIZE_BYTES, NEXT_SEQUENCE])
+def test_stats_with_a_number_that_cannot_be_incremented_are_corrupt(column: int) -> None:
+    node = Cluster()
+    node.commit(write([1], [1.0]))
+    node.checkpoint()
+    stats = read_stats(node.store.reader(), 0).columns()
+    stats[column] = (1 << 63) - 1
+    node.store.commit(StoreBatch(node.state.position, [stats_record(0, stats, {})]))
+    with pytest.raises(CorruptData, match="a count of"):
+        node.restored()

@@ -1,161 +1,156 @@
-"""Checkpoints from feature level 6 on: segments, tails and stats beside a state that never wrote a checkpoint."""
+"""Checkpoints and compactions keep the readings of a state that never wrote a checkpoint."""
 
 from __future__ import annotations
 
-import random
+from functools import partial
+from random import Random
 
-import numpy as np
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from appliance import features
-from appliance.state import StateMachine
-from appliance.state.operations import delete_series, raise_feature_level, write_readings
+from appliance.state import Applied, EntryOutcome, effects
+from appliance.state.operations import decode_columns, delete_series, write_readings
 from appliance.state.retention.policies import drop_readings
-from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.format.segments import read_segments
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.table import ROWS_PACKED_MIN
-from raftberry.internal.v1 import command_pb2
-from tests.legacy.test_objects import METRICS, SENSORS, Node, operations, verdict
-from tests.state.fakes import Cluster, columns, write
-
-steps = st.lists(
-    st.one_of(
-        st.lists(operations, max_size=4),
-        st.sampled_from(
-            ["checkpoint", "checkpoint", "begin", "end", "restart", "compact", "compact", "look"]
-        ),
-    ),
-    max_size=40,
-)
+from raftberry.internal.v1.command_pb2 import Operation
+from tests.state.fakes import RELEASED_LEVELS, Cluster, columns, seeds, write
+from tests.state.random_operations import NAMES, OPTIONS, random_operation, span_delete
+from tests.state.releases.replay import answers
 
 
 @pytest.fixture(autouse=True)
-def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make the limits small, so that some series go into segments and others have their own tails."""
+def small_groups(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make groups small, so that series change while they are captured and are copied out of turn."""
     monkeypatch.setattr(stats, "GROUP_BITS", 1)
     monkeypatch.setattr(stats.FrozenStats.copy_some, "__defaults__", (1,))
 
 
-def compact(node: Node) -> None:
-    """Write one batch of a compaction, if one is due and no checkpoint is under way."""
-    if node.work is None:
-        batch = node.state.compact_some(node.store.reader, bytes_max=2_000)
-        if batch is not None:
-            node.store.commit(batch.changes)
-            node.state.moved(batch)
+def content(node: Cluster) -> list[object]:
+    types = [info.value_type for info in node.state.series("*", "*")]
+    return [node.hash(), types, list(node.state.series_names()), *answers(node.state, node.store.reader)]
 
 
-@settings(max_examples=250, deadline=None)
-@given(steps, st.integers(0, 40))
-def test_segments_hold_the_same_readings_as_a_state_without_a_checkpoint(
-    script: list[list[command_pb2.Operation] | str], raised_at: int
-) -> None:
-    node, twin = Node(StateMachine), Node(StateMachine)
-    for index, step in enumerate(script):
-        if index == raised_at:
-            for one in (node, twin):
-                one.apply([raise_feature_level(features.SEGMENTS)])
-        if isinstance(step, list):
-            found, expected = node.apply(step), twin.apply(step)
-            assert list(map(verdict, found.results)) == list(map(verdict, expected.results))
-            continue
-        match step:
-            case "checkpoint":
-                node.checkpoint()
-            case "begin":
-                node.begin_checkpoint()
-            case "end":
-                node.end_checkpoint()
-            case "compact":
-                compact(node)
-            case "restart":
-                node.restart()
-            case "look":
-                assert list(node.answers()) == list(twin.answers())
-    assert list(node.answers()) == list(twin.answers())
+def verdicts(applied: Applied) -> list[object]:
+    return [(one.verdict, repr(one.error), one.series_count, one.index) for one in applied.results]
 
 
-def span_delete(node: Node, name: tuple[str, str], span: Span) -> command_pb2.Operation:
-    """Return a delete as the API forms it: with what stays of the series."""
-    kept: list[tuple[int, int]] = []
-    for chunk in node.state.prepare_query(QuerySpec(*name), node.store.reader()).run():
-        kept += zip(chunk.times.tolist(), chunk.values.view(np.uint64).tolist(), strict=True)
-    kept = [reading for reading in kept if not span.first <= reading[0] <= span.last]
-    series = node.state.find_series(*name)
-    delete = command_pb2.DeleteReadings(
-        sensor=name[0],
-        metric=name[1],
-        first_unix_nano=span.first,
-        last_unix_nano=span.last,
-        reading_count=series.reading_count if series else 0,
+def effects_of(node: Cluster, outcome: EntryOutcome) -> list[object]:
+    """Return the readings that a watch gets. A batch joins neighbouring columns of one series."""
+    find_keys = partial(node.state.find_keys, reader=node.store.reader())
+    found = effects(node.commands[outcome.index], outcome, find_keys).columns()
+    return [
+        (one.sensor, one.metric, one.integer, *reading)
+        for one, decoded in ((one, decode_columns(one)) for one in found)
+        for reading in zip(decoded.times.tolist(), decoded.values.tolist(), strict=True)
+    ]
+
+
+def upkeep(rng: Random, node: Cluster) -> None:
+    """Do some of the work that a node does between two entries."""
+    steps = (
+        node.checkpoint,
+        node.begin_checkpoint,
+        node.end_checkpoint,
+        node.restart,
+        partial(node.compact_some, 2_000),
     )
-    if kept:
-        delete.kept.first_unix_nano, delete.kept.last_unix_nano = kept[0][0], kept[-1][0]
-        delete.kept.last_value = kept[-1][1]
-    return command_pb2.Operation(delete_readings=delete)
+    rng.choices(steps, (6, 2, 1, 1, 14))[0]()
 
 
-def some_step(rng: random.Random, turn: int, twin: Node) -> list[command_pb2.Operation]:
-    """Return a step: mostly a reading of each of some series, as gateways send them."""
-    names = [(sensor, metric) for sensor in SENSORS for metric in METRICS]
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(5, 120))
+def test_any_operations_leave_the_content_of_a_state_without_a_checkpoint_also_through_an_upgrade(
+    seed: int,
+) -> None:
+    rng = Random(seed)
+    node, twin = (Cluster(OPTIONS, level=(features.FIRST, *RELEASED_LEVELS)[seed % 5]) for _ in range(2))
+    raised_at = rng.randrange(40)
+
+    for turn in range(60):
+        if turn == raised_at:
+            for one in (node, twin):
+                one.raise_level()
+        operations = [random_operation(rng, twin) for _ in range(rng.randrange(4))]
+        assert verdicts(node.apply(*operations)) == verdicts(twin.apply(*operations))
+        upkeep(rng, node)
+        if turn % 20 == 19:
+            assert content(node) == content(twin)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(4, 120))
+def test_writes_by_ref_have_the_effects_of_those_by_name(seed: int) -> None:
+    rng = Random(seed)
+    by_ref, by_name = Cluster(OPTIONS, level=3), Cluster(OPTIONS, level=3)
+    raised_at = rng.randrange(20)
+    expected_effects = {}
+
+    for turn in range(70):
+        if turn == raised_at:
+            for one in (by_ref, by_name):
+                one.raise_level(features.LEVEL if seed % 2 else 7)
+        operation = random_operation(rng, by_name)
+        found, expected = by_ref.apply(operation), by_name.apply_unchanged(operation)
+        assert (verdicts(found), found.reading_count) == (verdicts(expected), expected.reading_count)
+        expected_effects[found.index] = effects_of(by_name, expected.outcome)
+        assert effects_of(by_ref, found.outcome) == expected_effects[found.index]
+        upkeep(rng, by_ref)
+
+    assert content(by_ref) == content(by_name)
+    for index, expected in expected_effects.items():
+        assert effects_of(by_ref, by_ref.state.outcome(index, by_ref.store.reader())) == expected
+
+
+def gateway_operation(rng: Random, turn: int, node: Cluster) -> Operation:
+    """Return mostly a reading of each of some series, as gateways send them."""
     match rng.randrange(24):
         case 0:
-            return [drop_readings([(*rng.choice(names), turn - rng.randrange(40))])]
+            return drop_readings([(*rng.choice(NAMES), turn - rng.randrange(40))])
         case 1 if rng.random() < 0.3:
-            return [delete_series(*rng.choice(names))]
+            return delete_series(*rng.choice(NAMES))
         case 3:
             first = turn - rng.randrange(60)
-            return [span_delete(twin, rng.choice(names), Span(first, first + rng.randrange(50)))]
+            return span_delete(node, rng.choice(NAMES), first, first + rng.randrange(50))
         case 2:
             times = [turn + index - rng.randrange(30) for index in range(rng.choice([5, 600]))]
-            return [write_readings([columns(times, [rng.random() for _ in times], *rng.choice(names))])]
+            return write(times, [rng.random() for _ in times], *rng.choice(NAMES))
     time = turn - rng.choice([0, 0, 0, rng.randrange(60)])
-    some = rng.sample(names, rng.randint(1, len(names)))
-    return [write_readings([columns([time], [rng.random()], *name) for name in some])]
+    some = rng.sample(NAMES, rng.randint(1, len(NAMES)))
+    return write_readings([columns([time], [rng.random()], *name) for name in some])
 
 
-@pytest.mark.parametrize("seed", [0, 1, 3])
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(1, 3))
 def test_readings_stay_through_checkpoints_compactions_drops_and_crashes(seed: int) -> None:
-    rng = random.Random(seed)
-    node, twin = Node(StateMachine), Node(StateMachine)
+    rng = Random(seed)
+    node, twin = Cluster(OPTIONS), Cluster(OPTIONS)
     seen: set[object] = set()
-    for one in (node, twin):
-        one.apply([raise_feature_level(features.SEGMENTS)])
+
     for turn in range(300):
-        step = some_step(rng, turn, twin)
+        operation = gateway_operation(rng, turn, twin)
         for one in (node, twin):
-            one.apply(step)
-        match rng.randrange(24):
-            case 0 | 1 | 2 | 3 | 4 | 5:
-                node.checkpoint()
-            case 6:
-                node.begin_checkpoint()
-            case 7:
-                node.restart()
-            case _:
-                compact(node)
+            one.apply(operation)
+        upkeep(rng, node)
         seen.update(table for table, _ in node.store.tables)
         seen.update(segment.level for segment in read_segments(node.store.reader()))
-        if turn % 50 == 0:
-            assert list(node.answers()) == list(twin.answers())
-    assert list(node.answers()) == list(twin.answers())
+        if turn % 50 == 49:
+            assert content(node) == content(twin)
+
     assert seen >= {"blocks", "heads", "facts", "sheets", 0, 1, 2}
 
 
 @pytest.mark.parametrize("deletes", [1, 2])
+@pytest.mark.slow
 def test_a_checkpoint_follows_the_delete_of_many_series_with_readings_in_memory(deletes: int) -> None:
     cluster = Cluster()
-    cluster.raise_level(features.SEGMENTS)
     for turn in range(deletes):
         cluster.apply(write_readings([columns([1], [1.0], f"gone{one}") for one in range(ROWS_PACKED_MIN)]))
         cluster.apply(write(list(range(600)), [0.0] * 600, "gone0"), write([turn], [2.0], "kept"))
         cluster.apply(delete_series("gone*", "*"))
         cluster.state.forget_some()
     cluster.reopen()
-    chunks = cluster.state.prepare_query(QuerySpec("*", "*"), cluster.store.reader()).run()
+    chunks = cluster.query(QuerySpec("*", "*"))
     assert [(chunk.sensor, chunk.times.tolist()) for chunk in chunks] == [("kept", list(range(deletes)))]

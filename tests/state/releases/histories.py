@@ -1,0 +1,145 @@
+"""Random histories of a cluster that began at the first feature level and was upgraded to that of a release."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+from appliance import features
+from appliance.state.alarms import operations as alarms
+from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.corrections import add_correction, delete_correction
+from appliance.state.descriptions.layer import Layer
+from appliance.state.operations import delete_key, delete_listed_series, expire_keys, put_key
+from appliance.state.settings import operations as settings
+from appliance.state.settings.values import BrokerSwitches, ServingNode
+from appliance.tsdb.encoding.series_keys import key_of
+from raftberry.internal.v1.command_pb2 import Operation
+from tests.state.alarms.batches import Reading, as_listed, write_batch
+from tests.state.alarms.home import LEADER, MINUTE, PHONE, SECOND
+from tests.state.broker import changes as broker
+from tests.state.corrections.changes import continues, convert, new_meter, strike, within
+from tests.state.descriptions.changes import discover, own, own_device
+from tests.state.fakes import RELEASED_LEVELS, Cluster, write
+from tests.state.random_operations import OPTIONS, random_operation
+from tests.state.releases.replay import STEPS
+
+RULES = {
+    features.ALARMS: [
+        Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0),
+        Rule("low", "[ab]", "?", Condition.BELOW, 2.0, 4.0, MINUTE),
+        Rule("silent", "*", "m", Condition.SILENT, for_ns=2 * MINUTE),
+    ],
+    features.TEXT: [Rule("open", "*", "m", Condition.IS, text="open")],
+    features.REMINDERS: [Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0, repeat_ns=MINUTE)],
+    features.METER_ALARMS: [Rule("tap", "*", "m", Condition.COUNTS_ABOVE, 6.0, 6.0, within_ns=10 * MINUTE)],
+}
+"""Rules by the feature level that they need."""
+
+
+def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str]:
+    """Return steps for `replay`. With an odd seed, the cluster also has the level of each earlier release."""
+    rng = Random(seed)
+    node = Cluster(OPTIONS, level=features.FIRST)
+    levels = [one for one in RELEASED_LEVELS if one < level and seed % 2] + [level]
+    numbers = sorted(rng.sample(range(entry_count // 2 if seed % 2 else 5), len(levels)))
+    raised_at = dict(zip(numbers, levels, strict=True))
+    history = []
+    for number in range(entry_count):
+        if number in raised_at:
+            node.raise_level(raised_at[number])
+        else:
+            operations = [_proposed(rng, node) for _ in range(rng.randint(1, 3))]
+            node.apply(*operations, elapsed_ns=rng.choice([0, SECOND, SECOND, MINUTE]))
+        history += [
+            node.commands[node.state.position.index].hex(),
+            *rng.sample(STEPS, rng.choice([0, 0, 0, 1, 2])),
+        ]
+    return [*history, "look"]
+
+
+def _proposed(rng: Random, node: Cluster) -> Operation:
+    level = node.state.feature_level
+    if rng.random() < (0.8 if level < features.ALARMS else 0.35):
+        operation = random_operation(rng, node)
+    elif rng.random() < 0.4:
+        operation = _present_readings(rng, node)
+    else:
+        changes = _changes(rng, node)
+        operation = rng.choice(
+            [one for one in changes if features.REQUIRED.get(one.WhichOneof("kind"), 0) <= level]
+        )
+    is_listing = features.SERIES_REFS <= level < features.BATCHES
+    return (is_listing and as_listed(node.state, operation)) or operation
+
+
+def _present_readings(rng: Random, node: Cluster) -> Operation:
+    """Return a write that alarms judge. Some of its readings are late, or of the future."""
+    times = [
+        node.unix_ns + rng.choice([0, 1, 2, 3, -MINUTE, 10 * MINUTE]) for _ in range(rng.choice([1, 1, 4]))
+    ]
+    values = rng.choices([0.0, 3.5, 4.5, 9.0, 20.0, float("nan")], k=len(times))
+    if node.state.feature_level >= features.TEXT and rng.random() < 0.3:
+        texts = ["open", "shut", "a text that is stored apart"]
+        return write_batch(
+            node.state, [Reading(rng.choice("ab"), "m", time, rng.choice(texts)) for time in times]
+        )
+    return write(times, values, rng.choice("abc"))
+
+
+def _changes(rng: Random, node: Cluster) -> list[Operation]:
+    """Return operations on everything but readings. Those of a later level than the node's are among them."""
+    state, now = node.state, node.unix_ns
+    key, sensor, number = rng.choice("kl"), rng.choice("abc"), rng.randint(1, 3)
+    rule = rng.choice(
+        [
+            one
+            for level, some in RULES.items()
+            if level <= max(state.feature_level, features.ALARMS)
+            for one in some
+        ]
+    )
+    due = state.alarms.schedule.review(state.elapsed_ns, silences_from_ns=0).due
+    event = state.alarms.events.last_id, PHONE.name
+    correction = rng.choice(
+        [
+            strike(sensor, now - MINUTE, now + MINUTE),
+            within(sensor, 1, 10),
+            convert(sensor, 0.5, 1),
+            new_meter(sensor, now),
+            continues(sensor, "c", now),
+        ]
+    )
+    mqtt = [
+        *broker.one_of_each(),
+        broker.end(number),
+        broker.clear("a/b"),
+        broker.dequeue(3),
+        broker.no_will("c1"),
+    ]
+    change_broker = {"epoch": state.settings.epoch, "sequence": state.broker.sequence + 1, "writer": 5}
+    return [
+        put_key(key, b"v", ttl_seconds=rng.choice([0, 30]), if_mod_revision=rng.choice([None, None, 0])),
+        delete_key(key, producer_id="p", sequence=number),
+        expire_keys(state.due_expirations()),
+        Operation(create_token={"name": key, "hash": key.encode() * 32, "write": [sensor]}),
+        Operation(revoke_token={"name": key}),
+        alarms.set_alarm_target(PHONE),
+        *[alarms.set_alarm(replace(rule, sensor=rng.choice([rule.sensor, rule.sensor, sensor])))] * 3,
+        *[alarms.turn_alarms(due, LEADER)] * (20 if due else 1),
+        rng.choice(
+            [
+                alarms.delete_alarm(rule.name),
+                *(alarms.mute_alarm(rule.name, for_ns=n * MINUTE) for n in (0, 2)),
+            ]
+        ),
+        rng.choice([alarms.take_notices([event], 8), alarms.close_notices([event])]),
+        settings.set_broker(BrokerSwitches(is_on=True)),
+        settings.name_serving(ServingNode(7, 1, state.settings.epoch + 1)),
+        *[Operation(change_broker=change_broker | {"changes": rng.choices(mqtt, k=6)})] * 2,
+        own([(sensor, "m")], Layer(name=key, unit=key), replace=number > 1),
+        rng.choice([own_device("d", Layer(room=key)), discover(key, {(sensor, "m"): Layer(device="d")})]),
+        delete_listed_series([key_of(sensor, rng.choice("mx"))]),
+        *[add_correction(correction)] * 2,
+        delete_correction(number),
+    ]

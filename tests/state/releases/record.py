@@ -1,0 +1,62 @@
+"""Compares this tree's state machine with that of a release, and records the release's answers.
+
+`python -m tests.state.releases.record TREE [FOLDER]` gives random histories to the version in another source tree,
+which has been set up. This tree must answer alike, and each version must go on from the other's stores.
+script/check upgrade runs it. FOLDER keeps a few histories with the answers and stores of that version, as
+tests/data/releases does for test_releases.py.
+"""
+
+from __future__ import annotations
+
+import json
+import lzma
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.state.releases import replay
+from tests.state.releases.histories import random_history
+
+SEED_COUNT = 20
+RECORDED_COUNT = 2
+
+
+def check_lines(found: list[str | None], expected: list[str | None]) -> None:
+    """Compare the lines of two replays. The first may have begun with a store, but not after the last line."""
+    first = next(number for number, line in enumerate(found) if line)
+    for line, expected_line in zip(found[first:], expected[first:], strict=True):
+        assert line == expected_line, f"{line}\ninstead of\n{expected_line}"
+
+
+def _replay_in(tree: Path, jobs: list[tuple[object, ...]]) -> list[dict]:
+    done = subprocess.run(
+        [tree / ".venv/bin/python", "-P", replay.__file__],
+        env={"PYTHONPATH": f"{tree}:{tree}/generated"},
+        input=json.dumps(jobs).encode(),
+        stdout=subprocess.PIPE,
+        check=True,
+    )
+    return json.loads(done.stdout)
+
+
+def main(tree: Path, folder: Path | None = None) -> None:
+    level = int(
+        re.findall(r"^LEVEL: Final = (\d+)", (tree / "appliance/features.py").read_text(), re.MULTILINE)[0]
+    )
+    recorded = []
+    for seed in range(RECORDED_COUNT if folder else SEED_COUNT):
+        print(f"level {level}, seed {seed}", end="\r", flush=True)
+        history = random_history(level, seed)
+        ours = replay.replay(history)
+        theirs, *from_ours = _replay_in(tree, [(history,), *((history, store) for store in ours["stores"])])
+        for other in (ours, *from_ours, *(replay.replay(history, store) for store in theirs["stores"])):
+            check_lines(other["lines"], theirs["lines"])
+        recorded.append({"history": history, **theirs})
+    print(f"level {level}: the same answers to {len(recorded)} histories, also from each other's stores")
+    if folder:
+        (folder / f"level-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
+
+
+if __name__ == "__main__":
+    main(*(Path(argument).resolve() for argument in sys.argv[1:]))

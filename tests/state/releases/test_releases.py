@@ -1,0 +1,50 @@
+"""The state machine answers as each release did, at that release's feature level, and goes on from its stores.
+
+The real releases made the files in tests/data/releases, with record.py. A failure here means that nodes of two versions
+would diverge during an upgrade. Never record again to mend it: give the change a new feature level.
+"""
+
+from __future__ import annotations
+
+import json
+import lzma
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.state.fakes import RELEASED_LEVELS
+from tests.state.releases.record import check_lines
+from tests.state.releases.replay import replay
+
+FOLDER = Path(__file__).resolve().parents[2] / "data" / "releases"
+
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("level", RELEASED_LEVELS)]
+
+
+@cache
+def recorded(level: int) -> list[dict]:
+    return json.loads(lzma.decompress((FOLDER / f"level-{level}.json.xz").read_bytes()))
+
+
+def formats(stores: list[dict]) -> set[tuple[str, str]]:
+    """Return the tables of some stores, each with the first bytes of its records, which name their formats."""
+    return {(table, value[:2]) for store in stores for table, _, value in store["records"]}
+
+
+@pytest.mark.parametrize("seed", [1, pytest.param(0, marks=pytest.mark.long)])
+def test_entries_have_the_results_hashes_and_formats_of_the_release(level: int, seed: int) -> None:
+    theirs = recorded(level)[seed]
+
+    ours = replay(theirs["history"])
+
+    assert ours["lines"] == theirs["lines"]
+    assert formats(ours["stores"]) <= formats([store for one in recorded(level) for store in one["stores"]])
+
+
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
+def test_a_store_of_the_release_goes_on_as_it_did_there(level: int, seed: int) -> None:
+    theirs = recorded(level)[seed]
+
+    for store in theirs["stores"]:
+        check_lines(replay(theirs["history"], store)["lines"], theirs["lines"])
