@@ -58,27 +58,34 @@ def test_a_token_is_found_by_its_name_and_by_its_hash_until_it_is_revoked() -> N
     assert not node.state.access.by_hash
 
 
-def test_a_name_is_taken_once() -> None:
-    node = Cluster()
-    node.commit(create())
-    assert isinstance(node.refusal(create()), errors.ConditionFailed)
-
-
-def test_an_unknown_name_is_not_revoked() -> None:
-    assert isinstance(Cluster().refusal(revoke("nobody")), errors.NotFound)
-
-
 @pytest.mark.parametrize(
-    "record",
+    ("before", "operation", "error"),
     [
-        TokenRecord(name="", hash=b"\x01" * 32),
-        TokenRecord(name="a*", hash=b"\x01" * 32),
-        TokenRecord(name="a", hash=b"\x01" * 31),
-        TokenRecord(name="a", hash=b"\x01" * 32, write=("x",) * (limits.SCOPES_MAX + 1)),
+        ([create()], create(), errors.ConditionFailed),
+        ([], revoke("nobody"), errors.NotFound),
+        ([], create(TokenRecord(name="", hash=b"\x01" * 32)), errors.InvalidArgument),
+        ([], create(TokenRecord(name="a*", hash=b"\x01" * 32)), errors.InvalidArgument),
+        ([], create(TokenRecord(name="a", hash=b"\x01" * 31)), errors.InvalidArgument),
+        (
+            [],
+            create(TokenRecord("a", b"\x01" * 32, write=("x",) * (limits.SCOPES_MAX + 1))),
+            errors.InvalidArgument,
+        ),
+        ([], consume(5), errors.ConditionFailed),
+        (
+            [invite(), command_pb2.Operation(revoke_invite={"public_key": KEY})],
+            consume(5),
+            errors.ConditionFailed,
+        ),
+        ([], invite(uses=0), errors.InvalidArgument),
+        ([], invite(uses=limits.INVITE_USES_MAX + 1), errors.InvalidArgument),
+        ([], invite(key=b"k"), errors.InvalidArgument),
     ],
 )
-def test_a_token_that_makes_no_sense_is_refused(record: TokenRecord) -> None:
-    assert isinstance(Cluster().refusal(create(record)), errors.InvalidArgument)
+def test_a_token_or_an_invite_that_is_taken_unknown_or_senseless_is_refused(before, operation, error) -> None:
+    node = Cluster()
+    node.commit(*before)
+    assert isinstance(node.refusal(operation), error)
 
 
 def test_tokens_are_bounded() -> None:
@@ -114,21 +121,6 @@ def test_an_invite_ends_when_its_time_has_elapsed() -> None:
     node.commit(invite(ttl_s=60))
     node.commit(consume(5), elapsed_ns=60 * SECOND - 1)
     assert isinstance(node.result(consume(5), elapsed_ns=1).error, errors.ConditionFailed)
-
-
-def test_an_unknown_or_revoked_invite_is_refused() -> None:
-    node = Cluster()
-    assert isinstance(node.refusal(consume(5)), errors.ConditionFailed)
-    node.commit(invite())
-    node.commit(command_pb2.Operation(revoke_invite=command_pb2.RevokeInvite(public_key=KEY)))
-    assert isinstance(node.refusal(consume(5)), errors.ConditionFailed)
-
-
-@pytest.mark.parametrize(
-    "operation", [invite(uses=0), invite(uses=limits.INVITE_USES_MAX + 1), invite(key=b"k")]
-)
-def test_an_invite_that_makes_no_sense_is_refused(operation: command_pb2.Operation) -> None:
-    assert isinstance(Cluster().refusal(operation), errors.InvalidArgument)
 
 
 def test_ended_invites_free_capacity_for_new_ones() -> None:

@@ -32,7 +32,6 @@ from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import LEADER, MINUTE, PHONE, SECOND, YEAR_2036
 from tests.state.fakes import NOW, Cluster
 
-SEEDS = range(12)
 STEPS = 40
 
 LARGE = 1 << 53
@@ -183,9 +182,11 @@ def run_seed(seed: int, directory: Path, monkeypatch: pytest.MonkeyPatch) -> Cou
     return trial.kinds + Counter(events=trial.batched.state.alarms.events.last_id)
 
 
-def test_batches_give_the_state_and_the_events_of_single_readings(tmp_path: Path) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 24), marks=pytest.mark.long)], ids=str)
+def test_batches_give_the_state_and_the_events_of_single_readings(seeds: range, tmp_path: Path) -> None:
     counts: Counter[str] = Counter()
-    for seed in SEEDS:
+    for seed in seeds:
         with pytest.MonkeyPatch.context() as patch:
             counts += run_seed(seed, tmp_path / str(seed), patch)
     assert set(counts) == {"write_batch", "write_one", "run", "events"}

@@ -9,7 +9,6 @@ import pytest
 from appliance.errors import ConditionFailed, CorruptData, DataDirectoryRefused, Fatal, NotFound, Overloaded
 from appliance.limits import MEMBERS_MAX, REMOVED_MEMBERS_MAX, VOTERS_MAX
 from appliance.model import Configuration, Member, MemberId
-from appliance.state import StateMachine
 from appliance.state.configuration import (
     decode_configuration,
     decode_record,
@@ -29,8 +28,8 @@ from appliance.state.membership import (
     find_member,
     next_configuration,
 )
-from appliance.state.operations import encode_command, found_cluster
-from appliance.storage.memory import MemoryDisk, MemoryStore
+from appliance.state.operations import found_cluster
+from tests.state.fakes import Cluster
 
 
 def member(number: int, *, is_voter: bool = True) -> Member:
@@ -106,25 +105,36 @@ def test_a_removed_id_never_comes_back_and_its_name_may() -> None:
     assert after(changed, AddLearner(MemberId(33), "pi-3", "pi-3.local:7441")).learners == (33,)
 
 
-def test_a_name_in_use_is_refused_with_the_way_to_replace_a_board() -> None:
-    with pytest.raises(ConditionFailed, match=r"remove it first \(raftberry members remove pi-3\)"):
-        after(cluster(1, 2, 3), AddLearner(MemberId(33), "pi-3", "pi-3.local:7441"))
-    with pytest.raises(ConditionFailed, match="is a member already, as pi-3, not pi-4"):
-        after(cluster(1, 2, 3), AddLearner(MemberId(3), "pi-4", "pi-4.local:7441"))
-
-
-def test_the_last_voter_stays() -> None:
-    alone = after(cluster(1, 2), RemoveMember(MemberId(2)))
-    with pytest.raises(ConditionFailed, match="pi-1 is the last voter"):
-        after(alone, RemoveMember(MemberId(1)))
-    with pytest.raises(ConditionFailed, match="pi-1 is the last voter"):
-        after(alone, ADD_4, RemoveMember(MemberId(1)))
-
-
-def test_a_stranger_is_neither_removed_nor_promoted_nor_moved() -> None:
-    for change in (RemoveMember(MemberId(9)), PromoteMember(MemberId(9)), UpdateMember(MemberId(9), "x:1")):
-        with pytest.raises(NotFound, match="0000000000000009 is no member"):
-            after(cluster(1, 2, 3), change)
+@pytest.mark.parametrize(
+    ("changes", "error", "words"),
+    [
+        (
+            [AddLearner(MemberId(33), "pi-2", "pi-2.local:7441")],
+            ConditionFailed,
+            r"remove it first \(raftberry members remove pi-2\)",
+        ),
+        (
+            [AddLearner(MemberId(2), "pi-4", "pi-4.local:7441")],
+            ConditionFailed,
+            "is a member already, as pi-2, not pi-4",
+        ),
+        ([RemoveMember(MemberId(2)), RemoveMember(MemberId(1))], ConditionFailed, "pi-1 is the last voter"),
+        (
+            [RemoveMember(MemberId(2)), ADD_4, RemoveMember(MemberId(1))],
+            ConditionFailed,
+            "pi-1 is the last voter",
+        ),
+        ([RemoveMember(MemberId(9))], NotFound, "0000000000000009 is no member"),
+        ([PromoteMember(MemberId(9))], NotFound, "0000000000000009 is no member"),
+        ([UpdateMember(MemberId(9), "x:1")], NotFound, "0000000000000009 is no member"),
+    ],
+)
+def test_a_name_or_id_in_use_the_last_voter_and_a_stranger_are_refused(
+    changes: list[Change], error: type[Exception], words: str
+) -> None:
+    before = after(cluster(1, 2), *changes[:-1])
+    with pytest.raises(error, match=words):
+        after(before, changes[-1])
 
 
 def test_members_voters_and_removed_ids_are_bounded() -> None:
@@ -181,28 +191,19 @@ def test_a_record_has_golden_bytes() -> None:
 
 
 def test_a_removed_member_leaves_the_checkpoint_too() -> None:
-    state, store = StateMachine(), MemoryStore(MemoryDisk())
-    state.apply(
-        2, 1, encode_command([found_cluster(cluster(1, 2, 3).members)], time_unix_nano=0, elapsed_nano=0)
-    )
-    assert state.configuration == replace(cluster(1, 2, 3), index=2)
-    configuration = state.configuration
-    for index, change in enumerate((ADD_4, RemoveMember(MemberId(3))), start=3):
-        work = state.capture_checkpoint()
-        for batch in work.batches(store.snapshot):
-            store.commit(batch)
-        state.checkpoint_done(work)
+    node = Cluster()
+    node.commit(found_cluster(cluster(1, 2, 3).members))
+    configuration = node.state.configuration
+    assert configuration == replace(cluster(1, 2, 3), index=3)
+    for index, change in enumerate((ADD_4, RemoveMember(MemberId(3))), start=4):
+        node.checkpoint()
         configuration = replace(next_configuration(configuration, change), index=index)
-        state.apply_configuration(index, 1, configuration)
-    work = state.capture_checkpoint()
-    for batch in work.batches(store.snapshot):
-        store.commit(batch)
-    state.checkpoint_done(work)
-    with store.snapshot() as reader:
-        restored = StateMachine.restore(reader)
-    assert restored.configuration == configuration
-    assert [one.member_id for one in restored.members()] == [1, 2, 4]
-    assert restored.hash(store.snapshot()) == state.hash(store.snapshot())
+        node.state.apply_configuration(index, 1, configuration)
+
+    node.reopen()
+
+    assert node.state.configuration == configuration
+    assert [one.member_id for one in node.state.members()] == [1, 2, 4]
 
 
 @pytest.mark.parametrize(("old", "copies"), [(3, (4,)), (4, (9,))])

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from appliance import features, limits
 from appliance.errors import SeriesGone
 from appliance.model import ValueType, Verdict
-from appliance.state import CheckpointWork, OperationResult, PreparedHash, StateMachine, StateOptions
+from appliance.state import OperationResult, PreparedHash, StateMachine, StateOptions
 from appliance.state.operations import (
     decode_columns,
     delete_key,
@@ -22,7 +22,6 @@ from appliance.state.operations import (
 from appliance.state.retention.policies import drop_readings
 from appliance.tsdb.encoding.columns import value_type_of
 from appliance.tsdb.options import SegmentSizes
-from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import RELEASED_LEVELS, Cluster, columns
 
@@ -89,6 +88,10 @@ class Model:
             self.lasts[name] = max(self.lasts.get(name, last), last)
         return True
 
+    def _forget(self, name: Name) -> None:
+        for table in (self.kinds, self.readings, self.counts, self.attributes, self.firsts, self.lasts):
+            table.pop(name, None)
+
     def _set_series(self, attributes: command_pb2.SetSeriesAttributes) -> bool:
         name = attributes.sensor, attributes.metric
         if name not in self.kinds and len(self.kinds) >= OPTIONS.series_max:
@@ -99,30 +102,14 @@ class Model:
     def _delete_series(self, pattern: command_pb2.DeleteMatchingSeries) -> bool:
         for name in list(self.kinds):
             if name[0] == pattern.sensor and pattern.metric == "*":
-                for table in (
-                    self.kinds,
-                    self.readings,
-                    self.counts,
-                    self.attributes,
-                    self.firsts,
-                    self.lasts,
-                ):
-                    table.pop(name, None)
+                self._forget(name)
         return True
 
     def _drop_readings(self, drops: command_pb2.DropReadings) -> bool:
         for drop in drops.series:
             name, before = (drop.sensor, drop.metric), drop.before_unix_nano
             if name in self.lasts and self.lasts[name] < before:
-                for table in (
-                    self.kinds,
-                    self.readings,
-                    self.counts,
-                    self.attributes,
-                    self.firsts,
-                    self.lasts,
-                ):
-                    table.pop(name, None)
+                self._forget(name)
             elif name in self.lasts:
                 kept = {time: value for time, value in self.readings[name].items() if time >= before}
                 self.readings[name] = kept
@@ -236,34 +223,27 @@ class Slices:
 
     def __init__(self, node: Cluster, twin: Cluster) -> None:
         self.node, self.twin = node, twin
-        self.checkpoint: tuple[CheckpointWork, bytes] | None = None
+        self.checkpoint_hash = b""
         self.look: tuple[PreparedHash, bytes] | None = None
 
     def begin_checkpoint(self) -> None:
-        self.checkpoint = self.node.state.begin_checkpoint(), self.twin.hash()
+        self.node.begin_checkpoint()
+        self.checkpoint_hash = self.twin.hash()
 
     def begin_look(self) -> None:
         self.end_look()
         self.look = self.node.state.begin_hash(self.node.store.reader()), self.twin.hash()
 
     def step(self) -> None:
-        if self.checkpoint is not None:
-            self.checkpoint[0]._series.capture_some(1)
+        if self.node.work is not None:
+            self.node.work._series.capture_some(1)
         if self.look is not None:
             self.look[0].series.capture_some(1)
 
     def end_checkpoint(self) -> None:
-        if self.checkpoint is None:
-            return
-        (work, expected), self.checkpoint = self.checkpoint, None
-        while not work.capture_some():
-            pass
-        for batch in work.batches(self.node.store.reader):
-            self.node.store.commit(batch)
-        assert (
-            StateMachine.restore(self.node.store.reader(), OPTIONS).hash(self.node.store.reader()) == expected
-        )
-        self.node.state.checkpoint_done(work)
+        if self.node.work is not None:
+            self.node.end_checkpoint()
+            assert self.node.restored().hash(self.node.store.reader()) == self.checkpoint_hash
 
     def end_look(self) -> None:
         if self.look is None:
@@ -274,7 +254,7 @@ class Slices:
         assert prepared.run() == expected
 
 
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=120)
 @given(steps, st.sampled_from([features.LEVEL] * 4 + [features.FIRST, *RELEASED_LEVELS]))
 def test_state_follows_the_model_through_checkpoints_and_crashes(
     script: list[list[command_pb2.Operation] | str], level: int
@@ -313,10 +293,7 @@ def check(state: StateMachine, node: Cluster, model: Model) -> None:
     infos = {(info.sensor, info.metric): info for info in state.series("", "")}
     assert {name: info.value_type for name, info in infos.items()} == model.kinds
     for name, expected in model.readings.items():
-        found: dict[int, float] = {}
-        for chunk in state.prepare_query(QuerySpec(*name), node.store.reader()).run():
-            found.update(zip(chunk.times.tolist(), chunk.values.tolist(), strict=True))
-        assert list(found.items()) == sorted(expected.items())
+        assert list(node.readings(*name).items()) == sorted(expected.items())
         assert infos[name].reading_count == model.counts[name]
         assert (infos[name].first_time, infos[name].last_time) == (model.firsts[name], max(expected))
         latest = next(state.latest(*name))

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from appliance import errors, limits
+from appliance import errors, features, limits
 from appliance.model import Member, MemberId, Position, ValueType, Verdict
 from appliance.state import (
     EntryOutcome,
@@ -34,6 +34,8 @@ from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, small_blocks, write
 
 SECOND = 10**9
+
+in_each_form = pytest.mark.parametrize("level", [features.LEVEL, 3], ids=["batches", "columns by name"])
 
 
 def refused(
@@ -81,8 +83,9 @@ def test_an_operation_without_content_is_refused() -> None:
 # Readings
 
 
-def test_a_write_is_all_or_nothing() -> None:
-    node = Cluster()
+@in_each_form
+def test_a_write_is_all_or_nothing(level: int) -> None:
+    node = Cluster(level=level)
     node.apply(write([1], [1], "s", "count", value_type=ValueType.INTEGER))
     both = write_readings([columns([1], [1.0], "s", "new"), columns([2], [2.0], "s", "count")])
     refused(node, both, errors.ConditionFailed, "series s/count holds integers, this write has floats")
@@ -93,8 +96,9 @@ def test_a_write_is_all_or_nothing() -> None:
     assert node.state.series_count == 1
 
 
-def test_series_are_bounded() -> None:
-    node = Cluster(StateOptions(series_max=2))
+@in_each_form
+def test_series_are_bounded(level: int) -> None:
+    node = Cluster(StateOptions(series_max=2), level=level)
     node.apply(write([1], [1.0], "a"), write([1], [1.0], "b"))
     refused(node, write([1], [1.0], "c"), errors.SeriesLimitReached, "there are 2 series (limit 2)")
     refused(
@@ -123,8 +127,9 @@ def test_invalid_names_are_refused_by_apply_too(name: str) -> None:
     refused(Cluster(), named, errors.InvalidArgument, "producer_id")
 
 
-def test_the_latest_reading_is_chosen_by_time_and_then_by_write_order() -> None:
-    node = Cluster()
+@in_each_form
+def test_the_latest_reading_is_chosen_by_time_and_then_by_write_order(level: int) -> None:
+    node = Cluster(level=level)
     node.apply(write([10, 30, 20, 30], [1.0, 2.0, 3.0, 4.0]), write([30], [5.0]), write([29], [6.0]))
     assert [(latest.time, latest.value) for latest in node.state.latest("*", "")] == [(30, 5.0)]
 
@@ -162,9 +167,10 @@ def test_deleted_series_leave_nothing_and_come_back_empty() -> None:
     assert next(node.state.series("s", "")).reading_count == 1
 
 
-def test_an_entry_counts_the_readings_that_it_wrote() -> None:
+@in_each_form
+def test_an_entry_counts_the_readings_that_it_wrote(level: int) -> None:
     """Refused and duplicate writes do not count. A reading that overwrites another does."""
-    node = Cluster()
+    node = Cluster(level=level)
     once = write([1, 2], [1.0, 2.0], producer_id="p", sequence=5)
     assert (
         node.apply(once, write([1], [9.0]), write([1], [9], value_type=ValueType.INTEGER)).reading_count == 3
@@ -179,8 +185,9 @@ def test_an_entry_counts_the_readings_that_it_wrote() -> None:
 # Producers
 
 
-def test_a_sequence_takes_effect_once() -> None:
-    node = Cluster()
+@in_each_form
+def test_a_sequence_takes_effect_once(level: int) -> None:
+    node = Cluster(level=level)
     first = node.result(write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
     again = node.result(write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
     assert (first.verdict, again.verdict, again.index) == (Verdict.APPLIED, Verdict.DUPLICATE, first.index)
@@ -189,14 +196,16 @@ def test_a_sequence_takes_effect_once() -> None:
     assert node.state.producer_highest("q") == 0
 
 
-def test_a_single_reading_is_the_same_content_whatever_time_its_node_gave_it() -> None:
-    node = Cluster()
+@in_each_form
+def test_a_single_reading_is_the_same_content_whatever_time_its_node_gave_it(level: int) -> None:
+    node = Cluster(level=level)
     node.apply(write([1], [1.0], producer_id="p", sequence=1))
     assert node.result(write([9], [1.0], producer_id="p", sequence=1)).verdict is Verdict.DUPLICATE
 
 
-def test_a_sequence_reused_for_other_content_is_refused() -> None:
-    node = Cluster()
+@in_each_form
+def test_a_sequence_reused_for_other_content_is_refused(level: int) -> None:
+    node = Cluster(level=level)
     node.apply(write([1, 2], [1.0, 2.0], producer_id="p", sequence=1))
     for other in (
         write([1, 3], [1.0, 2.0], producer_id="p", sequence=1),
@@ -230,8 +239,9 @@ def test_a_refused_operation_is_judged_anew() -> None:
     assert node.result(put).verdict is Verdict.APPLIED
 
 
-def test_the_window_ends_1024_below_the_highest() -> None:
-    node = Cluster()
+@in_each_form
+def test_the_window_ends_1024_below_the_highest(level: int) -> None:
+    node = Cluster(level=level)
     highest = 5000
     node.apply(write([1], [1.0], producer_id="p", sequence=highest))
     edge = highest - limits.PRODUCER_WINDOW
@@ -245,6 +255,7 @@ def test_the_window_ends_1024_below_the_highest() -> None:
     assert node.state.producer_highest("p") == (1 << 64) - 1
 
 
+@pytest.mark.slow
 def test_the_original_index_is_known_for_all_writes_that_a_stream_has_in_flight() -> None:
     node = Cluster()
     for sequence in range(1, 1001):
@@ -268,8 +279,9 @@ def test_the_producer_that_was_silent_longest_is_forgotten() -> None:
     assert node.store.count("producers") == 2
 
 
-def test_a_sequence_needs_a_producer_and_a_producer_alone_prevents_no_duplicates() -> None:
-    node = Cluster()
+@in_each_form
+def test_a_sequence_needs_a_producer_and_a_producer_alone_prevents_no_duplicates(level: int) -> None:
+    node = Cluster(level=level)
     refused(node, write([1], [1.0], sequence=3), errors.InvalidArgument, "producer_id")
     for _ in range(2):
         assert node.result(write([1], [1.0], producer_id="p")).verdict is Verdict.APPLIED
@@ -400,8 +412,9 @@ def test_a_cluster_is_founded_once() -> None:
 # Effects
 
 
-def test_effects_are_the_same_live_and_from_the_journal() -> None:
-    node = Cluster()
+@in_each_form
+def test_effects_are_the_same_live_and_from_the_journal(level: int) -> None:
+    node = Cluster(level=level)
     node.apply(put_key("old", b"", ttl_seconds=1), put_key("gone", b""))
     applied = node.apply(
         write([1], [1.0]),

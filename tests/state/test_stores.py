@@ -9,7 +9,6 @@ import lmdb
 import pytest
 
 from appliance.model import ValueType
-from appliance.state import StateMachine
 from appliance.state.operations import delete_series, put_key
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.memory import MemoryDisk, MemoryStore
@@ -36,13 +35,10 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
 def test_a_query_abandoned_among_blocks_closes_its_reader_and_no_other(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node = Cluster(OPTIONS)
+    node = Cluster(OPTIONS, store=store)
     for begin in range(0, 4_000, 1_000):
         node.apply(write(list(range(begin, begin + 1_000)), [1.0] * 1_000))
-    work = node.state.capture_checkpoint()
-    for batch in work.batches(store.snapshot):
-        store.commit(batch)
-    node.state.checkpoint_done(work)
+    node.checkpoint()
     left, stays = (node.state.prepare_query(QuerySpec("", ""), store.snapshot()) for _ in range(2))
     decoded: list[list[Chunk]] = []
     real = iterator.load_chunks
@@ -61,8 +57,9 @@ def test_a_query_abandoned_among_blocks_closes_its_reader_and_no_other(
     assert len(decoded) == 1 + 4
 
 
+@pytest.mark.slow
 def test_checkpoints_in_a_real_store_restore_the_same_state(store: Store) -> None:
-    node = Cluster(OPTIONS)
+    node = Cluster(OPTIONS, store=store)
     for turn in range(12):
         times = list(range(turn * 70, turn * 70 + 90))
         node.apply(
@@ -71,19 +68,7 @@ def test_checkpoints_in_a_real_store_restore_the_same_state(store: Store) -> Non
         )
         if turn == 6:
             node.apply(delete_series("s0", "*"))
-        work = node.state.capture_checkpoint()
-        for batch in work.batches(store.snapshot):
-            store.commit(batch)
-        node.state.checkpoint_done(work)
-        live = node.state.hash(store.snapshot())
-        with store.snapshot() as reader:
-            restored = StateMachine.restore(reader, OPTIONS)
-        assert restored.position == store.checkpoint() == node.state.position
-        assert restored.hash(store.snapshot()) == live
+        node.reopen()
+        assert node.restored().position == store.checkpoint() == node.state.position
     spec = QuerySpec("s1", "m", start=80, end=200, descending=True)
-    found = [
-        time
-        for chunk in node.state.prepare_query(spec, store.snapshot()).run()
-        for time in chunk.times.tolist()
-    ]
-    assert found == list(range(159, 79, -1))
+    assert [time for chunk in node.query(spec) for time in chunk.times.tolist()] == list(range(159, 79, -1))

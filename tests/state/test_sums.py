@@ -16,10 +16,11 @@ from appliance.state import OperationResult, access
 from appliance.state.operations import delete_series, put_key, set_series
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets
-from appliance.tsdb.encoding.batch import KIND_BITS, Batch, name_id
-from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import key_of, text_key
+from appliance.tsdb.encoding.batch import Batch, name_id
+from appliance.tsdb.encoding.kinds import FLOAT_KIND
+from appliance.tsdb.encoding.series_keys import key_of
 from raftberry.internal.v1 import command_pb2
+from tests.state.alarms.batches import Reading, write_batch
 from tests.state.fakes import Cluster
 
 SHARED_BYTES = 1_000
@@ -41,7 +42,7 @@ def restart_at_the_newest_level(node: Cluster) -> None:
 
 
 def fits(node: Cluster, operation: command_pb2.Operation) -> bool:
-    (result,) = node.apply(operation).results
+    result = node.result(operation)
     assert result.error is None or isinstance(result.error, Overloaded)
     return result.error is None
 
@@ -153,11 +154,8 @@ def text_rows(**shared_bytes: int) -> list[Row]:
 
 def takes_texts(node: Cluster, **shared_bytes: int) -> bool:
     """Write texts by name in one batch, as a program does by gRPC."""
-    names, times, texts = zip(*text_rows(**shared_bytes), strict=True)
-    at = np.arange(len(names))
-    keys = [text_key(key_of(*each)) for each in names]
-    batch = Batch(~at << KIND_BITS | TEXT_KIND, np.array(times), at, keys, texts)
-    return fits(node, node.state.write_operation(batch))
+    readings = [Reading(*names, time, text.decode()) for names, time, text in text_rows(**shared_bytes)]
+    return fits(node, write_batch(node.state, readings, by_ref=False))
 
 
 def test_long_last_texts_share_a_pool() -> None:
@@ -197,9 +195,7 @@ def test_silent_producers_lose_their_details_but_no_write_counts_twice(level: in
     node = Cluster(level=level)
 
     def put(producer: str, sequence: int) -> OperationResult:
-        operation = put_key("k", b"")
-        operation.producer_id, operation.sequence = producer, sequence
-        return node.apply(operation).results[0]
+        return node.result(put_key("k", b"", producer_id=producer, sequence=sequence))
 
     for producer in "abc":
         indexes = [put(producer, sequence).index for sequence in range(1, 21)]

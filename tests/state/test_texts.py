@@ -2,7 +2,6 @@
 
 import random
 
-import numpy as np
 import pytest
 
 from appliance import errors
@@ -13,32 +12,21 @@ from appliance.state.retention.policies import Policy, RollUp, drop_readings, se
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction import text_writer
 from appliance.tsdb.compaction.oldest_readings import Drop
-from appliance.tsdb.encoding.batch import Batch, name_id
-from appliance.tsdb.encoding.kinds import TEXT_KIND
-from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.format.texts import TextReader, TextRecord, decode_texts, encode_texts
 from appliance.tsdb.options import SegmentSizes
 from appliance.tsdb.query.iterator import read_ascending
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.view import view_series
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import Cluster, write
+from tests.state.alarms.batches import Reading, write_batch
+from tests.state.fakes import Cluster, seeds, write
 
 MINUTE = 60 * 10**9
 
 
 def write_texts(node, readings, sensor="s", metric="m"):
     """Return the operation that writes pairs of time and text."""
-    texts = list(dict.fromkeys(text for _, text in readings))
-    position = {text: index for index, text in enumerate(texts)}
-    batch = Batch(
-        np.full(len(readings), name_id(0, TEXT_KIND)),
-        np.array([time for time, _ in readings], np.int64),
-        np.array([position[text] for _, text in readings], np.int64),
-        [text_key(key_of(sensor, metric))],
-        [text.encode(errors="surrogateescape") for text in texts],
-    )
-    return node.state.write_operation(batch)
+    return write_batch(node.state, [Reading(sensor, metric, time, text) for time, text in readings])
 
 
 def begin_reading(node, sensor="s"):
@@ -99,8 +87,9 @@ def test_a_text_comes_through_a_checkpoint_and_a_restart(text):
 
 def test_bytes_that_are_not_utf_8_are_refused():
     node = Cluster()
-    (result,) = node.apply(write_texts(node, [(1, "half a \udcc3"), (2, "\udcbc")])).results
-    assert isinstance(result.error, errors.InvalidArgument)
+    assert isinstance(
+        node.refusal(write_texts(node, [(1, "half a \udcc3"), (2, "\udcbc")])), errors.InvalidArgument
+    )
 
 
 @pytest.mark.parametrize("sensor", ["s", "*"])
@@ -120,11 +109,12 @@ def test_searches_leave_text_out_unless_they_ask(sensor):
 def test_series_of_text_have_a_limit_of_their_own():
     node = Cluster(StateOptions(series_max=2))
     operations = [write_texts(node, [(1, "a")], sensor) for sensor in "ab"] + [write([1], [1.0], "a")]
-    assert all(one.verdict is Verdict.APPLIED for one in node.apply(*operations).results)
+    node.commit(*operations)
     node.reopen()
     for metric in ("m", "m@1m.mean"):
-        (result,) = node.apply(write_texts(node, [(1, "a")], "c", metric)).results
-        assert isinstance(result.error, errors.TextSeriesLimitReached)
+        assert isinstance(
+            node.refusal(write_texts(node, [(1, "a")], "c", metric)), errors.TextSeriesLimitReached
+        )
     second, third = node.apply(write([1], [1.0], "b"), write([1], [1.0], "c")).results
     assert second.verdict is Verdict.APPLIED
     assert type(third.error) is errors.SeriesLimitReached
@@ -245,7 +235,8 @@ def test_the_hash_notices_a_stored_text_that_is_not_the_written_one():
         node.hash()
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(4, 12))
+@pytest.mark.slow
 def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_without_checkpoints(
     seed, monkeypatch
 ):

@@ -145,11 +145,57 @@ def test_truncation_drops_the_tail_and_keeps_high_index(card: Card) -> None:
     assert [term for _, _, term in card.journal.read(2, count_max=9, bytes_max=999)] == [1, 1, 1, 3, 3]
 
 
-def test_truncation_of_the_whole_log_ends_at_the_anchor(card: Card) -> None:
-    card.journal.commit([Append(entries(2, 6)), TrimTo(3, 1), TruncateFrom(4)])
-    assert card.journal.recover().last == Position(3, 1)
-    card.journal.commit([TruncateFrom(9)])
-    assert card.journal.recover().last == Position(3, 1)
+LOGS = {
+    "a truncation of all ends at the anchor": (
+        [[Append(entries(2, 6)), TrimTo(3, 1), TruncateFrom(4)]],
+        (3, 1),
+        (3, 1),
+        5,
+    ),
+    "a truncation beyond the end does nothing": (
+        [[Append(entries(2, 6)), TrimTo(3, 1), TruncateFrom(4)], [TruncateFrom(9)]],
+        (3, 1),
+        (3, 1),
+        5,
+    ),
+    "a log that was trimmed empty goes on": (
+        [[Append(entries(2, 4)), TrimTo(3, 1)], [Append(entries(4, 5, term=2))]],
+        (3, 1),
+        (4, 2),
+        4,
+    ),
+    "a reset starts over above the end": (
+        [[Append(entries(2, 10)), Reset(50, 4)], [Append(entries(51, 53, term=4))]],
+        (50, 4),
+        (52, 4),
+        52,
+    ),
+    "operations of one commit apply in order": (
+        [
+            [
+                Append(entries(2, 5)),
+                TruncateFrom(3),
+                Append(entries(3, 4, term=2)),
+                TrimTo(2, 1),
+                Append(entries(4, 6, term=2)),
+            ]
+        ],
+        (2, 1),
+        (5, 2),
+        5,
+    ),
+}
+
+
+@pytest.mark.parametrize(("commits", "anchor", "last", "high_index"), LOGS.values(), ids=LOGS)
+def test_commits_move_the_ends_of_the_log(card: Card, commits, anchor, last, high_index: int) -> None:
+    for operations in commits:
+        card.journal.commit(operations)
+    for _ in ("before a restart", "after it"):
+        found = card.journal.recover()
+        assert (found.anchor, found.last) == (Position(*anchor), Position(*last))
+        assert found.hard_state.high_index == high_index
+        card.restart()
 
 
 def test_trim_moves_the_anchor_and_entries_below_are_not_read(card: Card) -> None:
@@ -161,22 +207,7 @@ def test_trim_moves_the_anchor_and_entries_below_are_not_read(card: Card) -> Non
     assert card.journal.read(6, count_max=9, bytes_max=999) == list(entries(6, 10))
 
 
-def test_trim_to_the_last_entry_leaves_an_empty_log_that_goes_on(card: Card) -> None:
-    card.journal.commit([Append(entries(2, 4)), TrimTo(3, 1)])
-    card.journal.commit([Append(entries(4, 5, term=2))])
-    recovered = card.journal.recover()
-    assert (recovered.anchor, recovered.last) == (Position(3, 1), Position(4, 2))
-
-
-def test_reset_starts_the_log_over_above_its_end(card: Card) -> None:
-    card.journal.commit([Append(entries(2, 10)), Reset(50, 4)])
-    card.journal.commit([Append(entries(51, 53, term=4))])
-    card.restart()
-    recovered = card.journal.recover()
-    assert (recovered.anchor, recovered.last) == (Position(50, 4), Position(52, 4))
-    assert recovered.hard_state.high_index == 52
-
-
+@pytest.mark.slow
 def test_reset_below_a_trimmed_anchor_does_not_bring_trimmed_entries_back(card: Card) -> None:
     card.journal.commit([Append(entries(2, 5_000))])
     card.journal.commit([TrimTo(4_990, 1)])
@@ -187,6 +218,7 @@ def test_reset_below_a_trimmed_anchor_does_not_bring_trimmed_entries_back(card: 
     assert card.journal.read(101, count_max=9, bytes_max=999) == []
 
 
+@pytest.mark.slow
 def test_a_long_trim_gives_its_space_back_over_the_commits_that_follow(card: Card) -> None:
     card.journal.commit([Append(entries(2, 7_002, size_bytes=100))])
     before = card.journal.size_bytes()
@@ -215,20 +247,6 @@ def test_read_stops_at_count_and_bytes_but_gives_one_entry(card: Card) -> None:
     assert card.journal.read(12, count_max=99, bytes_max=9_999) == []
 
 
-def test_operations_of_one_commit_apply_in_order(card: Card) -> None:
-    card.journal.commit(
-        [
-            Append(entries(2, 5)),
-            TruncateFrom(3),
-            Append(entries(3, 4, term=2)),
-            TrimTo(2, 1),
-            Append(entries(4, 6, term=2)),
-        ]
-    )
-    recovered = card.journal.recover()
-    assert (recovered.anchor, recovered.last) == (Position(2, 1), Position(5, 2))
-
-
 def test_a_gap_or_a_trim_beyond_the_end_is_a_bug_and_changes_nothing(card: Card) -> None:
     card.journal.commit([Append(entries(2, 4, term=3))])
     for wrong in (Append(entries(5, 6, term=3)), TrimTo(9, 3)):
@@ -251,6 +269,7 @@ def test_a_term_on_the_disk_that_does_not_fit_is_damage_and_changes_nothing(card
         assert card.journal.read(2, count_max=99, bytes_max=MIB) == list(entries(2, 6, term=3))
 
 
+@pytest.mark.slow
 def test_entry_of_eight_mebibytes_survives(card: Card) -> None:
     large = (REGULAR + bytes(8 * MIB - 1), 2, 1)
     card.journal.commit([Append((large,))])

@@ -117,13 +117,9 @@ def test_founders_may_be_left_out(data: Path) -> None:
         assert directory.identity.founders == FOUNDERS
 
 
-def test_a_file_is_refused(tmp_path: Path) -> None:
+def test_a_file_and_a_directory_below_it_are_refused(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("x")
     assert "is a file, a directory is expected; name another with --data" in refusal(tmp_path / "file")
-
-
-def test_a_directory_below_a_file_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "file").write_text("x")
     assert "cannot be created: Not a directory" in refusal(tmp_path / "file" / "data")
 
 
@@ -141,19 +137,25 @@ def test_a_directory_in_use_is_refused_with_the_pid(data: Path) -> None:
     open_directory(data).close()
 
 
-def test_another_node_is_refused(data: Path) -> None:
-    assert "belongs to node 'pi-1', this is 'pi-2'; check --name" in refusal(data, name="pi-2")
-
-
-def test_another_machine_is_refused(data: Path) -> None:
-    message = refusal(data, machine_id="machine-b")
-    assert "belongs to machine 'machine-a', this is 'machine-b': a cloned or moved card" in message
-    assert "it takes no part, and what is there is kept" in message
-
-
-def test_another_cluster_is_refused(data: Path) -> None:
-    message = refusal(data, founders=("pi-1", "pi-9"))
-    assert "founded by pi-1, pi-2, pi-3, --initial-members names pi-1, pi-9: another cluster" in message
+@pytest.mark.parametrize(
+    ("changed", "words"),
+    [
+        ({"name": "pi-2"}, "belongs to node 'pi-1', this is 'pi-2'; check --name"),
+        (
+            {"machine_id": "machine-b"},
+            "belongs to machine 'machine-a', this is 'machine-b': a cloned or moved card",
+        ),
+        ({"machine_id": "machine-b"}, "it takes no part, and what is there is kept"),
+        (
+            {"founders": ("pi-1", "pi-9")},
+            "founded by pi-1, pi-2, pi-3, --initial-members names pi-1, pi-9: another cluster",
+        ),
+    ],
+)
+def test_another_node_machine_or_cluster_is_refused(
+    data: Path, changed: dict[str, object], words: str
+) -> None:
+    assert words in refusal(data, **changed)
 
 
 def test_a_newer_format_is_refused(data: Path) -> None:
@@ -239,20 +241,16 @@ def test_identity_stays_readable_when_the_journal_is_damaged(data: Path) -> None
         assert directory.store.checkpoint() == Position(1, 0)
 
 
-def test_a_quarantine_outlives_the_process(data: Path) -> None:
+@pytest.mark.parametrize(
+    ("mark", "reason"),
+    [(DataDirectory.quarantine, "quarantine_reason"), (DataDirectory.mark_removed, "removed_reason")],
+)
+def test_a_quarantine_and_a_removal_outlive_the_process(data: Path, mark, reason: str) -> None:
     with open_directory(data) as directory:
-        assert directory.quarantine_reason == ""
-        directory.quarantine("it acknowledged more than it holds")
+        assert getattr(directory, reason) == ""
+        mark(directory, "it acknowledged more than it holds")
     with open_directory(data) as directory:
-        assert directory.quarantine_reason == "it acknowledged more than it holds"
-
-
-def test_a_removal_outlives_the_process(data: Path) -> None:
-    with open_directory(data) as directory:
-        assert directory.removed_reason == ""
-        directory.mark_removed("removed from the cluster")
-    with open_directory(data) as directory:
-        assert directory.removed_reason == "removed from the cluster"
+        assert getattr(directory, reason) == "it acknowledged more than it holds"
 
 
 def test_a_new_directory_joins_a_cluster_once(data: Path) -> None:

@@ -63,6 +63,7 @@ def test_a_cut_through_the_last_large_value_is_found(tmp_path: Path) -> None:
             LmdbJournal.open(tmp_path / "journal")
 
 
+@pytest.mark.slow
 def test_a_file_whose_last_pages_were_never_written_is_whole(tmp_path: Path) -> None:
     chance = random.Random(3)
     short_count = 0

@@ -65,7 +65,7 @@ def write_batch(
 
 def _bits(value: float | int | str, texts: dict[bytes, int]) -> int:
     if isinstance(value, str):
-        return texts.setdefault(value.encode(), len(texts))
+        return texts.setdefault(value.encode(errors="surrogateescape"), len(texts))
     bits: int = value if isinstance(value, int) else struct.unpack("<q", struct.pack("<d", value))[0]
     return bits
 

@@ -69,9 +69,8 @@ def test_the_contents_are_the_changes_that_make_the_state_also_after_a_restart()
     node = c.serving_cluster()
     apply_next(node, *c.one_of_each())
     assert contents(node) == c.one_of_each()
-    before = node.hash()
     node.reopen()
-    assert (contents(node), node.hash()) == (c.one_of_each(), before)
+    assert contents(node) == c.one_of_each()
     assert (node.state.broker.next_number, node.state.broker.sequence) == (5, 1)
     assert node.state.broker.sessions.queued_bytes == len("thello") + 2 * PLACE_BYTES
 

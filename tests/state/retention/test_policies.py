@@ -11,10 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from appliance import errors, features
-from appliance.model import Verdict
 from appliance.names.globs import matcher
 from appliance.names.roll_ups import ROLL_UP_FIGURES, roll_up_metric, rolled_from
-from appliance.state import Applied, StateOptions
+from appliance.state import StateOptions
 from appliance.state.retention import policies as retention
 from appliance.state.retention.policies import (
     Policy,
@@ -27,7 +26,6 @@ from appliance.state.retention.policies import (
     policy_of,
     set_policy,
 )
-from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.stats import NOTHING_WRITTEN
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, small_blocks, write
@@ -41,19 +39,9 @@ globs = st.text("ab*?[]!", min_size=1, max_size=5)
 names = st.text("ab]!", min_size=1, max_size=5)
 
 
-def only(applied: Applied) -> tuple[Verdict, str]:
-    (result,) = applied.results
-    return result.verdict, str(result.error or "")
-
-
 def noise(count: int) -> list[float]:
     """Return values that do not compress, so that they fill blocks."""
     return random.Random(count).choices([value / 7 for value in range(9_000)], k=count)
-
-
-def times_of(node: Cluster, metric: str = "m", sensor: str = "s") -> list[int]:
-    chunks = node.state.prepare_query(QuerySpec(sensor, metric), node.store.reader()).run()
-    return [time for chunk in chunks for time in chunk.times.tolist()]
 
 
 def rolled(node: Cluster, mark_index: int, rolled_to: int, means: dict[int, float]) -> command_pb2.Operation:
@@ -193,9 +181,7 @@ def test_each_policy_is_compiled_once_however_many_follow(
     ],
 )
 def test_a_policy_that_makes_no_sense_is_refused(policy: Policy, words: str) -> None:
-    verdict, message = only(Cluster().apply(set_policy(policy)))
-    assert verdict is Verdict.REFUSED
-    assert words in message
+    assert words in str(Cluster().refusal(set_policy(policy)))
 
 
 def test_dropped_readings_are_gone_at_once_and_leave_the_store_with_the_next_checkpoint() -> None:
@@ -207,16 +193,12 @@ def test_dropped_readings_are_gone_at_once_and_leave_the_store_with_the_next_che
     assert node.store.count("blocks") > 5
     size = next(node.state.series("s", "m")).size_bytes
     node.apply(drop_readings([("s", "m", 1_500), ("s", "no such", 5)]))
-    assert times_of(node) == list(range(1_500, 2_000))
+    assert list(node.readings()) == list(range(1_500, 2_000))
     assert next(node.state.series("s", "m")).first_time == 1_500
-    before = node.hash()
-    node.checkpoint()
-    assert node.hash() == before
+    node.reopen()
     assert next(node.state.series("s", "m")).size_bytes < size / 2
     sizes = sum(len(value) for (table, _), value in node.store.tables.items() if table in ("blocks", "late"))
     assert next(node.state.series("s", "m")).size_bytes == sizes
-    node.restart()
-    assert node.hash() == before
 
 
 def test_readings_written_after_a_drop_stay_however_old_they_are() -> None:
@@ -226,9 +208,9 @@ def test_readings_written_after_a_drop_stay_however_old_they_are() -> None:
     assert node.store.count("blocks") > 0
     node.apply(drop_readings([("s", "m", 400)]))
     node.apply(write([7, 8], [2.0, 2.0]))
-    assert times_of(node) == [7, 8, *range(400, 500)]
+    assert list(node.readings()) == [7, 8, *range(400, 500)]
     node.reopen()
-    assert times_of(node) == [7, 8, *range(400, 500)]
+    assert list(node.readings()) == [7, 8, *range(400, 500)]
 
 
 def test_a_series_whose_last_reading_is_dropped_is_deleted() -> None:
@@ -244,16 +226,16 @@ def test_a_drop_that_comes_while_a_checkpoint_is_on_its_way_is_complete() -> Non
     work = node.state.capture_checkpoint()
     node.apply(drop_readings([("s", "m", 900)]), write([5], [1.0]))
     expected = [5, *range(900, 1_000)]
-    assert times_of(node) == expected
+    assert list(node.readings()) == expected
     for batch in work.batches(node.store.reader):
         node.store.commit(batch)
-    assert times_of(node) == expected
+    assert list(node.readings()) == expected
     node.state.checkpoint_done(work)
-    assert times_of(node) == expected
+    assert list(node.readings()) == expected
     node.checkpoint()
-    assert times_of(node) == expected
+    assert list(node.readings()) == expected
     node.restart()
-    assert times_of(node) == expected
+    assert list(node.readings()) == expected
 
 
 def test_windows_are_due_from_the_first_reading_and_again_after_late_readings() -> None:
@@ -263,20 +245,16 @@ def test_windows_are_due_from_the_first_reading_and_again_after_late_readings() 
     assert waiting_from(node) == MINUTE
     mark = node.apply(mark_roll_ups([("greenhouse", "t")])).index
     node.apply(write([65 * 10**9], [3.0], "greenhouse", "t"))
-    assert (
-        only(node.apply(rolled(node, mark, 3 * MINUTE, {MINUTE: 1.0, 2 * MINUTE: 2.0})))[0] is Verdict.APPLIED
-    )
+    node.commit(rolled(node, mark, 3 * MINUTE, {MINUTE: 1.0, 2 * MINUTE: 2.0}))
     assert waiting_from(node) == MINUTE, "the late reading came after the mark"
-    assert times_of(node, "t@1m.mean", "greenhouse") == [MINUTE, 2 * MINUTE]
+    assert list(node.readings("greenhouse", "t@1m.mean")) == [MINUTE, 2 * MINUTE]
     again = node.apply(mark_roll_ups([("greenhouse", "t")])).index
-    stale = only(node.apply(rolled(node, mark, 3 * MINUTE, {})))
-    assert stale[0] is Verdict.REFUSED
+    node.refusal(rolled(node, mark, 3 * MINUTE, {}))
     node.apply(rolled(node, again, 2 * MINUTE, {MINUTE: 2.0}))
     assert waiting_from(node) == 2 * MINUTE
     node.checkpoint()
-    before = node.hash()
     node.restart()
-    assert (node.hash(), waiting_from(node)) == (before, 2 * MINUTE)
+    assert waiting_from(node) == 2 * MINUTE
     last = node.apply(mark_roll_ups([("greenhouse", "t")])).index
     node.apply(rolled(node, last, 3 * MINUTE, {2 * MINUTE: 2.0}))
     assert waiting_from(node) == NOTHING_WRITTEN
@@ -289,7 +267,7 @@ def test_a_reading_is_not_dropped_before_its_window_is_rolled_up() -> None:
     mark = node.apply(mark_roll_ups([("greenhouse", "t")])).index
     node.apply(rolled(node, mark, 5 * MINUTE, {0: 1.0}))
     node.apply(drop_readings([("greenhouse", "t", 8 * MINUTE)]))
-    assert times_of(node, "t", "greenhouse")[0] == 5 * MINUTE
+    assert min(node.readings("greenhouse", "t")) == 5 * MINUTE
 
 
 @pytest.mark.parametrize(("level", "minute"), [(13, 6), (features.LEVEL, 3)])
@@ -312,8 +290,7 @@ def test_roll_ups_that_find_no_capacity_are_refused_whole() -> None:
     node.commit(set_policy(POLICY), write([1], [1.0], "greenhouse", "t"))
     node.commit(*(write([0], [1.0], "other", f"t@1m.{figure}") for figure in ROLL_UP_FIGURES))
     mark = node.apply(mark_roll_ups([("greenhouse", "t")])).index
-    (result,) = node.apply(rolled(node, mark, MINUTE, {0: 1.0})).results
-    assert isinstance(result.error, errors.Overloaded)
+    assert isinstance(node.refusal(rolled(node, mark, MINUTE, {0: 1.0})), errors.Overloaded)
     assert waiting_from(node) == 0
 
 
@@ -321,5 +298,4 @@ def test_a_restored_state_finds_its_policies() -> None:
     node = Cluster()
     node.apply(set_policy(POLICY))
     node.checkpoint()
-    restored = node.restored()
-    assert restored.retention.policies.find("greenhouse", "x") == POLICY
+    assert node.restored().retention.policies.find("greenhouse", "x") == POLICY

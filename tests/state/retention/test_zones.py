@@ -16,7 +16,6 @@ from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets, parse
 from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
-from tests.state.retention.test_policies import only, times_of
 
 HOUR = DAY_NS // 24
 ZONE = ZoneOffsets("No/Where", ((0, HOUR), (40 * DAY_NS, 2 * HOUR)))
@@ -55,7 +54,7 @@ def test_readings_of_a_month_stay_until_it_is_rolled_up() -> None:
     times = [FEBRUARY - 1, FEBRUARY, MARCH - 1, MARCH]
     drop = drop_readings([("s", "m", TIME_MAX)])
     mark = node.apply(write(times, [1.0] * 4), mark_roll_ups([("s", "m")]), drop)
-    assert times_of(node) == times
+    assert list(node.readings()) == times
     rolled = command_pb2.RollUpReadings(
         sensor="s", metric="m", width_nano=width_key(MONTH), mark_index=mark.index, rolled_to_unix_nano=MARCH
     )
@@ -63,7 +62,7 @@ def test_readings_of_a_month_stay_until_it_is_rolled_up() -> None:
     node.reopen()
     assert node.state.retention.droppable_before(node.the_series()) == MARCH
     node.apply(write([MARCH - 1], [2.0]), drop)
-    assert times_of(node) == times[1:]
+    assert list(node.readings()) == times[1:]
 
 
 @pytest.mark.parametrize("time", [TIME_MIN, TIME_MAX - 1])
@@ -93,8 +92,8 @@ def test_a_zone_is_replaced_only_on_request() -> None:
 @pytest.mark.parametrize("changes", [(), ((0, DAY_NS),), ((HOUR, 0), (0, HOUR))])
 def test_a_wrong_zone_and_a_policy_without_its_zone_are_refused(changes: tuple[tuple[int, int], ...]) -> None:
     node = Cluster()
-    assert "time_zone" in only(node.apply(set_zone(ZoneOffsets(ZONE.key, changes))))[1]
-    assert "does not know the zone" in only(node.apply(set_policy(POLICY)))[1]
+    assert "time_zone" in str(node.refusal(set_zone(ZoneOffsets(ZONE.key, changes))))
+    assert "does not know the zone" in str(node.refusal(set_policy(POLICY)))
 
 
 def test_a_name_is_an_ordinary_one_until_its_zone_is_set() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from appliance import errors, limits
-from appliance.model import MemberId, Verdict
+from appliance.model import MemberId
 from appliance.state.settings import operations
 from appliance.state.settings.backups import BackupSchedule, LastBackup
 from appliance.state.settings.table import SettingsTable
@@ -106,10 +106,10 @@ def test_settings_and_their_deletion_survive_a_restart() -> None:
         operations.set_discovery_prefix(""),
     )
     for changes in (EVERYTHING, deletions):
-        assert {result.verdict for result in node.apply(*changes).results} == {Verdict.APPLIED}
-        before = (values_of(node.state.settings), node.hash())
+        node.commit(*changes)
+        before = values_of(node.state.settings)
         node.reopen()
-        assert (values_of(node.state.settings), node.hash()) == before
+        assert values_of(node.state.settings) == before
     assert values_of(node.state.settings) == ("", BrokerSwitches(), {}, None, ServingNode(epoch=1))
     assert node.store.count("settings") == 1
 
@@ -132,16 +132,24 @@ def test_an_equal_setting_changes_neither_version_nor_store() -> None:
     assert (table.version, table.take_changes()) == (version, ([], []))
 
 
-@pytest.mark.parametrize("epoch", [0, 1, 3])
-def test_a_node_is_named_only_with_the_next_epoch(epoch: int) -> None:
-    other = ServingNode(MemberId(8), 1, epoch)
-    assert isinstance(
-        refusal(table_with(*EVERYTHING), operations.name_serving(other)), errors.ConditionFailed
-    )
+@pytest.mark.parametrize(
+    ("before", "serving"),
+    [*((EVERYTHING, ServingNode(MemberId(8), 1, epoch)) for epoch in (0, 1, 3)), ((), SERVING)],
+)
+def test_a_node_is_named_only_with_the_next_epoch_and_for_an_address_or_a_broker(before, serving) -> None:
+    assert isinstance(refusal(table_with(*before), operations.name_serving(serving)), errors.ConditionFailed)
 
 
-def test_no_node_is_named_without_address_and_broker() -> None:
-    assert isinstance(refusal(SettingsTable(), operations.name_serving(SERVING)), errors.ConditionFailed)
+@pytest.mark.parametrize(
+    "change",
+    [
+        Operation(change_settings=ChangeSettings()),
+        *map(operations.set_address, ("pi", "192.0.2", "192.0.2.050", "192.0.2.5/24", "192.0.2.5\n")),
+        *map(operations.set_address, ("::1", "0.0.0.0", "127.0.0.2", "224.0.0.1")),
+    ],
+)
+def test_an_empty_change_and_an_address_that_no_machine_can_have_are_refused(change: Operation) -> None:
+    assert isinstance(refusal(SettingsTable(), change), errors.InvalidArgument)
 
 
 def test_the_holder_gets_a_new_epoch_when_the_broker_is_switched_on() -> None:
@@ -150,24 +158,6 @@ def test_the_holder_gets_a_new_epoch_when_the_broker_is_switched_on() -> None:
     for switches in (BrokerSwitches(), SWITCHES):
         table.apply(operations.set_broker(switches).change_settings)
     assert table.serving == replace(SERVING, epoch=2)
-
-
-@pytest.mark.parametrize(
-    "address",
-    [
-        "pi",
-        "192.0.2",
-        "192.0.2.050",
-        "192.0.2.5/24",
-        "192.0.2.5\n",
-        "::1",
-        "0.0.0.0",
-        "127.0.0.2",
-        "224.0.0.1",
-    ],
-)
-def test_an_address_that_no_machine_can_have_is_refused(address: str) -> None:
-    assert isinstance(refusal(SettingsTable(), operations.set_address(address)), errors.InvalidArgument)
 
 
 def test_users_are_stored_together_or_not_at_all() -> None:
@@ -210,11 +200,6 @@ def test_texts_and_lists_are_limited(above: int) -> None:
             assert isinstance(refusal(SettingsTable(), change), errors.InvalidArgument)
         else:
             assert table_with(change).records()
-
-
-def test_an_empty_change_is_refused() -> None:
-    empty = Operation(change_settings=ChangeSettings())
-    assert isinstance(refusal(SettingsTable(), empty), errors.InvalidArgument)
 
 
 @pytest.mark.parametrize(

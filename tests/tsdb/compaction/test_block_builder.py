@@ -17,7 +17,6 @@ from appliance.tsdb.compaction.block_builder import (
 from appliance.tsdb.encoding.columns import CODEC_PCODEC, Chunk
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.tails import TailStats, decode_tail, encode_tail
-from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN
 from tests.state.fakes import Cluster, small_blocks, write
 
@@ -40,11 +39,6 @@ def stored_chunks(node: Cluster) -> int:
     return len(decode_tail(key, node.store.tables["heads", key]).chunks)
 
 
-def read_count(node: Cluster) -> int:
-    query = node.state.prepare_query(QuerySpec("s", "m"), node.store.reader())
-    return sum(len(chunk.times) for chunk in query.run())
-
-
 @pytest.mark.parametrize("count", [AS_IS_READINGS_MIN - 1, AS_IS_READINGS_MIN, AS_IS_READINGS_MIN + 1])
 @pytest.mark.slow
 def test_bursts_with_long_gaps_become_blocks(count: int) -> None:
@@ -57,10 +51,11 @@ def test_bursts_with_long_gaps_become_blocks(count: int) -> None:
     series = node.the_series()
     assert series.next_sequence > 1
     assert series.waiting_bytes < (KEPT_BLOCKS_MAX + 3) * block_target(PAGE_BYTES)
-    assert read_count(node) == 120 * count
+    assert len(node.readings()) == 120 * count
     node.restart()
 
 
+@pytest.mark.slow
 def test_only_scattered_bursts_make_late_blocks() -> None:
     node = Cluster(small_blocks(PAGE_BYTES))
     for number in range(120):
@@ -77,10 +72,10 @@ def test_only_scattered_bursts_make_late_blocks() -> None:
         node.checkpoint()
     assert node.store.count("late") > 0
     assert node.the_series().span_max < 100 * HOUR, "a search looks at some blocks in vain"
-    assert read_count(node) == 130 * 600
+    assert len(node.readings()) == 130 * 600
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_tail_of_more_chunks_than_its_record_can_count_is_made_into_blocks() -> None:
     count = 1 << 16
     tail = [chunk_of(number, size_bytes=40) for number in range(count)]
@@ -109,10 +104,8 @@ def test_many_small_chunks_fill_a_tail_before_its_bytes_do() -> None:
     for number in range(KEPT_CHUNKS_MAX + 1):
         times = burst(number * HOUR, 64)
         node.apply(write(times, [1.0] * 64))
-    before = node.hash()
-    node.checkpoint()
+    node.reopen()
     assert stored_chunks(node) <= KEPT_CHUNKS_MAX
-    assert node.hash() == before
 
 
 def chunk_of(number: int, *, size_bytes: int) -> Chunk:

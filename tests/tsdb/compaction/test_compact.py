@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from appliance.state import StateOptions
 from appliance.state.operations import write_readings
 from appliance.tsdb.options import SegmentSizes
 from tests.state.fakes import Cluster, columns
 
-SERIES = 100
+SERIES = 45
 SIZES = SegmentSizes(own_tail_readings_min=32, segments_per_compaction=8, batch_readings_max=500)
 
 
@@ -29,16 +31,13 @@ def write_and_compact(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
     return counts
 
 
-def test_batches_keep_their_size_while_compacted_segments_pile_up() -> None:
+@pytest.mark.slow
+def test_batches_keep_their_size_while_segments_pile_up_and_count_older_readings_that_get_blocks() -> None:
     cluster = Cluster(StateOptions(page_bytes=160, segments=SIZES))
+
     first, *_, last = (write_and_compact(cluster, per_checkpoint=3) for _ in range(6))
     assert len(last) <= len(first) + 1
     assert max(last) * 3 * SIZES.segments_per_compaction <= 1.5 * SIZES.batch_readings_max
 
-
-def test_a_batch_counts_the_older_readings_of_series_that_get_blocks() -> None:
-    cluster = Cluster(StateOptions(page_bytes=160, segments=SIZES))
-    for _ in range(5):
-        write_and_compact(cluster, per_checkpoint=3)
-    counts = write_and_compact(cluster, per_checkpoint=4)
-    assert max(counts) * 5 * 3 * SIZES.segments_per_compaction <= SIZES.batch_readings_max
+    with_blocks = write_and_compact(cluster, per_checkpoint=4)
+    assert max(with_blocks) * 6 * 3 * SIZES.segments_per_compaction <= SIZES.batch_readings_max

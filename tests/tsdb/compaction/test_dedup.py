@@ -34,7 +34,6 @@ OPTIONS: Final = small_blocks(512)
 SECOND: Final = 10**9
 HOUR: Final = 3_600
 STEP: Final = 10
-SCRIPTS: Final = 12
 STEPS: Final = 45
 SHAPES: Final = ("on", "on", "again", "again", "all", "partly", "jitter", "sparse", "back", "edge")
 SIZES: Final = (1, 3, 100, 300, 700, 1_500, 3_000)
@@ -59,22 +58,13 @@ def stored_bytes(node: Cluster) -> int:
         return sum(len(record) for table in ("blocks", "late") for _, record in reader.scan(table))
 
 
-def values_read(node: Cluster) -> dict[int, float]:
-    query = node.state.prepare_query(QuerySpec("s", "m"), node.store.reader())
-    return {
-        time: value
-        for chunk in query.run()
-        for time, value in zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
-    }
-
-
 def send(node: Cluster, times: list[int], values: list[float], batch: int) -> None:
     for begin in range(0, len(times), batch):
         node.apply(write(times[begin : begin + batch], values[begin : begin + batch]))
 
 
 @pytest.mark.parametrize("is_corrected", [False, True])
-@pytest.mark.parametrize("batch", [100, 700])
+@pytest.mark.parametrize("batch", [pytest.param(100, marks=pytest.mark.long), 700])
 @pytest.mark.slow
 def test_repeated_readings_take_less_than_twice_the_space(batch: int, *, is_corrected: bool) -> None:
     node = Cluster(OPTIONS)
@@ -90,11 +80,11 @@ def test_repeated_readings_take_less_than_twice_the_space(batch: int, *, is_corr
                 node.checkpoint()
         sizes.append(stored_bytes(node))
     assert max(sizes[2:]) < 2 * sizes[0]
-    assert values_read(node) == dict(zip(times, values, strict=True))
+    assert node.readings() == dict(zip(times, values, strict=True))
     node.restart()
 
 
-@pytest.mark.parametrize("batch", [100, 700])
+@pytest.mark.parametrize("batch", [pytest.param(100, marks=pytest.mark.long), 700])
 @pytest.mark.slow
 def test_a_gateway_that_sends_its_last_day_each_hour_fills_no_card(batch: int) -> None:
     again, once = Cluster(OPTIONS), Cluster(OPTIONS)
@@ -109,7 +99,7 @@ def test_a_gateway_that_sends_its_last_day_each_hour_fills_no_card(batch: int) -
         once.checkpoint()
         again.checkpoint()
     assert stored_bytes(again) < 1.5 * stored_bytes(once)
-    assert values_read(again) == dict(zip(times, values, strict=True))
+    assert again.readings() == dict(zip(times, values, strict=True))
 
 
 def test_a_block_of_which_most_was_not_written_again_stays() -> None:
@@ -117,13 +107,13 @@ def test_a_block_of_which_most_was_not_written_again_stays() -> None:
     times = list(range(0, 4_000 * SECOND, SECOND))
     node.apply(write(times, noisy(len(times))))
     node.checkpoint()
-    old, count = values_read(node), node.store.count("blocks")
+    old, count = node.readings(), node.store.count("blocks")
     again = [time for time in times if time // SECOND % 3 == 0]
     values = [value + 1 for value in noisy(len(again))]
     node.apply(write(again, values))
     node.checkpoint()
     assert node.store.count("blocks") > count
-    assert values_read(node) == old | dict(zip(again, values, strict=True))
+    assert node.readings() == old | dict(zip(again, values, strict=True))
 
 
 def test_readings_that_come_in_order_have_no_block_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,6 +127,7 @@ def test_readings_that_come_in_order_have_no_block_decoded(monkeypatch: pytest.M
     assert decoded == []
 
 
+@pytest.mark.slow
 def test_a_checkpoint_decodes_a_bounded_number_of_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The times differ a little at each sending, so no block can be removed, however many overlap."""
     decoded: Counter[int] = Counter()
@@ -154,7 +145,7 @@ def test_a_checkpoint_decodes_a_bounded_number_of_blocks(monkeypatch: pytest.Mon
         node.apply(write(times, noisy(1_000)))
         node.checkpoint()
     assert 0 < max(decoded.values()) < 8 + 8 * dedup.DECODED_PER_BLOCK
-    assert len(values_read(node)) == 30_000
+    assert len(node.readings()) == 30_000
 
 
 def test_readings_at_extreme_times_are_kept() -> None:
@@ -163,7 +154,7 @@ def test_readings_at_extreme_times_are_kept() -> None:
         times = [*range(number * 500, number * 500 + 500), TIME_MAX, TIME_MIN]
         node.apply(write(times, noisy(502)))
         node.checkpoint()
-    assert len(values_read(node)) == 3_002
+    assert len(node.readings()) == 3_002
 
 
 # blocks by themselves ------------------------------------------------------------------------------------
@@ -193,9 +184,10 @@ def merged(blocks: Iterable[Block]) -> dict[int, tuple[int, float]]:
 
 
 @pytest.mark.slow
-def test_every_time_is_read_as_before() -> None:
+@pytest.mark.parametrize("count", [150, pytest.param(600, marks=pytest.mark.long)])
+def test_every_time_is_read_as_before(count: int) -> None:
     removed = 0
-    for seed in range(600):
+    for seed in range(count):
         rng = np.random.default_rng(seed)
         old = [draw_block(rng, number) for number in range(int(rng.integers(0, 12)))]
         new: list[Block] = []
@@ -213,7 +205,7 @@ def test_every_time_is_read_as_before() -> None:
         left = [decode_block(key, record) for (_, key), record in tables.items()]
         assert merged([*left, *new]) == merged([*old, *new]), seed
         removed += len(changed.deletes)
-    assert removed > 200
+    assert removed > count / 3
 
 
 # the state machine, with checkpoints in pieces -----------------------------------------------------------
@@ -404,7 +396,7 @@ def assert_same(
     }
 
 
-@pytest.fixture(params=["memory", "lmdb"])
+@pytest.fixture(params=[pytest.param("memory", marks=pytest.mark.long), "lmdb"])
 def make_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[int], Store]:
     def make(number: int) -> Store:
         if request.param == "memory":
@@ -416,8 +408,9 @@ def make_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[int]
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 12), marks=pytest.mark.long)], ids=str)
 def test_reads_match_a_dictionary_through_writes_drops_and_checkpoints(
-    make_store: Callable[[int], Store], monkeypatch: pytest.MonkeyPatch
+    make_store: Callable[[int], Store], seeds: range, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     changed: Counter[str] = Counter()
 
@@ -427,9 +420,9 @@ def test_reads_match_a_dictionary_through_writes_drops_and_checkpoints(
         return found
 
     monkeypatch.setattr(tail_writer, "supersede", count)
-    for seed in range(SCRIPTS):
+    for seed in seeds:
         store = make_store(seed)
         Run(store, seed).run()
         store.close()
-    assert changed["gone"] > SCRIPTS
-    assert changed["written_anew"] > SCRIPTS
+    assert changed["gone"] > len(seeds)
+    assert changed["written_anew"] > len(seeds)

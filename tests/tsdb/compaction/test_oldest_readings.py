@@ -58,6 +58,7 @@ def test_one_reading_of_a_wrong_clock_does_not_move_the_time(outlier: int | None
     assert NOW - 3_950 * SECOND < before < NOW - 3_600 * SECOND, "5% of 4,000 seconds, to about a block"
 
 
+@pytest.mark.slow
 def test_rewritten_readings_count_at_their_own_times() -> None:
     node = filled()
     for begin in range(0, 4_000, 100):
@@ -83,6 +84,7 @@ def test_series_without_a_block_are_measured_by_their_tails(outlier: int | None)
     assert NOW - 100 * SECOND < before < NOW - 80 * SECOND
 
 
+@pytest.mark.slow
 def test_readings_that_wait_for_a_roll_up_are_neither_counted_nor_dropped() -> None:
     node = filled()
     node.apply(set_policy(Policy("s0", "*", 0, (RollUp(HOUR, 0),))))
@@ -96,10 +98,12 @@ def test_nothing_is_chosen_if_all_readings_would_not_be_enough() -> None:
     assert choose(filled(readings=100), 0.5, other_bytes=10**6) == Oldest(0, [], waits_for_roll_up=False)
 
 
+@pytest.mark.slow
 def test_readings_that_are_all_ahead_of_the_clock_can_go() -> None:
     assert NOW - 4_000 * SECOND < choose(filled(), now=5).before < NOW - 3_600 * SECOND
 
 
+@pytest.mark.slow
 def test_a_small_amount_is_met_closely_and_from_few_records(monkeypatch: pytest.MonkeyPatch) -> None:
     node = filled(readings=20_000)
     decode = Mock(wraps=oldest_readings.decode_block)
@@ -108,6 +112,7 @@ def test_a_small_amount_is_met_closely_and_from_few_records(monkeypatch: pytest.
     assert decode.call_count < 12 < node.store.count("blocks") / 4
 
 
+@pytest.mark.slow
 def test_readings_that_were_dropped_since_the_checkpoint_do_not_count_again() -> None:
     node = filled()
     node.apply(drop_readings(choose(node, 0.25).drops))
@@ -115,6 +120,7 @@ def test_readings_that_were_dropped_since_the_checkpoint_do_not_count_again() ->
 
 
 @pytest.mark.parametrize(("limit_share", "dropped_share"), [(0.4, 0.4), (0.5, 0.5), (0.6, 0.5)])
+@pytest.mark.slow
 def test_one_round_has_a_limit(
     limit_share: float, dropped_share: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -146,6 +152,7 @@ def test_only_series_with_older_droppable_readings_are_chosen() -> None:
 
 
 @pytest.mark.parametrize("count", [600, 2_400], ids=["in a segment", "in blocks"])
+@pytest.mark.slow
 def test_texts_count_and_are_freed_like_readings(count: int) -> None:
     node = Cluster()
     rng = random.Random(1)

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import numpy as np
-
 from appliance.names.from_tags import series_name
-from appliance.names.origins import FieldType, Origin, encode_origin
+from appliance.names.origins import FieldType, Origin
 from appliance.state import StateMachine
-from appliance.tsdb.encoding.batch import Batch, name_id
-from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import key_of, text_key
 from raftberry.internal.v1 import command_pb2
+from tests.state.alarms.batches import Reading, write_batch
 
 TYPES = {"i": FieldType.INTEGER, "u": FieldType.UNSIGNED, "e": FieldType.BOOLEAN, '"': FieldType.STRING}
 
@@ -31,18 +27,14 @@ def names_of(origin: Origin) -> tuple[str, str]:
 
 def write_lines(state: StateMachine, *lines: str, has_origins: bool = True) -> command_pb2.Operation:
     """Return the operation that writes lines. Each number is 0, and each text is `on`."""
-    positions: dict[bytes, int] = {}
-    series, times, origins = [], [], []
-    for line in lines:
-        for origin in origins_in(line):
-            is_text = origin.field_type is FieldType.STRING
-            key = key_of(*names_of(origin))
-            position = positions.setdefault(text_key(key) if is_text else key, len(positions))
-            series.append(name_id(position, TEXT_KIND if is_text else FLOAT_KIND))
-            times.append(int([*line.split(" "), "1"][2]))
-            origins.append((series[-1], encode_origin(origin)))
-    texts = [b"on"] if any(each & TEXT_KIND == TEXT_KIND for each in series) else []
-    bits = np.zeros(len(series), np.int64)
-    return state.write_operation(
-        Batch(np.array(series), np.array(times), bits, list(positions), texts, origins if has_origins else [])
-    )
+    readings = [
+        Reading(
+            *names_of(origin),
+            int([*line.split(" "), "1"][2]),
+            "on" if origin.field_type is FieldType.STRING else 0.0,
+            origin if has_origins else None,
+        )
+        for line in lines
+        for origin in origins_in(line)
+    ]
+    return write_batch(state, readings)

@@ -21,7 +21,7 @@ from appliance.tsdb.index.search import Schema, Search
 from appliance.tsdb.index.sources import TagKeepsChanging
 from appliance.tsdb.selector import AllOf, AnyOf, Condition, Pattern, Selector, TagCondition
 from appliance.tsdb.series import table
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, seeds, write
 from tests.tsdb.index.lines import names_of, origins_in, write_lines
 
 HALL = "°C,domain=sensor,entity_id=hall"
@@ -171,6 +171,7 @@ def test_a_schema_has_only_what_is_there_and_may_be_seen() -> None:
     }
 
 
+@pytest.mark.slow
 def test_series_that_have_lost_a_shape_are_looked_at_once() -> None:
     lines = [f"m,host=h{number} f=1" for number in range(1_000)]
     store = Store(*lines, has_origins=False)
@@ -201,6 +202,11 @@ def test_globs_narrow_a_selector() -> None:
     assert Store("m,host=ab f=1,g=1", "m,host=b f=1").find("m", sensor="a*", metric="*.f") == ["ab/m.f"]
 
 
+@pytest.fixture(scope="module")
+def racks() -> Store:
+    return Store(*(f"m,host=h{n},rack=r{n % 100},row=w{n // 300} f=1,g=1" for n in range(3_000)))
+
+
 @pytest.mark.parametrize(
     ("condition", "count"),
     [
@@ -212,9 +218,11 @@ def test_globs_narrow_a_selector() -> None:
         (AnyOf((tag("host", "h1"), tag("rack", "7$", "=~"))), 301),
     ],
 )
-def test_a_search_looks_only_at_the_series_that_it_means(condition: Condition, count: int) -> None:
-    store = Store(*(f"m,host=h{n},rack=r{n % 100},row=w{n // 300} f=1,g=1" for n in range(3_000)))
-    plan = store.search().plan(Selector("m", fields("f"), condition))
+@pytest.mark.slow
+def test_a_search_looks_only_at_the_series_that_it_means(
+    racks: Store, condition: Condition, count: int
+) -> None:
+    plan = racks.search().plan(Selector("m", fields("f"), condition))
     assert len(list(plan.sources())) == count
     assert plan.row_count <= 3 * count
 
@@ -261,7 +269,8 @@ def test_a_turn_reads_fewer_series_if_their_names_cost_more(room: str, is_one_tu
     assert store.state.tag_index.catch_up() is is_one_turn
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(2, 4))
+@pytest.mark.slow
 def test_an_index_that_was_kept_finds_what_a_look_at_every_series_finds(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -302,7 +311,8 @@ def copy_of_stats(store: Store) -> object:
     return copy.copy(store.state._tables.series.stats)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(2, 4))
+@pytest.mark.slow
 def test_written_tags_find_what_influxdb_finds_and_sensor_tags_what_the_names_give(seed: int) -> None:
     rng = random.Random(seed)
     lines = [line for line in (random_line(rng) for _ in range(300)) if "domain" not in line]

@@ -6,6 +6,7 @@ import math
 import statistics
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import cache
 from typing import Any
 
 import numpy as np
@@ -15,6 +16,7 @@ from hypothesis import strategies as st
 
 from appliance.errors import Overloaded
 from appliance.model import ValueType
+from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.tsdb.encoding.columns import Chunk, Columns
 from appliance.tsdb.query import aggregate, engine, one_series
@@ -29,11 +31,8 @@ from tests.tsdb.query.plain_meter import plain_increments
 OPTIONS = small_blocks(64)
 ALL = tuple(one for one in Aggregation if one and one not in HELD_AGGREGATIONS)
 
+MINUTE = 60 * 10**9
 Reading = tuple[int, float]
-
-
-def run(node: Cluster, spec: QuerySpec) -> list[QueryChunk]:
-    return list(node.state.prepare_query(spec, node.store.reader()).run())
 
 
 def readings(chunks: list[QueryChunk], aggregation: Aggregation = Aggregation.RAW) -> list[Reading]:
@@ -80,7 +79,7 @@ def naive(
 
 @st.composite
 def filled(draw: st.DrawFn) -> tuple[Cluster, dict[int, float]]:
-    node = Cluster(OPTIONS)
+    node = Cluster(draw(st.sampled_from([OPTIONS, StateOptions()])))  # Into blocks, or into segments.
     content: dict[int, float] = {}
     value = st.one_of(st.integers(-100, 100).map(float), st.just(math.nan))
     for _ in range(draw(st.integers(1, 8))):
@@ -118,7 +117,7 @@ def test_every_query_agrees_with_the_naive_way(
         for time, value in sorted(content.items())
         if (start is None or time >= start) and (end is None or time < end)
     ]
-    raw = run(node, QuerySpec("s", "m", start=start, end=end, limit=limit, descending=descending))
+    raw = node.query(QuerySpec("s", "m", start=start, end=end, limit=limit, descending=descending))
     expected = inside[::-1] if descending else inside
     assert repr(readings(raw)) == repr(expected[: limit or None])
 
@@ -128,7 +127,7 @@ def test_every_query_agrees_with_the_naive_way(
             windows.setdefault(time // step if step else 0, []).append((time, value))
     valued = [(time, value) for time, value in sorted(content.items()) if not math.isnan(value)]
     spec = QuerySpec("s", "m", start, end, limit, descending, ALL, quantile, step)
-    found = run(node, spec)
+    found = node.query(spec)
     for aggregation in ALL:
         results: list[Any] = []
         for window, members in sorted(windows.items(), reverse=descending):
@@ -167,7 +166,7 @@ def test_chunks_are_bounded_and_abandoned_queries_close_their_reader() -> None:
     node = Cluster()
     node.apply(write(list(range(50_000)), [float(n) for n in range(50_000)]))
     for descending in (False, True):
-        chunks = run(node, QuerySpec("", "", descending=descending))
+        chunks = node.query(QuerySpec("", "", descending=descending))
         assert max(len(chunk.times) for chunk in chunks) <= engine.QUERY_CHUNK_READINGS
         assert len(readings(chunks)) == 50_000
     prepared = node.state.prepare_query(QuerySpec("", ""), node.store.reader())
@@ -175,6 +174,16 @@ def test_chunks_are_bounded_and_abandoned_queries_close_their_reader() -> None:
     next(iterator)
     iterator.close()  # type: ignore[attr-defined]
     assert prepared.reader.is_closed  # type: ignore[attr-defined]
+
+
+@cache
+def long_series(is_durable: bool) -> Cluster:
+    node = Cluster()
+    for begin in range(0, 100_000, 5_000):
+        node.apply(write(list(range(begin, begin + 5_000)), [float(n * n % 997) for n in range(5_000)]))
+    if is_durable:
+        node.checkpoint()
+    return node
 
 
 @pytest.mark.parametrize("descending", [False, True])
@@ -187,11 +196,7 @@ def test_an_abandoned_query_ends_within_a_series(
     descending: bool,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    node = Cluster()
-    for begin in range(0, 100_000, 5_000):
-        node.apply(write(list(range(begin, begin + 5_000)), [float(n * n % 997) for n in range(5_000)]))
-    if is_durable:
-        node.checkpoint()
+    node = long_series(is_durable)
     spec = QuerySpec("", "", aggregations=aggregations, step_ns=step, descending=descending)
     prepared = node.state.prepare_query(spec, node.store.reader())
     decoded: list[list[Chunk]] = []
@@ -229,13 +234,14 @@ def test_an_abandoned_aggregate_ends_within_a_run(monkeypatch: pytest.MonkeyPatc
     assert prepared.reader.is_closed  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 def test_a_descending_query_over_dense_and_sparse_ranges_is_complete() -> None:
     node = Cluster()
     crowd = list(range(150_000))
     node.apply(write(crowd, [0.0] * len(crowd)))
     node.apply(write([-(10**18), 10**15, 10**18], [1.0, 1.0, 1.0]))
     node.checkpoint()
-    found = readings(run(node, QuerySpec("", "", descending=True)))
+    found = readings(node.query(QuerySpec("", "", descending=True)))
     assert [time for time, _ in found] == [10**18, 10**15, *reversed(crowd), -(10**18)]
 
 
@@ -246,11 +252,11 @@ def test_series_come_in_order_of_name_and_with_their_kind() -> None:
         write([1], [1.5], "b", "x"),
         write([1], [1.5], "a", "z"),
     )
-    chunks = run(node, QuerySpec("*", ""))
+    chunks = node.query(QuerySpec("*", ""))
     assert [(chunk.sensor, chunk.metric, chunk.value_type) for chunk in chunks] == [
         ("a", "z", ValueType.FLOAT), ("b", "x", ValueType.FLOAT), ("b", "y", ValueType.INTEGER),
     ]  # fmt: skip
-    aggregated = run(node, QuerySpec("b", "y", aggregations=(Aggregation.MAX, Aggregation.MEAN)))
+    aggregated = node.query(QuerySpec("b", "y", aggregations=(Aggregation.MAX, Aggregation.MEAN)))
     assert [chunk.value_type for chunk in aggregated] == [ValueType.INTEGER, ValueType.FLOAT]
 
 
@@ -259,9 +265,9 @@ def test_extreme_times_are_labelled_without_overflow() -> None:
     edge = -(1 << 63)
     node.apply(write([edge, (1 << 63) - 1], [1.0, 2.0]))
     spec = QuerySpec("", "", aggregations=(Aggregation.COUNT, Aggregation.RATE), step_ns=1000)
-    assert readings(run(node, spec), Aggregation.COUNT)[0] == (edge, 1)
+    assert readings(node.query(spec), Aggregation.COUNT)[0] == (edge, 1)
     whole = QuerySpec("", "", aggregations=(Aggregation.RATE,))
-    ((time, rate),) = readings(run(node, whole), Aggregation.RATE)
+    ((time, rate),) = readings(node.query(whole), Aggregation.RATE)
     assert time == edge
     assert rate == pytest.approx(1e9 / 2**64)
 
@@ -271,7 +277,7 @@ def integers(
 ) -> list[Reading]:
     node = Cluster()
     node.apply(write(times, values, value_type=ValueType.INTEGER))
-    return readings(run(node, QuerySpec("", "", aggregations=(aggregation,), step_ns=step_ns)), aggregation)
+    return readings(node.query(QuerySpec("", "", aggregations=(aggregation,), step_ns=step_ns)), aggregation)
 
 
 def test_rate_of_large_integers_is_that_of_their_difference() -> None:
@@ -311,7 +317,7 @@ def test_percentile_of_infinities_is_a_number(values: list[float], quantile: flo
     node = Cluster()
     node.apply(write(list(range(len(values))), values))
     spec = QuerySpec("", "", aggregations=(Aggregation.PERCENTILE,), quantile=quantile)
-    assert readings(run(node, spec), Aggregation.PERCENTILE) == [(0, expected)]
+    assert readings(node.query(spec), Aggregation.PERCENTILE) == [(0, expected)]
 
 
 def test_percentile_over_too_many_readings_says_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -322,39 +328,28 @@ def test_percentile_over_too_many_readings_says_what_to_do(monkeypatch: pytest.M
         list(aggregator.run(iter(pieces)))
 
 
-def test_a_meter_that_restarted_goes_on_counting() -> None:
+@pytest.mark.parametrize(
+    ("values", "aggregation", "options", "by_minute"),
+    [
+        ([100, 110, 120, 5, 15], Aggregation.INCREASE, {}, {0: 35}),
+        ([100, 110, 120, 5, 15], Aggregation.INCREASE, {"step_ns": MINUTE}, {1: 10, 2: 10, 3: 5, 4: 10}),
+        ([100, 110, 120, 5, 15], Aggregation.INCREASE, {"start": 2 * MINUTE}, {2: 25}),
+        ([100, 99.5, 101], Aggregation.INCREASE, {}, {0: 1}),
+        ([0, 6, 12, 18], Aggregation.RATE, {"step_ns": MINUTE}, {1: 0.1, 2: 0.1, 3: 0.1}),
+    ],
+    ids=[
+        "restart",
+        "restart in windows",
+        "restart in a span",
+        "a small fall is none",
+        "one reading per window",
+    ],
+)
+def test_a_meter_counts_from_the_reading_before_each_window(values, aggregation, options, by_minute) -> None:
     node = Cluster()
-    minute = 60 * 10**9
-    times = [number * minute for number in range(5)]
-    node.apply(write(times, [100.0, 110.0, 120.0, 5.0, 15.0]))
-
-    def increase(start: int | None = None, step_ns: int = 0) -> list[Reading]:
-        spec = QuerySpec("", "", start=start, aggregations=(Aggregation.INCREASE,), step_ns=step_ns)
-        return readings(run(node, spec), Aggregation.INCREASE)
-
-    assert increase() == [(0, 35.0)]
-    assert increase(step_ns=minute) == [
-        (minute, 10.0),
-        (2 * minute, 10.0),
-        (3 * minute, 5.0),
-        (4 * minute, 10.0),
-    ]
-    assert increase(start=2 * minute) == [(2 * minute, 25.0)]
-
-
-def test_a_meter_that_falls_by_a_little_did_not_restart() -> None:
-    node = Cluster()
-    node.apply(write([1, 2, 3], [100.0, 99.5, 101.0]))
-    spec = QuerySpec("", "", aggregations=(Aggregation.INCREASE,))
-    assert readings(run(node, spec), Aggregation.INCREASE) == [(1, 1.0)]
-
-
-def test_one_reading_per_window_gives_a_rate_from_the_second_window_on() -> None:
-    node = Cluster()
-    minute = 60 * 10**9
-    node.apply(write([number * minute for number in range(4)], [0.0, 6.0, 12.0, 18.0]))
-    spec = QuerySpec("", "", aggregations=(Aggregation.RATE,), step_ns=minute)
-    assert readings(run(node, spec), Aggregation.RATE) == [(number * minute, 0.1) for number in (1, 2, 3)]
+    node.apply(write([number * MINUTE for number in range(len(values))], values))
+    found = readings(node.query(QuerySpec("", "", aggregations=(aggregation,), **options)), aggregation)
+    assert found == [(minute * MINUTE, value) for minute, value in by_minute.items()]
 
 
 def test_the_reading_before_a_window_is_found_over_gaps_and_nan() -> None:
@@ -364,7 +359,7 @@ def test_the_reading_before_a_window_is_found_over_gaps_and_nan() -> None:
     node.checkpoint()
     node.apply(write([400 * day], [7.0]))
     spec = QuerySpec("", "", start=400 * day, aggregations=(Aggregation.INCREASE,))
-    assert readings(run(node, spec), Aggregation.INCREASE) == [(400 * day, 2.0)]
+    assert readings(node.query(spec), Aggregation.INCREASE) == [(400 * day, 2.0)]
 
 
 def test_sums_of_whole_numbers_are_exact() -> None:

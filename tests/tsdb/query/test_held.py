@@ -18,14 +18,14 @@ from appliance.tsdb.query import held, one_series
 from appliance.tsdb.query.held import HOUR_NS
 from appliance.tsdb.query.rhythm import Holding
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from tests.state.fakes import Cluster, write
-from tests.tsdb.query.test_engine import readings, run
+from tests.state.fakes import Cluster, seeds, write
+from tests.tsdb.query.test_engine import readings
 
 BOTH = (Aggregation.INTEGRAL, Aggregation.TIME_MEAN)
 
 
 def results(node: Cluster, spec: QuerySpec) -> list[list[tuple[int, float]]]:
-    chunks = run(node, replace(spec, aggregations=(*BOTH, Aggregation.COUNT, Aggregation.INCREASE)))
+    chunks = node.query(replace(spec, aggregations=(*BOTH, Aggregation.COUNT, Aggregation.INCREASE)))
     return [readings(chunks, one) for one in BOTH]
 
 
@@ -35,7 +35,7 @@ def holding(times: list[int], values: list[float], value_type: ValueType = Value
     return node
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(15, 30))
 def test_both_agree_with_a_count_of_each_instant(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(held, "WINDOWS_AT_ONCE", 3)
     monkeypatch.setattr(one_series, "AGGREGATED_READINGS", 4)
@@ -84,6 +84,7 @@ def curve_spec(day: int, *, wants_rhythm: bool) -> QuerySpec:
 
 @pytest.mark.parametrize("readings_max", [100, one_series.COARSE_READINGS])
 @pytest.mark.parametrize("day", [-2, 0, 5, 9, 11, 30])
+@pytest.mark.slow
 def test_asking_for_the_rhythm_changes_no_result(
     day: int, readings_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -93,7 +94,7 @@ def test_asking_for_the_rhythm_changes_no_result(
     wanted = (*BOTH, Aggregation.COUNT, Aggregation.INCREASE)
 
     def found(*, wants_rhythm: bool) -> str:
-        chunks = run(node, replace(curve_spec(day, wants_rhythm=wants_rhythm), aggregations=wanted))
+        chunks = node.query(replace(curve_spec(day, wants_rhythm=wants_rhythm), aggregations=wanted))
         outages = [chunk.report.outage_times for chunk in chunks if chunk.report]
         return repr([outages, *(readings(chunks, one) for one in wanted)])
 
@@ -108,7 +109,7 @@ def test_a_query_of_the_rhythm_reads_the_store_once_unless_the_readings_are_many
     read = Mock(wraps=one_series.read_ascending)
     monkeypatch.setattr(one_series, "read_ascending", read)
     monkeypatch.setattr(one_series, "COARSE_READINGS", 100 + spare)
-    run(node, replace(curve_spec(4, wants_rhythm=True), aggregations=(*BOTH, Aggregation.INCREASE)))
+    node.query(replace(curve_spec(4, wants_rhythm=True), aggregations=(*BOTH, Aggregation.INCREASE)))
     assert (read.call_count == 1) == is_once
 
 
@@ -120,11 +121,11 @@ def test_a_query_of_the_rhythm_decodes_nothing_in_vain_for_a_frequent_series(
     monkeypatch.setattr(one_series, "read_ascending", read)
     monkeypatch.setattr(one_series, "COARSE_READINGS", 50)
     spec = replace(curve_spec(4, wants_rhythm=True), aggregations=BOTH)
-    run(node, spec)
+    node.query(spec)
     read_count = read.call_count
     read.reset_mock()
     monkeypatch.setattr(one_series.SeriesQuery, "_decode_rhythm_days", lambda *_: None)
-    run(node, spec)
+    node.query(spec)
     assert read_count == read.call_count
 
 
@@ -158,7 +159,7 @@ def test_the_number_of_windows_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> N
         assert len(results(node, QuerySpec("s", "m", 0, end, step_ns=1))[0]) == end
     with pytest.raises(InvalidArgument, match="11 windows of series s/m"):
         results(node, QuerySpec("s", "m", 0, 11, step_ns=1))
-    chunks = run(node, QuerySpec("s", "m", 0, TIME_MAX, limit=3, aggregations=BOTH, step_ns=1))
+    chunks = node.query(QuerySpec("s", "m", 0, TIME_MAX, limit=3, aggregations=BOTH, step_ns=1))
     assert len(readings(chunks, Aggregation.INTEGRAL)) == 3
     with pytest.raises(InvalidArgument):
         results(node, QuerySpec("s", "m", 0, TIME_MAX, limit=3, step_ns=1))

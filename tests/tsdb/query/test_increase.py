@@ -14,9 +14,9 @@ from appliance.model import ValueType
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.query import glitches, increase, one_series
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from tests.state.fakes import Cluster, small_blocks, write
+from tests.state.fakes import Cluster, seeds, small_blocks, write
 from tests.tsdb.query.plain_meter import DAY, HOUR, plain_increments
-from tests.tsdb.query.test_engine import Reading, readings, run
+from tests.tsdb.query.test_engine import Reading, readings
 
 SPIKE = 4294967.3
 
@@ -35,7 +35,7 @@ def holding(values: list[float], every_ns: int = 1) -> Cluster:
 
 def increase_of(node: Cluster, **asked: Any) -> list[Reading]:
     spec = QuerySpec("", "", aggregations=(Aggregation.INCREASE,), **asked)
-    return readings(run(node, spec), Aggregation.INCREASE)
+    return readings(node.query(spec), Aggregation.INCREASE)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_the_window_of_a_glitch_counts_nothing() -> None:
 
 def test_rate_takes_each_reading_as_it_is_because_a_temperature_may_fall() -> None:
     spec = QuerySpec("", "", aggregations=(Aggregation.RATE,), step_ns=1)
-    assert readings(run(holding([20.0, 0, 21]), spec), Aggregation.RATE) == [(1, -20e9), (2, 21e9)]
+    assert readings(holding([20.0, 0, 21]).query(spec), Aggregation.RATE) == [(1, -20e9), (2, 21e9)]
 
 
 def troubled_meter(rng: random.Random, count: int, *, value_type: ValueType) -> list[float]:
@@ -144,7 +144,8 @@ def troubled_meter(rng: random.Random, count: int, *, value_type: ValueType) -> 
     return values[:count] if value_type is ValueType.INTEGER else [value / 4 for value in values[:count]]
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", seeds(12, 60))
+@pytest.mark.slow
 def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     monkeypatch.setattr(one_series, "AGGREGATED_READINGS", rng.choice([1, 2, 5, 1_000]))
@@ -202,6 +203,7 @@ def test_a_series_that_falls_at_every_other_reading_takes_no_step_of_python_per_
 
 
 @pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.slow
 def test_a_query_judges_such_a_series_a_few_times_at_most(
     descending: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,10 +10,9 @@ from appliance.model import ValueType
 from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.query import engine, many
 from appliance.tsdb.query.spec import QUERY_CHUNK_TEXTS, Aggregation, QueryChunk, QuerySpec
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, seeds, write
 from tests.state.test_texts import write_texts
 from tests.tsdb.query.random_store import SERIES_COUNT, RandomStore, sensor_of
-from tests.tsdb.query.test_engine import run
 
 PLAIN = tuple(one for one in Aggregation if one and one not in engine._LOOKING_AROUND)
 LONG = "a text that is too long to be its own id "
@@ -27,7 +26,8 @@ def listed(chunks: list[QueryChunk]) -> list[tuple[object, ...]]:
     ]
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", seeds(6, 16))
+@pytest.mark.slow
 def test_series_have_the_same_results_together_and_alone(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 3:
         monkeypatch.setattr(engine, "PIECE_READINGS", 50)
@@ -43,8 +43,8 @@ def test_series_have_the_same_results_together_and_alone(seed: int, monkeypatch:
         spec = QuerySpec(
             "*", "m", start, end, random.choice([0, 0, 1, 5]), random.random() < 0.5, aggregations, 0.9, step
         )
-        alone = [run(store.node, replace(spec, sensor=sensor_of(number))) for number in range(SERIES_COUNT)]
-        assert repr(listed(run(store.node, spec))) == repr(
+        alone = [store.node.query(replace(spec, sensor=sensor_of(number))) for number in range(SERIES_COUNT)]
+        assert repr(listed(store.node.query(spec))) == repr(
             [one for chunks in alone for one in listed(chunks)]
         )
 
@@ -53,7 +53,7 @@ def test_a_sum_beyond_64_bits_leaves_the_sums_of_other_series_exact() -> None:
     node = Cluster()
     for sensor, value in (("a", 1 << 62), ("b", (1 << 60) + 1), ("c", 1)):
         node.apply(write([1, 2, 3], [value] * 3, sensor, value_type=ValueType.INTEGER))
-    chunks = run(node, QuerySpec("*", "m", aggregations=(Aggregation.SUM,)))
+    chunks = node.query(QuerySpec("*", "m", aggregations=(Aggregation.SUM,)))
     assert [chunk.values.tolist() for chunk in chunks] == [[3.0 * 2**62], [3 * (1 << 60) + 3], [3.0]]
 
 
@@ -71,7 +71,7 @@ def node(request: pytest.FixtureRequest) -> Cluster:
 @pytest.mark.parametrize("sensor", ["b", "*"])
 def test_text_comes_only_when_it_is_asked_for(node: Cluster, sensor: str) -> None:
     def of_b(**options: object) -> list[tuple[object, ...]]:
-        return [one[1:] for one in listed(run(node, QuerySpec(sensor, "m", **options))) if one[0] == "b"]
+        return [one[1:] for one in listed(node.query(QuerySpec(sensor, "m", **options))) if one[0] == "b"]
 
     numbers = [(Aggregation.RAW, ValueType.FLOAT, False, *reading) for reading in ((2, 1.0), (3, 2.0))]
     written = ((1, "on"), (5, LONG + "b"), (12, LONG), (13, "12"))
@@ -96,7 +96,7 @@ def test_text_comes_only_when_it_is_asked_for(node: Cluster, sensor: str) -> Non
 def test_a_chunk_holds_few_texts() -> None:
     node = Cluster()
     node.apply(write_texts(node, [(time, f"{LONG}{time}") for time in range(QUERY_CHUNK_TEXTS + 1)]))
-    chunks = run(node, QuerySpec("s", "m", include_text=True))
+    chunks = node.query(QuerySpec("s", "m", include_text=True))
     assert [len(chunk.values) for chunk in chunks] == [QUERY_CHUNK_TEXTS, 1]
 
 

@@ -20,13 +20,13 @@ from appliance.tsdb.query.figures import Figure
 from appliance.tsdb.query.pieces import Piece
 from appliance.tsdb.query.scan import Scan
 from appliance.tsdb.query.windows import WindowGrid
-from tests.state.fakes import Cluster, columns, write
+from tests.state.fakes import Cluster, columns, seeds, write
 from tests.tsdb.query.random_store import SERIES_COUNT, RandomStore, is_integer, sensor_of
 
 Reading = tuple[int, float]
 
 
-@pytest.fixture(params=range(24))
+@pytest.fixture(params=seeds(9, 24))
 def store(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> RandomStore:
     if request.param % 3:
         monkeypatch.setattr(scans, "PIECE_READINGS", 50)
@@ -82,6 +82,7 @@ def numbers_of(readings: list[Reading]) -> list[Reading]:
     return [reading for reading in readings if not math.isnan(reading[1])]
 
 
+@pytest.mark.slow
 def test_readings_and_ends_agree_with_the_naive_way(store: RandomStore) -> None:
     for scan, among, start, end, inside in questions(store):
         for descending in (False, True):
@@ -113,6 +114,7 @@ def naive_figures(readings: list[Reading]) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.slow
 def test_figures_agree_with_the_naive_way(store: RandomStore) -> None:
     names = [name for name in get_args(Figure) if not name.endswith("_series")]
     for scan, among, start, end, inside in questions(store):
@@ -167,6 +169,7 @@ def test_windows_follow_a_calendar_with_an_offset() -> None:
     assert found.windows.repeat(found["count"]).tolist() == expected
 
 
+@pytest.mark.slow
 def test_a_question_reads_only_the_row_groups_that_it_means(monkeypatch: pytest.MonkeyPatch) -> None:
     node = Cluster()
     values = np.random.default_rng(1).random((1_000, 20)).tolist()

@@ -57,7 +57,7 @@ def test_a_query_has_the_days_of_its_zone(descending: bool) -> None:
     times = [SPRING + number * HOUR for number in range(24 + 23 + 24)]
     node.apply(write(times, [1.0] * len(times)))
     spec = QuerySpec("", "", aggregations=(Aggregation.COUNT,), calendar=windows("1d"), descending=descending)
-    chunks = list(node.state.prepare_query(spec, node.store.reader()).run())
+    chunks = node.query(spec)
     counts = [value for chunk in chunks for value in chunk.values.tolist()]
     assert counts == [24, 23, 24]
     begins = sorted(time for chunk in chunks for time in chunk.times.tolist())

@@ -20,8 +20,9 @@ def make_node(series_max: int, level: int = features.LEVEL) -> Cluster:
 
 
 def refusal(node: Cluster, *metrics: str) -> str:
-    (result,) = node.apply(write_readings([columns([1], [1.0], "s", metric) for metric in metrics])).results
-    return str(result.error or "")
+    return str(
+        node.result(write_readings([columns([1], [1.0], "s", metric) for metric in metrics])).error or ""
+    )
 
 
 def figures(*names: str) -> list[str]:
@@ -95,13 +96,12 @@ def test_a_forecast_counts_what_a_policy_needs_and_what_others_leave(monkeypatch
 
 
 def create(node: Cluster, *sensors: str) -> str:
-    (result,) = node.apply(write_readings([columns([1], [1.0], sensor) for sensor in sensors])).results
-    return str(result.error or "")
+    return str(node.result(write_readings([columns([1], [1.0], sensor) for sensor in sensors])).error or "")
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_no_family_takes_the_last_places(is_restarted: bool) -> None:
-    node = make_node(100, features.SERIES_RESERVE)
+    node = make_node(100)
     assert not create(node, *(f"ble/{number}" for number in range(100)))
     if is_restarted:
         node.reopen()

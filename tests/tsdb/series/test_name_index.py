@@ -11,6 +11,7 @@ from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.series import name_index, table
 from appliance.tsdb.series.table import SeriesTable
+from tests.state.fakes import seeds
 
 
 def captured(series: SeriesTable, sensor: str, metric: str) -> list[tuple[str, str]]:
@@ -19,7 +20,7 @@ def captured(series: SeriesTable, sensor: str, metric: str) -> list[tuple[str, s
     return list(found.results())
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(2, 5))
 def test_globs_find_what_matches_while_series_come_and_go(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(name_index, "RUN_ROWS", 16)
     monkeypatch.setattr(name_index, "UNREAD_ROWS_MAX", 3)

@@ -15,7 +15,7 @@ from appliance.node.status.origin_problems import SHOWN_NS, OriginProblems
 from appliance.state.operations import delete_series
 from appliance.tsdb.format.series import NamedSeries, decode_series, encode_series
 from appliance.tsdb.series import origins as origin_table
-from tests.state.fakes import Cluster
+from tests.state.fakes import Cluster, seeds
 from tests.tsdb.index.lines import names_of, origins_in, write_lines
 
 HALL = "°C,domain=sensor,entity_id=hall"
@@ -140,7 +140,8 @@ def test_the_table_tells_which_series_lost_an_origin(monkeypatch: pytest.MonkeyP
     assert [origins.has(2, encoded(line)) for line in named("CD")] == [False, True]
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seeds(3, 10))
+@pytest.mark.slow
 def test_the_state_is_the_same_however_lines_are_cut_and_known_origins_are_left_out(seed: int) -> None:
     rng = random.Random(seed)
     forms = [
@@ -176,13 +177,9 @@ def test_the_hash_covers_origins() -> None:
 
 def test_a_checkpoint_has_the_origins_of_its_beginning_and_the_next_one_the_rest() -> None:
     node = cluster(*named("A"))
-    work = node.state.begin_checkpoint()
+    node.begin_checkpoint()
     node.apply(write_lines(node.state, *named("B")))
-    while not work.capture_some():
-        pass
-    for batch in work.batches(node.store.reader):
-        node.store.commit(batch)
-    node.state.checkpoint_done(work)
+    node.end_checkpoint()
     for name in "AB":
         (record,) = node.store.reader().scan("series")
         assert origins_of(decode_series(*record).packed_origins) == origins_in(*named(name))
@@ -208,6 +205,7 @@ def test_a_deleted_series_has_no_problems_and_no_origins_left_out() -> None:
     assert (OriginProblems().problems(node.state.origins, 0), node.state.origins.left_out_count) == ([], 0)
 
 
+@pytest.mark.slow
 def test_any_bytes_leave_origins_that_can_be_stored() -> None:
     rng = random.Random(1)
     result = b""

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from appliance import errors, limits
-from appliance.model import ValueType, Verdict
+from appliance.model import ValueType
 from appliance.state.operations import delete_series, write_readings
 from appliance.tsdb.encoding.batch_codec import (
     decode_series,
@@ -96,39 +96,36 @@ def by_ref(refs: list[int], *, count: int | None = None) -> command_pb2.Operatio
     return command_pb2.Operation(write_listed=write)
 
 
-def refusal(node: Cluster, operation: command_pb2.Operation) -> errors.NotApplied | None:
-    before = node.hash()
-    result = node.apply(operation).results[0]
-    if result.error is not None:
-        assert result.verdict is Verdict.REFUSED
-        assert node.hash() == before
-    return result.error
-
-
-def test_a_write_to_an_unknown_series_or_the_wrong_kind_is_refused(node: Cluster) -> None:
-    assert refusal(node, by_ref([2, 4, 7])) is None
-    for refs in ([2, 5], [2, 6], [2, 2], [2, 4], [2, 4, 7]):
-        error = refusal(node, by_ref(refs, count=None if refs != [2, 4] else 3))
-        assert isinstance(error, errors.InvalidArgument) or refs == [2, 4, 7]
-    for wrong in (8, 1 << 40):
-        assert isinstance(refusal(node, by_ref([2, wrong])), errors.SeriesGone)
-        one = command_pb2.Operation(write_one=command_pb2.WriteOne(series=wrong))
-        assert isinstance(refusal(node, one), errors.SeriesGone)
-    kind = command_pb2.Operation(write_one=command_pb2.WriteOne(series=3))
-    assert isinstance(refusal(node, kind), errors.InvalidArgument)
-    broken = by_ref([2, 4])
-    broken.write_listed.values = b"123"
-    assert isinstance(refusal(node, broken), errors.InvalidArgument)
-    broken.write_listed.series = b"\x09"
-    assert isinstance(refusal(node, broken), errors.InvalidArgument)
+@pytest.mark.parametrize(
+    ("operation", "fields", "error"),
+    [
+        (by_ref([2, 5]), {}, errors.InvalidArgument),
+        (by_ref([2, 6]), {}, errors.InvalidArgument),
+        (by_ref([2, 2]), {}, errors.InvalidArgument),
+        (by_ref([2, 4], count=3), {}, errors.InvalidArgument),
+        (by_ref([2, 4]), {"write_listed": {"values": b"123"}}, errors.InvalidArgument),
+        (by_ref([2, 4]), {"write_listed": {"series": b"\x09"}}, errors.InvalidArgument),
+        (by_ref([2, 8]), {}, errors.SeriesGone),
+        (by_ref([2, 1 << 40]), {}, errors.SeriesGone),
+        (command_pb2.Operation(), {"write_one": {"series": 8}}, errors.SeriesGone),
+        (command_pb2.Operation(), {"write_one": {"series": 1 << 40}}, errors.SeriesGone),
+        (command_pb2.Operation(), {"write_one": {"series": 3}}, errors.InvalidArgument),
+    ],
+)
+def test_a_write_to_an_unknown_series_or_the_wrong_kind_is_refused(
+    node: Cluster, operation, fields, error
+) -> None:
+    node.commit(by_ref([2, 4, 7]))
+    operation.MergeFrom(command_pb2.Operation(**fields))
+    assert isinstance(node.refusal(operation), error)
 
 
 def test_a_number_is_never_given_again(node: Cluster) -> None:
-    assert refusal(node, by_ref([2, 4])) is None
+    node.commit(by_ref([2, 4]))
     node.apply(delete_series("a", "*"))
     node.apply(write_readings([columns([1], [1.0], "a")]))
-    assert isinstance(refusal(node, by_ref([2, 4])), errors.SeriesGone)
-    assert refusal(node, by_ref([8, 4])) is None
+    assert isinstance(node.refusal(by_ref([2, 4])), errors.SeriesGone)
+    node.commit(by_ref([8, 4]))
 
 
 def test_names_of_deleted_series_are_forgotten_when_the_log_is_trimmed(node: Cluster) -> None:
@@ -155,5 +152,5 @@ def test_evenly_spaced_lists_with_one_start_differ_by_their_length(node: Cluster
     for refs in ([2], [2, 4], [2], [2, 4]):
         operation = by_ref(refs)
         operation.write_listed.series = encode_series(np.array([2, 4]))
-        assert refusal(node, operation) is None
+        node.commit(operation)
     assert [info.reading_count for info in node.state.series("", "")] == [5, 3, 1]

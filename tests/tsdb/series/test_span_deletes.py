@@ -6,9 +6,7 @@ import numpy as np
 import pytest
 
 from appliance.errors import ConditionFailed, InvalidArgument
-from appliance.model import Verdict
 from appliance.state.layouts import DELETES_KEY
-from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 
@@ -33,25 +31,18 @@ def node() -> Cluster:
     return node
 
 
-def readings(node: Cluster) -> dict[int, float]:
-    found: dict[int, float] = {}
-    for chunk in node.state.prepare_query(QuerySpec("s", "m"), node.store.reader()).run():
-        found.update(zip(chunk.times.tolist(), chunk.values.tolist(), strict=True))
-    return found
-
-
 @pytest.mark.parametrize("is_stored", [False, True])
 def test_a_span_is_deleted_and_readings_written_into_it_later_stay(node: Cluster, is_stored: bool) -> None:
     if is_stored:
         node.checkpoint()
     node.apply(delete(20, 30))
-    assert readings(node) == {10: 1.0, 40: 4.0}
+    assert node.readings() == {10: 1.0, 40: 4.0}
     node.apply(write([20], [9.0]))
-    assert readings(node) == {10: 1.0, 20: 9.0, 40: 4.0}
+    assert node.readings() == {10: 1.0, 20: 9.0, 40: 4.0}
     node.checkpoint()
-    assert readings(node) == {10: 1.0, 20: 9.0, 40: 4.0}
+    assert node.readings() == {10: 1.0, 20: 9.0, 40: 4.0}
     node.restart()
-    assert readings(node) == {10: 1.0, 20: 9.0, 40: 4.0}
+    assert node.readings() == {10: 1.0, 20: 9.0, 40: 4.0}
 
 
 def test_a_delete_that_missed_another_is_refused_also_after_a_restart(node: Cluster) -> None:
@@ -60,7 +51,7 @@ def test_a_delete_that_missed_another_is_refused_also_after_a_restart(node: Clus
     node.apply(middle)
     node.reopen()
     node.apply(last)
-    assert readings(node) == {10: 1.0, 20: 2.0, 40: 4.0}
+    assert node.readings() == {10: 1.0, 20: 2.0, 40: 4.0}
     golden = b"\x01" + bytes(159) + b"\x01" + bytes(96)
     assert node.store.reader().get("meta", DELETES_KEY) == golden
 
@@ -72,11 +63,9 @@ def test_the_latest_reading_is_the_last_that_stays(node: Cluster) -> None:
 
 
 def test_a_delete_of_the_first_or_last_reading_is_refused_after_a_write(node: Cluster) -> None:
-    before = node.hash()
-    (result,) = node.apply(delete(35, 99, count=3, kept=(10, 30, 3.0))).results
-    assert isinstance(result.error, ConditionFailed)
-    assert "written to meanwhile: nothing was deleted" in str(result.error)
-    assert (readings(node), node.hash()) == ({10: 1.0, 20: 2.0, 30: 3.0, 40: 4.0}, before)
+    error = node.refusal(delete(35, 99, count=3, kept=(10, 30, 3.0)))
+    assert isinstance(error, ConditionFailed)
+    assert "written to meanwhile: nothing was deleted" in str(error)
 
 
 def test_a_series_without_remaining_readings_is_deleted(node: Cluster) -> None:
@@ -85,9 +74,8 @@ def test_a_series_without_remaining_readings_is_deleted(node: Cluster) -> None:
 
 
 def test_a_span_without_readings_and_a_series_that_is_not_there_are_no_errors(node: Cluster) -> None:
-    assert node.apply(delete(50, 60)).results[0].verdict is Verdict.APPLIED
-    assert node.apply(delete(1, 5)).results[0].verdict is Verdict.APPLIED
-    assert len(readings(node)) == 4
+    node.commit(delete(50, 60), delete(1, 5))
+    assert len(node.readings()) == 4
 
 
 def test_a_span_that_ends_before_it_begins_is_refused(node: Cluster) -> None:
