@@ -35,6 +35,7 @@ def singles(count, metric="m"):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 4, 100])
 @pytest.mark.parametrize("level", [0, features.SERIES_REFS, features.BATCHES])
 def test_each_filter_gets_its_readings(level, count):
@@ -95,6 +96,7 @@ def test_a_run_that_no_watcher_wants_is_not_decompressed(monkeypatch):
     assert readings_in(told) == singles(2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "elements",
     [

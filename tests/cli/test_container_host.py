@@ -120,6 +120,7 @@ def test_a_failure_on_either_side_leaves_the_old_file_and_records_nothing(
     assert not last_backup_ns(node)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["backup", "export", "import", "restore"])
 def test_no_value_of_an_option_is_taken_for_a_file(host: Host, raftberry: Raftberry, name: str) -> None:
     (host.volume / "help").write_text(raftberry(name, "--help").out)

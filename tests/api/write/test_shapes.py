@@ -75,6 +75,7 @@ class Token:
             raise PermissionDenied(sensor)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 3, 200])
 @pytest.mark.parametrize("unusual_share", [0, 0.1, 1])
 def test_the_readings_arrive_in_their_order(count, unusual_share):

@@ -96,6 +96,7 @@ async def test_reading_pauses_at_the_limit_of_requests_in_flight(
     assert len(client.responses) == 10
 
 
+@pytest.mark.slow
 async def test_reading_pauses_at_the_limit_of_bytes_in_flight(node: MemoryNode, pending: list[Done]) -> None:
     client = Client(reading_count=100_000)
     client.start(node)
@@ -115,6 +116,7 @@ async def test_responses_keep_the_order_of_requests(node: MemoryNode, pending: l
     assert [response.index for response in client.responses] == [10, 11]
 
 
+@pytest.mark.slow
 async def test_requests_in_flight_go_on_when_the_client_leaves(
     node: MemoryNode, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -20,6 +20,8 @@ from raftberry.v1 import cluster_pb2
 from tests.node.recovery.test_backup_file import a_backup, a_state
 from tests.node.recovery.test_force_new_cluster import OLD, make_founder
 
+pytestmark = pytest.mark.slow
+
 PEERS = [cluster_pb2.Peer(name=name) for name in "abc"]
 
 
