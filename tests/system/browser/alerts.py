@@ -11,12 +11,14 @@ import re
 import shutil
 import sys
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import Cluster, Node, Program
-from tests.system.browser.prometheus import DOCS, Prometheus, wait_for
+from tests.system.browser.prometheus import DOCS, Prometheus
+from tests.system.house.machines import wait_until
 
 SCALED: Final = (
     ("raftberry_peer_lag_entries > 1000", "raftberry_peer_lag_entries > 100"),
@@ -63,7 +65,7 @@ class Watch:
             alerts = self._prometheus.alerts()
             return any(alerts.get((name, instance)) == "firing" for instance in instances or ("",))
 
-        seconds = wait_for(f"{name} {nodes}", fires)
+        seconds = wait_until(f"{name} {nodes}", fires)
         print(f"  {name} fires {'for ' + nodes if nodes else ''} after {seconds:.0f} s", flush=True)
         self.fired.add(name)
 
@@ -162,28 +164,24 @@ def main(build: Path) -> None:
     slow = Node(
         name="slow", data=folder / "slow", secured=True, settings={"RAFTBERRY_STORAGE__SIZE_MAX": "64MiB"}
     )
-    with Cluster(folder) as cluster:
-        try:
-            small.start()
-            slow.start(failpoint=f"journal.before_commit:stall:{stall}")
-            cluster.start()
-            slow.wait_serving()
-            slow.invite()
-            jobs = JOBS % (small.web_address, slow.token("prometheus", "--read", "*"), slow.web_address)
-            targets = [node.web_address for node in cluster]
-            prometheus = Prometheus(folder / "prometheus", targets, rules=scaled_rules(), jobs=jobs)
-            try:
-                wait_for("five targets", lambda: len(prometheus.query("up == 1")) == 5)
-                watch = Watch(prometheus)
-                fill_disk(small, watch)
-                wear_card(slow, stall, watch)
-                lead_in_turn(cluster, watch)
-                lose_nodes(cluster, watch, folder)
-            finally:
-                prometheus.stop()
-        finally:
-            small.kill()
-            slow.kill()
+    with Cluster(folder) as cluster, ExitStack() as ends:
+        ends.callback(small.kill)
+        ends.callback(slow.kill)
+        small.start()
+        slow.start(failpoint=f"journal.before_commit:stall:{stall}")
+        cluster.start()
+        slow.wait_serving()
+        slow.invite()
+        jobs = JOBS % (small.web_address, slow.token("prometheus", "--read", "*"), slow.web_address)
+        targets = [node.web_address for node in cluster]
+        prometheus = Prometheus(folder / "prometheus", targets, rules=scaled_rules(), jobs=jobs)
+        ends.callback(prometheus.close)
+        prometheus.wait_for_targets(5)
+        watch = Watch(prometheus)
+        fill_disk(small, watch)
+        wear_card(slow, stall, watch)
+        lead_in_turn(cluster, watch)
+        lose_nodes(cluster, watch, folder)
     shipped = set(re.findall(r"alert: (\w+)", scaled_rules()))
     assert watch.fired == shipped, f"never seen firing: {sorted(shipped - watch.fired)}"
     print(f"all {len(shipped)} alerts fired")

@@ -9,7 +9,7 @@ import json
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,11 +17,10 @@ import grpc
 import httpx
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.support.nodes import Cluster, free_port
+from tests.process.support.nodes import ROOT, Cluster, free_port
+from tests.system.house.machines import wait_until
 
-ROOT: Final = Path(__file__).resolve().parents[3]
 DOCS: Final = ROOT / "docs" / "prometheus"
-WAIT_S: Final = 180.0
 
 
 class Prometheus:
@@ -47,13 +46,22 @@ class Prometheus:
             ]
         )
 
-    def stop(self) -> None:
+    def close(self) -> None:
         self._process.terminate()
         self._process.wait(60)
 
     def get(self, path: str, **parameters: str) -> Any:
         answer = httpx.get(f"{self.url}/api/v1/{path}", params=parameters, timeout=30)
         return answer.json()
+
+    def wait_for_targets(self, count: int) -> None:
+        def are_up() -> bool:
+            # At first it does not listen, and then it answers with plain text.
+            with suppress(httpx.HTTPError, ValueError):
+                return len(self.query("up == 1")) == count
+            return False
+
+        wait_until(f"{count} targets", are_up)
 
     def query(self, expression: str) -> list[dict[str, Any]]:
         found = self.get("query", query=expression)
@@ -67,20 +75,6 @@ class Prometheus:
             (alert["labels"]["alertname"], alert["labels"].get("instance", "")): alert["state"]
             for alert in self.get("alerts")["data"]["alerts"]
         }
-
-
-def wait_for(what: str, probe: Callable[[], object]) -> float:
-    """Wait until the probe is true, and return the seconds that it took."""
-    begun = time.monotonic()
-    while time.monotonic() - begun < WAIT_S:
-        try:
-            if probe():
-                return time.monotonic() - begun
-        except (httpx.HTTPError, ValueError):
-            # It does not listen yet.
-            pass
-        time.sleep(0.5)
-    raise AssertionError(f"waited {WAIT_S:.0f} s for {what}")
 
 
 def write(cluster: Cluster) -> None:
@@ -120,21 +114,18 @@ def main(build: Path) -> None:
     folder = build / f"prometheus-{time.time_ns()}"
     with Cluster(folder) as cluster:
         cluster.start()
-        prometheus = Prometheus(folder / "prometheus", [node.web_address for node in cluster])
-        try:
+        with closing(Prometheus(folder / "prometheus", [node.web_address for node in cluster])) as prometheus:
             watch_one_be_lost(cluster, prometheus)
-        finally:
-            prometheus.stop()
 
 
 def watch_one_be_lost(cluster: Cluster, prometheus: Prometheus) -> None:
-    wait_for("three targets", lambda: len(prometheus.query('up{job="raftberry"} == 1')) == 3)
+    prometheus.wait_for_targets(3)
     write(cluster)
-    wait_for("a rate", lambda: prometheus.query("rate(raftberry_readings_applied_total[1m]) > 0"))
+    wait_until("a rate", lambda: prometheus.query("rate(raftberry_readings_applied_total[1m]) > 0"))
     print("three nodes are scraped:")
     for found in prometheus.query('raftberry_role{role="leader"}'):
         print(f"  {found['metric']['instance']} up=1 leader={found['value'][1]}")
-    wait_for("a failed call", lambda: prometheus.query('rate(raftberry_requests_total{code!="OK"}[1m])'))
+    wait_until("a failed call", lambda: prometheus.query('rate(raftberry_requests_total{code!="OK"}[1m])'))
     check_dashboard(prometheus)
     # Ignore the clock alert: a test machine's clock may not be synchronised.
     ringing = {name for name, _ in prometheus.alerts()} - {"RaftberryClockNotSynchronized"}
@@ -144,14 +135,14 @@ def watch_one_be_lost(cluster: Cluster, prometheus: Prometheus) -> None:
     print(f"kill -9 of {lost.name} ({lost.web_address})")
     lost.kill()
     key = ("RaftberryNodeLost", lost.web_address)
-    pending_s = wait_for("the alert to be pending", lambda: prometheus.alerts().get(key))
+    pending_s = wait_until("the alert to be pending", lambda: prometheus.alerts().get(key))
     print(f"  after {pending_s:4.0f} s: RaftberryNodeLost {lost.web_address} is pending")
-    firing_s = pending_s + wait_for("the alert to fire", lambda: prometheus.alerts().get(key) == "firing")
+    firing_s = pending_s + wait_until("the alert to fire", lambda: prometheus.alerts().get(key) == "firing")
     print(f"  after {firing_s:4.0f} s: RaftberryNodeLost {lost.web_address} is firing")
     (found,) = prometheus.query("sum(raftberry_has_quorum)")
     print(f"  nodes that see a majority: {found['value'][1]}")
     lost.start()
-    back_s = wait_for("the alert to end", lambda: key not in prometheus.alerts())
+    back_s = wait_until("the alert to end", lambda: key not in prometheus.alerts())
     print(f"started again: the alert is gone after {back_s:.0f} s")
 
 

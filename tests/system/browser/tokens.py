@@ -19,8 +19,8 @@ from playwright.sync_api import Browser, Page, expect
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import Cluster, Node
+from tests.system.browser.tour import WAIT_MS
 
-WAIT_MS: Final = 60_000
 NASTY: Final = "<script>alert(1)<img>"
 """A hostile name. Sensors may send any name."""
 
