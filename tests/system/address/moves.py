@@ -5,8 +5,10 @@ Each test leaves the machines as the next one expects them: run with -x. Run by 
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -20,7 +22,7 @@ from tests.system.address.house import BUILD, LOGIN, PASSWORDS, PROGRAMS, WAIT_S
 from tests.system.address.promises import Promises
 from tests.system.house.devices import Device
 from tests.system.house.house import PIS, program
-from tests.system.house.machines import NETWORK, in_network, wait_until
+from tests.system.house.machines import NETWORK, in_network, run, wait_until
 from tests.system.house.page import LEFT_OUT, Command, follow, steps_of
 
 pytestmark = pytest.mark.timeout(900)
@@ -38,6 +40,13 @@ RETAINED: Final = {
     **{f"kept/many/{number}": f"value {number}".encode().hex() for number in range(1_200)},
 }
 """The retained messages of the old Mosquitto. They are more than it queues for a bridge by default."""
+PUBLISH_RETAINED: Final = """
+import json, sys
+from paho.mqtt import publish
+host, user, password = sys.argv[1:]
+messages = [(topic, bytes.fromhex(text), 1, True) for topic, text in json.load(sys.stdin).items()]
+publish.multiple(messages, host, auth={"username": user, "password": password})
+"""
 MOSQUITTO_SETTINGS: Final = "listener 1883\npassword_file /etc/mosquitto/passwd\n"
 PAHO: Final = {
     "paho-3.1": ("--protocol", "3.1", "--qos", "1"),
@@ -133,14 +142,8 @@ def start_mosquitto(house: MovingHouse) -> None:
         old.sh("mosquitto_passwd", "-b", "/etc/mosquitto/passwd", user, password)
     old.write("/etc/mosquitto/conf.d/house.conf", MOSQUITTO_SETTINGS)
     old.sh("systemctl", "restart", "mosquitto")
-    house.machines["devices"].write(
-        "/srv/retained", "".join(f"{text} {topic}\n" for topic, text in RETAINED.items())
-    )
-    script = (
-        "while read -r text topic; do basenc --base16 -d <<<${text^^} |"
-        ' mosquitto_pub -h "$0" -u "$1" -P "$2" -t "$topic" -r -q 1 -s; done </srv/retained'
-    )
-    house.machines["devices"].sh("bash", "-ec", script, house.address, *LOGIN)
+    publish = in_network("devices", sys.executable, "-c", PUBLISH_RETAINED, house.address, *LOGIN)
+    run(*publish, typed=json.dumps(RETAINED))
 
 
 def start_devices(house: MovingHouse) -> None:
@@ -169,6 +172,8 @@ def start_devices(house: MovingHouse) -> None:
     house.start(
         "home-assistant", program("devices", "home_assistant", "home-assistant", *login, *where), "got"
     )
+    # Its first start takes long on a busy host. No promise is about that time.
+    wait_until("Home Assistant has started", lambda: house.devices["home-assistant"].said("got"))
     house.await_devices()
 
 
