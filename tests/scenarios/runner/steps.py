@@ -5,8 +5,10 @@ import os
 import re
 import shlex
 from datetime import datetime, timedelta
+from functools import partialmethod
 from pathlib import Path
 from urllib.parse import quote, urlencode
+from zoneinfo import ZoneInfo
 
 import grpc
 import mqtt5
@@ -47,8 +49,8 @@ class Steps:
         if is_command:
             outcome = act(step.argument, step.text)
         else:
-            argument, _, pipeline = _with_variables(step.argument).partition(" | ")
-            outcome = act(argument.strip(), _with_variables(step.text)) or Outcome()
+            argument, _, pipeline = self._with_variables(step.argument).partition(" | ")
+            outcome = act(argument.strip(), self._with_variables(step.text)) or Outcome()
             if pipeline and not outcome.status:
                 outcome = run_line(pipeline, outcome.out)
         machine.settle()
@@ -74,6 +76,10 @@ class Steps:
         self._machine.posts.clear()
         self._deliveries.clear()
         return [line for head, content in messages for line in _lines(f"-> {head} ".encode() + content)]
+
+    def _with_variables(self, text):
+        text = re.sub(r"\$\{(\d{4}-[^}]+)\}", lambda time: str(self._time_ns(time[1])), text)
+        return re.sub(r"\$\{(\w+)\}", lambda name: os.environ[name[1]], text)
 
     def _time_ns(self, text):
         now_ns = self._machine.clock.wall_ns
@@ -141,6 +147,23 @@ class Steps:
 
     def do_get(self, argument, _text):
         return self.do_http(f"GET {argument}", "")
+
+    def _view_span(self, view, argument, text):
+        sensor, metric, start, end, *words = shlex.split(argument)
+        span = {"start": self._time_ns(start) / 10**6, "end": self._time_ns(end) / 10**6}
+        asked = {"sensor": sensor, "metric": metric, **span, **dict(word.split("=", 1) for word in words)}
+        query = urlencode(asked | ({"correction": text} if text else {}))
+        response = self._request("GET", f"/api/v1/{view}?{query}", {}, "")
+        if response.status != 200:
+            return _outcome_of(response)
+        answer = _readable(json.loads(response.read()), ZoneInfo(asked.get("timezone", "UTC")))
+        return Outcome(format_json(answer).encode())
+
+    do_chart = partialmethod(_view_span, "chart")
+    do_preview = partialmethod(_view_span, "preview")
+    do_mark = partialmethod(_view_span, "mark")
+    do_struck = partialmethod(_view_span, "struck")
+    do_suspects = partialmethod(_view_span, "suspects")
 
     def do_line(self, argument, text):
         body = re.sub(rf"(?m) ({_TIME})$", lambda time: f" {self._time_ns(time[1])}", f"{argument}\n{text}")
@@ -245,10 +268,6 @@ class Steps:
         self._machine.receiver_status = int(status)
 
 
-def _with_variables(text):
-    return re.sub(r"\$\{(\w+)\}", lambda name: os.environ[name[1]], text)
-
-
 def _lines(output):
     text = output.decode(errors="backslashreplace").rstrip("\n")
     shown = _UNPRINTABLE.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
@@ -260,6 +279,20 @@ def _expand(word):
     first, increment, count = re.fullmatch(r"(.+?)([+-][\d.]+(?=x))?(?:x(\d+))?", word).groups()
     offsets = (position * float(increment or 0) for position in range(int(count or 1)))
     return [None if first == "_" else round(float(first) + offset, 9) for offset in offsets]
+
+
+def _readable(value, zone):
+    """Return JSON with its times as text, and its floats rounded, so that the order of a sum does not show."""
+    if isinstance(value, dict):
+        return {name: _readable(one, zone) for name, one in value.items()}
+    if isinstance(value, list):
+        return [_readable(one, zone) for one in value]
+    if re.fullmatch(r"1\d{12}(\.\d+)?|1\d{18}", str(value)):
+        time_us = int(value) // 1_000 if isinstance(value, str) else value * 1_000
+        time = (_EPOCH + timedelta(microseconds=time_us)).astimezone(zone)
+        text = time.isoformat(timespec="auto" if time.second or time.microsecond else "minutes")
+        return text.replace("+00:00", "Z")
+    return float(f"{value:.10g}") if isinstance(value, float) else value
 
 
 def _refusal(text, out=""):
