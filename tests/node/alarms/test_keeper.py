@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from appliance.devices.descriptions import SLICE_SERIES
 from appliance.errors import RateLimited
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
@@ -147,12 +148,12 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(quick_home: Cluster) -
 
 def test_many_sensors_that_stop_share_few_messages(home: Cluster) -> None:
     submit(home, set_alarm(Rule("all", "s*", "*", Condition.SILENT, for_ns=60 * SECOND_NS)))
-    for number in range(50):
-        home.run_for(90)
+    # The search for their devices takes three turns.
+    for number in range(2 * SLICE_SERIES):
         submit(home, write([home.clock.wall_ns()], [1.0], f"s{number}"))
     home.run_for(3 * MINUTE_MS)
     messages = [message for _, message in home.receiver.taken]
-    assert sum(len(message.events) for message in messages) == 50
+    assert sum(len(message.events) for message in messages) == 2 * SLICE_SERIES
     assert len(messages) <= 3
 
 
