@@ -448,8 +448,10 @@ class Node(Endpoints):
 
     def invite(self, *options: str, host: str = HOST) -> str:
         """Create an invite and return its token."""
-        *words, invite = self.command("invite", "--host", host, *options).stdout.split()[:5]
-        assert words == ["sudo", "raftberry", "join", f"{host}:{self.client_address.rpartition(':')[2]}"]
+        *words, endpoint, invite = self.command("invite", "--host", host, *options).stdout.split()[:5]
+        assert words == ["sudo", "raftberry", "join"]
+        # The command leaves out the default port.
+        assert endpoint == f"{host}:{self.client_address.rpartition(':')[2]}".removesuffix(":7440")
         return invite
 
     def join(
