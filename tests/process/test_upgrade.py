@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import grpc
+import pytest
 
 from appliance import features
 from raftberry.v1 import cluster_pb2, key_value_pb2, key_value_pb2_grpc
 from tests.process.support.nodes import Cluster, Node, Program, wait_for
 from tests.process.support.upgrading import change_program, upgrade_under_load
-from tests.process.support.writers import PAUSE_S
 
 NEXT = Program.variant("next_version")
 
@@ -24,7 +24,7 @@ def delete_key(node: Node) -> str:
     return ""
 
 
-def upgrade(cluster: Cluster) -> list[str]:
+def upgrade(cluster: Cluster, pause_s: float) -> list[str]:
     """Upgrade to the next version. Its new operation is refused until the last node is upgraded."""
 
     def check(node: Node) -> None:
@@ -33,13 +33,14 @@ def upgrade(cluster: Cluster) -> list[str]:
         else:
             wait_for("the level to rise", lambda: not delete_key(node))
 
-    return upgrade_under_load(cluster, NEXT, check, pause_s=PAUSE_S)
+    return upgrade_under_load(cluster, NEXT, check, pause_s=pause_s)
 
 
+@pytest.mark.parametrize("pause_s", [0.15, pytest.param(0, marks=pytest.mark.long)])
 def test_a_rolling_upgrade_loses_no_write_and_ends_with_the_new_feature_level(
-    cluster: Cluster,
+    cluster: Cluster, pause_s: float
 ) -> None:
-    for line in upgrade(cluster):
+    for line in upgrade(cluster, pause_s):
         print(line)
     assert cluster.nodes[0].wait_status().version == "99.0.0"
 

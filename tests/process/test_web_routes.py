@@ -120,20 +120,23 @@ def test_a_download_without_readings_is_an_empty_table(http: httpx.Client) -> No
         assert http.get(f"/api/v1/readings?{query}&format=json").json() == []
 
 
-def test_no_malformed_parameter_or_header_is_an_internal_error(http: httpx.Client, node: Node) -> None:
+@pytest.mark.parametrize("every", [3, pytest.param(1, marks=pytest.mark.long)])
+def test_no_malformed_parameter_or_header_is_an_internal_error(
+    http: httpx.Client, node: Node, every: int
+) -> None:
     write_readings(http)
     failed = []
     for method, url, _ in itertools.chain(*REQUESTS.values()):
         path, _, query = url.partition("?")
         pairs = query.split("&") if query else []
-        for pair, value in itertools.product(pairs, ODD_VALUES):
+        for pair, value in itertools.product(pairs, ODD_VALUES[::every]):
             odd = "&".join(f"{each.partition('=')[0]}={value}" if each == pair else each for each in pairs)
             if status_of(http, method, f"{path}?{odd}") >= 500:
                 failed.append((path, pair, value[:20]))
     for (method, url, _), *_ in REQUESTS.values():
         failed += [
             (url, name, value)
-            for name, value in ODD_HEADERS
+            for name, value in ODD_HEADERS[::every]
             if status_of(http, method, url, headers={name: value}) >= 500
         ]
     assert not failed

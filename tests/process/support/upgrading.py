@@ -60,9 +60,9 @@ def upgrade_under_load(
     """Upgrade the nodes of a running cluster one after another. Return a readable line for each step."""
     writers = start_writers(
         cluster.endpoints,
-        ListWriter("lists", cluster.endpoints, first=1),
-        ColumnWriter("columns", cluster.endpoints, first=2),
-        BacklogWriter("backlog", cluster.endpoints, first=0),
+        ListWriter("lists", cluster.endpoints, first=1, pause_s=pause_s),
+        ColumnWriter("columns", cluster.endpoints, first=2, pause_s=pause_s),
+        BacklogWriter("backlog", cluster.endpoints, first=0, pause_s=pause_s),
         pause_s=pause_s,
     )
     story = []

@@ -32,7 +32,7 @@ from tests.process.support.nodes import Cluster, wait_for
 FIRST_TIME: Final = 1_750_000_000_000_000_000
 KEYS: Final = 10
 STREAM_IN_FLIGHT: Final = 8
-WRITES_BETWEEN: Final = 10
+WRITES_BETWEEN: Final = 5
 PAUSE_S: Final = 0.02
 """The pause of a writer that need not run flat out. Without one, four writers keep two cores busy."""
 
