@@ -182,3 +182,13 @@ def test_a_members_word_on_its_space_holds_until_it_is_old_or_replaced():
         assert known() == answers
         clock.now_ns += 1
         assert known() == (False, False, 0, "")
+
+
+@pytest.mark.parametrize(("log_bytes", "kept"), [(0, 600), (1, 1_000)])
+def test_a_store_that_shrinks_by_charged_entries_may_grow_back(log_bytes, kept):
+    size = KeptSize(MemberId(1), None, 500, last_index=0)
+    size.note_space(0, is_full=True)
+    size.note_entry(1, log_bytes)
+    size.begin_checkpoint(log_bytes)
+    size.checkpointed(1_000, 600, 2_000)
+    assert size.size_bytes == kept

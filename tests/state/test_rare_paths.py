@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from appliance import errors
+from appliance import errors, features
 from appliance.state import StateOptions
 from appliance.state.alarms.forecast import AlarmChange
 from appliance.state.alarms.node_problems import report_node
@@ -12,13 +12,16 @@ from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.quiet_hours import QuietHours
 from appliance.state.alarms.rules import Condition, Rule, Target
 from appliance.state.corrections import add_correction
+from appliance.state.effects import effects
 from appliance.state.log_times import LogTimes
 from appliance.state.operations import delete_key, delete_series
-from raftberry.internal.v1.command_pb2 import Operation
+from appliance.state.results import EntryOutcome
+from appliance.state.retention.policies import drop_readings, mark_roll_ups
+from raftberry.internal.v1.command_pb2 import Command, Operation
 from tests.state.alarms.home import FREEZER, MINUTE, SECOND, Home
 from tests.state.corrections.changes import convert, strike
-from tests.state.fakes import NOW, Cluster, write
-from tests.state.test_bounds import DAY, change, invite, link, listed, put, zone
+from tests.state.fakes import NOW, Cluster, columns, write
+from tests.state.test_bounds import DAY, SERIES, change, invite, link, listed, policy, put, zone
 
 METER = Rule("meter", "s", "m", Condition.COUNTS_ABOVE, 5.0, 5.0, within_ns=60 * MINUTE)
 HIGH = Rule("high", "s", "m", Condition.ABOVE, 5.0, 5.0)
@@ -149,3 +152,44 @@ def test_the_times_after_the_newest_entry_are_abandoned_if_one_was_over_a_minute
     for time_ns in (earliest_ns + ahead_ns, earliest_ns, earliest_ns - 1):
         times.note_entry(time_ns)
     assert times.abandoned() == range(earliest_ns + abandoned.start, earliest_ns + abandoned.stop)
+
+
+def test_a_checkpoint_is_released_only_when_all_its_cut_series_are(monkeypatch):
+    monkeypatch.setattr("appliance.tsdb.compaction.flush.CUTS_PER_TURN", 1)
+    node = Cluster()
+    node.commit(*(write([1, 2], [1.0, 2.0], sensor) for sensor in "abc"))
+    node.checkpoint()
+    node.commit(drop_readings([(sensor, "m", 2) for sensor in "abc"]))
+    work = node.state.capture_checkpoint()
+    for batch in work.batches(node.store.snapshot):
+        node.store.commit(batch)
+    assert [node.state.release_some(work) for _ in "abc"] == [False, False, True]
+
+
+def test_watchers_see_roll_ups_and_nothing_of_an_empty_entry_and_an_unknown_ref_is_damage():
+    rolled = Operation(roll_up={"columns": [columns([1], [1.0], "s", "m@1h.min")]})
+    outcome = EntryOutcome(2)
+    assert [one.metric for one in effects(Command(operations=[rolled]), outcome, list).columns()] == [
+        "m@1h.min"
+    ]
+    assert not list(effects(b"", outcome, list).columns())
+    with pytest.raises(errors.CorruptData, match="log entry 2"):
+        effects(Command(operations=[{"write_one": {"series": 2}}]), outcome, lambda _: [None])
+
+
+@pytest.mark.parametrize("level", [13, features.LEVEL])
+def test_a_series_that_a_late_reading_brings_back_knows_up_to_when_it_was_dropped(level):
+    node = Cluster(level=level)
+    node.commit(policy(roll_ups=[{"width_nano": MINUTE}]), write([1], [1.0]))
+    rolled = {
+        "width_nano": MINUTE,
+        "rolled_to_unix_nano": MINUTE,
+        "columns": [columns([0], [1.0], "s", "m@1m.count")],
+    }
+    mark_index = node.commit(mark_roll_ups([("s", "m")])).index
+    node.commit(Operation(roll_up=SERIES | rolled | {"mark_index": mark_index}))
+    node.checkpoint()
+    node.commit(drop_readings([("s", "m", 5 * MINUTE)]))
+    node.reopen()
+    node.commit(write([2], [1.0]), mark_roll_ups([("s", "m")]))
+    assert node.state.find_series("s", "m").dropped_before == 5 * MINUTE

@@ -135,6 +135,8 @@ def test_damage_and_a_cut_cost_the_same_wherever_a_slice_ends(slice_bytes, monke
         found = scan(file)
         assert (found.reading_count, found.file_bytes) == (reading_count, file_bytes)
         assert (found.damaged_bytes, found.cut_bytes) == (damaged_bytes, cut_bytes)
+    file.data = whole
+    assert read_slice(file, 38, 133).records == [], "what was written after a backup began is not in it"
     file.data = bytes(99)
     assert (scan(file).damaged_bytes, file.data) == (99, b"")
 

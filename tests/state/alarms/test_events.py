@@ -1,10 +1,13 @@
 """The history's events: their messages, the reminder that replaces another, and their marks."""
 
 from dataclasses import replace
+from hashlib import sha256
 
 import pytest
 
+from appliance import features
 from appliance.state.alarms.episodes import episodes_of
+from appliance.state.alarms.node_problems import report_node
 from appliance.state.alarms.operations import (
     close_notices,
     delete_alarm,
@@ -12,10 +15,12 @@ from appliance.state.alarms.operations import (
     set_alarm,
     set_alarm_target,
     take_notices,
+    turn_alarms,
 )
-from appliance.state.alarms.rules import Target
+from appliance.state.alarms.rules import Condition, Target
 from raftberry.internal.v1.command_pb2 import AlarmEvent
-from tests.state.alarms.home import FREEZER, LEADER, MINUTE, SILENT, Home
+from tests.state.alarms.home import FREEZER, LEADER, MINUTE, SILENT, YEAR_2036, Home
+from tests.state.fakes import write
 
 WARM = replace(FREEZER, sensor="*", for_ns=0, repeat_ns=MINUTE)
 
@@ -108,3 +113,39 @@ def test_a_silence_that_began_before_its_rule_is_said_in_full():
 )
 def test_an_episode_ends_with_a_new_beginning_or_with_its_rule(first, second, count):
     assert len(episodes_of([AlarmEvent(ringing=True, **first), AlarmEvent(ringing=True, **second)])) == count
+
+
+def test_a_turn_that_two_leaders_propose_has_one_event():
+    home = Home(replace(FREEZER, repeat_ns=MINUTE))
+    for value, event_count in ((-5.0, 1), (-5.0, 2), (-18.0, 3)):
+        home.read(value)
+        turn = turn_alarms(home.state.alarms.instances.values(), LEADER)
+        home.commit(turn, turn, elapsed_ns=FREEZER.for_ns)
+        assert home.state.alarms.events.last_id == event_count
+
+
+def test_the_records_of_alarms_have_their_keys():
+    home = ringing_home()
+    home.commit(
+        report_node(("pi", "down"), "", is_ringing=True, taker=1),
+        write([YEAR_2036], [1.0], "s", "temperature"),
+    )
+    assert [key for key, _ in home.state.alarms.records()] == [
+        *(b"e" + bytes(7) + number for number in (b"\1", b"\2")),
+        b"n" + bytes(8),
+        b"ppi\0down",
+        b"rfreezer",
+        b"tphone",
+    ]
+    home.checkpoint()
+    assert home.store.snapshot().get("alarms", b"w" + sha256(b"freezer\0freezer\0temperature").digest()[:16])
+
+
+@pytest.mark.parametrize("level", [features.LONG_GLITCHES - 1, features.LONG_GLITCHES])
+def test_a_meter_keeps_its_steps_from_their_level_on(level):
+    home = Home(
+        replace(WARM, condition=Condition.COUNTS_ABOVE, limit=5.0, until=5.0, within_ns=MINUTE), level=level
+    )
+    home.read(1.0)
+    (instance,) = home.state.alarms.instances.values()
+    assert instance.meter.record().HasField("steps") is (level == features.LONG_GLITCHES)
