@@ -1,7 +1,7 @@
 """Replays the log of a test's state machine, with a restart after every entry and a hash that is open during it.
 
 So whatever the tests of the tables, in the folders below, make `apply` do is also checked for a forgotten record, dirty
-mark or capture. That takes half as long as the tests, so it runs only together with the slow ones.
+mark or capture. That takes as long as the tests do, so it runs only together with the slow ones.
 """
 
 from itertools import takewhile
