@@ -193,3 +193,13 @@ def test_a_series_that_a_late_reading_brings_back_knows_up_to_when_it_was_droppe
     node.reopen()
     node.commit(write([2], [1.0]), mark_roll_ups([("s", "m")]))
     assert node.state.find_series("s", "m").dropped_before == 5 * MINUTE
+
+
+def test_a_round_of_roll_ups_that_writes_no_window_is_stored_too():
+    node = Cluster()
+    node.commit(policy(roll_ups=[{"width_nano": MINUTE}]), write([1], [1.0]))
+    rolled = {"width_nano": MINUTE, "mark_index": node.commit(mark_roll_ups([("s", "m")])).index}
+    node.checkpoint()
+    node.commit(Operation(roll_up=SERIES | rolled | {"rolled_to_unix_nano": MINUTE}))
+    node.reopen()
+    assert node.state.retention.droppable_before(node.the_series()) > MINUTE

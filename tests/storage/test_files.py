@@ -10,13 +10,14 @@ import pytest
 from appliance.errors import CorruptData, DataDirectoryRefused, StorageFailed
 from appliance.model import Position
 from appliance.storage import files, layout
-from appliance.storage.batch import JournalState
+from appliance.storage.batch import Append, JournalState
 from appliance.storage.directory import DataDirectory, discard, kept_from_others, page_sizes, stored_name
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.overlay import Overlay
 from appliance.storage.records import encode_record
+from appliance.storage.ring_pages import blank_page
 from appliance.storage.store import StoreBatch
 from appliance.storage.wear import WRITTEN, WriteCount
 
@@ -187,3 +188,18 @@ def test_a_term_that_falls_in_the_journal_is_damage():
     chain = layout.EntryChain(JournalState())
     with pytest.raises(CorruptData, match="entry 3: term 1 after term 2"):
         chain.check_all(layout.encode_entry((b"", index, term)) for index, term in ((2, 2), (3, 1)))
+
+
+def test_the_rings_entries_count_in_the_journals_size_and_the_scrub_misses_a_page(tmp_path):
+    with open_directory(tmp_path) as directory:
+        journal, sizes = directory.journal, []
+        journal.allow_ring()
+        for index in (2, 3):
+            journal.commit([Append(((bytes(100), index, 1),))])
+            sizes.append(journal.size_bytes())
+        assert sizes[1] - sizes[0] == 100 + layout.ENTRY_OVERHEAD
+        journal.verify_ring()
+        with (tmp_path / "journal/ring").open("r+b") as ring:
+            ring.write(blank_page(0))
+        with pytest.raises(CorruptData, match="of an earlier lap"):
+            journal.verify_ring()

@@ -1,9 +1,11 @@
 """After any changes, the broker's counters are those of its records, and a checkpoint has exactly these."""
 
 import random
+from dataclasses import astuple
 
 import pytest
 
+from appliance.state.broker import stamps
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from tests.state.broker import changes as c
@@ -65,3 +67,10 @@ def test_a_session_or_a_place_has_a_positive_number_of_63_bits(number, skipped_c
         == 2 * skipped_count
     )
     assert table.next_number == max(6, (number + 1) * (not skipped_count))
+
+
+def test_the_bounds_are_those_of_the_releases():
+    """`apply` skips or forgets what is beyond them, so nodes with other bounds would diverge."""
+    sessions = (1_000, 10_000, 64 << 20, 100_000, 16 << 20)
+    assert astuple(BrokerBounds()) == (20_000, 32 << 20, *sessions, 5_000, 16 << 20, 200_000)
+    assert (stamps.TOMBSTONES_MAX, stamps.SPOOL_WRITERS_MAX) == (2_000, 1_000)
