@@ -29,26 +29,22 @@ TOPIC = "home/door"
 LAMP = "home/lamp"
 
 
-class Meter(Publisher):
-    """A persistent publisher with QoS 2 that does only what the script says."""
+class Scripted:
+    """Makes a client do only what the script says."""
 
     def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
         pass
 
 
-class Hub(Subscriber):
-    """A persistent subscriber that does only what the script says."""
-
-    def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
-        pass
+class Meter(Scripted, Publisher):
+    """A persistent publisher with QoS 2."""
 
 
-class Door(Device):
-    """A device that does only what the script says."""
+class Hub(Scripted, Subscriber):
+    """A persistent subscriber with QoS 2."""
 
-    def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
-        pass
 
+class Door(Scripted, Device):
     def time_out(self) -> None:
         """Let the broker lose the connection, and publish the will."""
         assert self._wire is not None

@@ -11,7 +11,7 @@ from raftberry.internal.v1 import peer_pb2
 from tests.simulation.ablation.guards import refuse_what_was_taken
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, follower_of, isolate, leader_of
+from tests.simulation.script import calm_world, finish, follower_of, isolate, leader_of, process_of
 from tests.simulation.world import World
 
 Deposal = Callable[[World, Machine], None]
@@ -70,8 +70,7 @@ def requests_refused_on_second_delivery(fall: Deposal) -> set[int]:
         first = forwarded[0]
         world.run_for(SECOND_NS)
         fall(world, leader)
-        process = leader.process
-        assert process is not None
+        process = process_of(leader)
         world.run_until(lambda: process.core.engine.leader is not None and not process.core.engine.is_leader)
         answers = len(refused)
         process.call(lambda: process.core.on_frame(follower.member_id, first))

@@ -29,8 +29,7 @@ Outcome = Configuration | NotApplied | OutcomeUnknown
 def ask(world: World, machine: Machine, change: Change, *, patience_s: int = 10) -> list[Outcome]:
     """Ask for a change. The outcome is appended to the returned list."""
     heard: list[Outcome] = []
-    process = machine.process
-    assert process is not None
+    process = process_of(machine)
     deadline_ns = process.core.clock.monotonic_ns() + patience_s * SECOND_NS
     process.call(lambda: process.core.change_members(change, deadline_ns, heard.append))
     return heard
@@ -55,13 +54,11 @@ def join(world: World, through: Machine, name: str, *, promote: bool = True) -> 
 
 
 def role_of(machine: Machine) -> Role:
-    assert machine.process is not None
-    return machine.process.core.role
+    return process_of(machine).core.role
 
 
 def is_voter(machine: Machine) -> bool:
-    assert machine.process is not None
-    return machine.member_id in machine.process.core.state.configuration.voters
+    return machine.member_id in process_of(machine).core.state.configuration.voters
 
 
 def test_a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> None:
@@ -84,8 +81,7 @@ def test_a_removed_leader_hands_over_as_soon_as_its_entries_in_flight_have_arriv
     """The writes must not continue merely because the transfer timed out: then new ones would be in flight at once."""
     with calm_world() as world:
         leader = leader_of(world)
-        process = leader.process
-        assert process is not None
+        process = process_of(leader)
         core = process.core
         while core.log.last_index == core.engine.commit_index:
             world.run_for(MILLISECOND_NS // 10)

@@ -28,10 +28,9 @@ def test_a_stopped_follower_comes_back_without_an_election() -> None:
         leader = leader_of(world)
         follower = follower_of(world)
         terms = len(world.raft.leaders)
-        assert follower.process is not None
-        follower.process.pause()
+        process_of(follower).pause()
         world.run_for(4 * SECOND_NS)
-        follower.process.resume()
+        process_of(follower).resume()
         world.run_for(3 * SECOND_NS)
         assert len(world.raft.leaders) == terms
         assert leader_of(world) is leader
@@ -41,13 +40,12 @@ def test_a_stopped_follower_comes_back_without_an_election() -> None:
 def test_a_stopped_leader_comes_back_as_a_follower() -> None:
     with calm_world() as world:
         old = leader_of(world)
-        assert old.process is not None
-        old.process.pause()
+        process_of(old).pause()
         world.run_for(4 * SECOND_NS)
-        old.process.resume()
+        process_of(old).resume()
         world.run_for(2 * SECOND_NS)
         assert leader_of(world) is not old
-        assert not old.process.core.engine.is_leader
+        assert not process_of(old).core.engine.is_leader
         finish(world)
 
 
@@ -57,8 +55,7 @@ def test_a_leader_that_is_cut_off_stops_leading_and_the_others_go_on() -> None:
         isolate(world, old)
         world.run_until(lambda: other_leader(world, old))
         world.run_for(3 * SECOND_NS)
-        assert old.process is not None
-        assert not old.process.core.engine.is_leader
+        assert not process_of(old).core.engine.is_leader
         finish(world)
 
 
@@ -74,8 +71,7 @@ def test_a_leader_whose_disk_stalls_lets_another_lead() -> None:
 def test_leadership_is_handed_over_without_a_gap() -> None:
     with calm_world() as world:
         old = leader_of(world)
-        process = old.process
-        assert process is not None
+        process = process_of(old)
         stop_clients(world)
         world.run_for(SECOND_NS)
         process.call(lambda: process.core.handover.on_request(""))
@@ -93,8 +89,7 @@ def test_a_node_whose_card_lost_acknowledged_entries_is_excluded() -> None:
         world.faults.losses.put_back(forgetful, image)
         world.restart(forgetful)
         world.run_for(2 * SECOND_NS)
-        assert forgetful.process is not None
-        assert "must not vote" in forgetful.process.core.quarantine_reason
+        assert "must not vote" in process_of(forgetful).core.quarantine_reason
         finish(world)
 
 

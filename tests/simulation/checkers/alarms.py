@@ -22,9 +22,6 @@ from tests.simulation.reasons import Reason
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Schedule
 
 LOOK_EVERY_NS = 50 * MILLISECOND_NS
-REPORT_NS = 2 * SECOND_NS
-"""The time within which a sender without faults has recorded in the log what it sent."""
-
 OUTAGE_NS = 2 * SECOND_NS
 LATE_NS_MAX = 5 * SECOND_NS
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from appliance.state import Applied
+from collections import defaultdict
+
+from appliance.state import Applied, StateMachine
+from appliance.storage.store import StoreReader
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
 from appliance.tsdb.query.spec import QuerySpec
 from tests.simulation.checkers.base import Checker
@@ -13,6 +16,21 @@ from tests.simulation.node import Process
 
 HASH_EVERY = 199
 """The number of entries between two comparisons of the whole state: a hash costs more than all other checks."""
+
+
+Content = dict[SeriesKey, dict[int, Value]]
+
+
+def content_of(state: StateMachine, reader: StoreReader, *, is_raw: bool = True) -> Content:
+    """Query all readings, with the roll-ups."""
+    spec = QuerySpec("", "", include_text=True)
+    content: Content = defaultdict(dict)
+    for chunk in state.prepare_query(spec.raw() if is_raw else spec, reader).run():
+        key = key_of(chunk.sensor, chunk.metric)
+        content[text_key(key) if chunk.is_text else key].update(
+            zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
+        )
+    return content
 
 
 class StateChecker(Checker):
@@ -71,12 +89,7 @@ class StateChecker(Checker):
         keys = {record.key: (record.value, record.mod_revision) for record in core.state.keys("")}
         require(keys == self.reference.live_keys(), "content", f"{name} holds other keys than the log says")
         self.reference.descriptions.compare(name, core.state.descriptions)
-        readings: dict[SeriesKey, dict[int, Value]] = {}
-        query = core.state.prepare_query(QuerySpec("", "", include_text=True), core.store.snapshot())
-        for chunk in query.run():
-            key = key_of(chunk.sensor, chunk.metric)
-            held = readings.setdefault(text_key(key) if chunk.is_text else key, {})
-            held.update(zip(chunk.times.tolist(), chunk.values.tolist(), strict=True))
+        readings = content_of(core.state, core.store.snapshot(), is_raw=False)
         for key in sorted({*readings, *self.reference.readings}):
             held, expected = readings.get(key, {}), self.reference.readings.get(key, {})
             require(

@@ -20,13 +20,12 @@ from appliance.model import Verdict
 from appliance.names.roll_ups import is_roll_up, roll_up_metric
 from appliance.state import Applied, StateMachine
 from appliance.state.retention.policies import Policy
-from appliance.storage.store import StoreReader
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
-from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.series_numbers import Value
+from tests.simulation.checkers.state import Content, content_of
 from tests.simulation.failure import CheckFailed, require
 from tests.simulation.keeping.corrections import OwnersCorrections
 from tests.simulation.keeping.disks import Disks
@@ -45,8 +44,6 @@ from tests.simulation.node import Process
 from tests.simulation.reasons import Reason
 from tests.simulation.schedule import SECOND_NS, Schedule
 
-Content = dict[SeriesKey, dict[int, Value]]
-
 UNDER_WAY_NS: Final = 20 * SECOND_NS
 """A drop that a leader has proposed may take effect this much later, through elections and restarts."""
 
@@ -57,18 +54,6 @@ _QUIET_KINDS: Final = frozenset(
     {"write", "write_batch", "write_one", "change_broker", "mark_roll_ups", "roll_up"}
 )
 """The operations after which the query can wait. If one of them loses a reading, the next query finds that."""
-
-
-def content_of(state: StateMachine, reader: StoreReader, *, is_raw: bool = True) -> Content:
-    """Query all readings, with the roll-ups."""
-    spec = QuerySpec("", "", include_text=True)
-    content: Content = defaultdict(dict)
-    for chunk in state.prepare_query(spec.raw() if is_raw else spec, reader).run():
-        key = key_of(chunk.sensor, chunk.metric)
-        content[text_key(key) if chunk.is_text else key].update(
-            zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
-        )
-    return content
 
 
 class Ledger(Checker):

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.storage.memory import MemoryJournal, MemoryStore
+from tests.simulation.checkers.state import Content, content_of
 from tests.simulation.failure import require
-from tests.simulation.keeping.ledger import Content, Ledger, content_of
+from tests.simulation.keeping.ledger import Ledger
 from tests.simulation.keeping.requests import Store
 from tests.simulation.node import Machine
 from tests.simulation.reasons import Reason
