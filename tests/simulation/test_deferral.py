@@ -185,7 +185,7 @@ def test_a_change_of_neither_readings_nor_keys_is_sent_to_all_once_it_is_committ
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.parametrize("s", [3, 5], indirect=True)
+@pytest.mark.parametrize("s", [3, pytest.param(5, marks=pytest.mark.long)], indirect=True)
 def test_faults_that_begin_during_a_deferral_lose_nothing(s: Stage, seed: int) -> None:
     """The stage's checkers judge each step, and the content of all nodes at the end."""
     rng = random.Random(seed)

@@ -26,7 +26,7 @@ def play(
         return world.counts
 
 
-@pytest.mark.parametrize("later_count", [1, 40])
+@pytest.mark.parametrize("later_count", [1, pytest.param(40, marks=pytest.mark.long)])
 @pytest.mark.parametrize("is_sound_trimmed", [False, True])
 def test_entries_do_not_replace_committed_ones(later_count: int, is_sound_trimmed: bool) -> None:
     assert play(later_count=later_count, is_sound_trimmed=is_sound_trimmed)["outvoted_diverged"] == 1

@@ -143,6 +143,7 @@ def test_a_checkpoint_captured_during_an_install_does_not_replace_the_snapshot()
         assert told, "who waited for the checkpoint is told which one there is"
 
 
+@pytest.mark.long
 def test_a_scrub_that_waits_during_an_install_reads_the_old_store() -> None:
     options = replace(KEEPS_NO_LOG, scrub_interval_ns=1, scrub_bytes_per_second=1 << 40)
     with stage(node=options, is_on_lmdb=True) as s:

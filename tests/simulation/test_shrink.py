@@ -9,6 +9,8 @@ from tests.simulation.schedule import SECOND_NS
 from tests.simulation.swarm import shrink
 from tests.simulation.world import Plan, World
 
+pytestmark = pytest.mark.long
+
 KINDS = frozenset({"crash_one", "stall_link", "reset_link", "cut_pair", "pause_one"})
 
 

@@ -166,6 +166,7 @@ ABLATIONS = (
         callers.leadership_moves_under_load,
         "handed_over",
         "h22_transfer_without_a_pause",
+        is_long=True,
     ),
     Bug(guards.pause_without_end, callers.the_heir_is_gone, "answered_in_time", "h22_pause_without_end"),
     Bug(
