@@ -239,14 +239,12 @@ def test_an_attack_succeeds_without_its_defence(
     case: Case, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     if case.own_nodes:
-        with Cluster(
-            tmp_path / "own", size=case.own_nodes, secured=True, program=without(case.ablate)
-        ) as cluster:
+        with Cluster(tmp_path / "own", size=case.own_nodes, secured=True, program=without(case)) as cluster:
             cluster.form()
             expect_success(case, cluster, monkeypatch, tmp_path)
         return
     cluster = request.getfixturevalue("three")
-    restart(cluster.nodes[0], without(case.ablate))
+    restart(cluster.nodes[0], without(case))
     expect_success(case, cluster, monkeypatch, tmp_path)
 
 
@@ -258,10 +256,9 @@ def test_a_man_in_the_middle_succeeds_if_the_client_checks_nothing(
     expect_success(case, three, monkeypatch, tmp_path)
 
 
-def without(ablate: Callable[[Patch], None]) -> Program:
-    # gRPC takes its ciphers when it is imported, which a fork has behind it.
-    program = Program.variant("weakened", ablate.__name__)
-    return replace(program, may_fork=ablate is not weakened.speak_tls_1_2)
+def without(case: Case) -> Program:
+    # A fork has imported everything before the patch, which is too late for some, such as gRPC's ciphers.
+    return replace(Program.variant("weakened", case.ablate.__name__), may_fork=case.is_in_sample)
 
 
 def restart(node: Node, program: Program) -> None:
