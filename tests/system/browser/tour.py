@@ -90,7 +90,7 @@ class Tour:
     def attempt(self, *visits: Callable[..., None], given: object = None) -> None:
         """Call each part of a tour with it, and with `given` if there is one. A failure does not end the tour."""
         for visit in visits:
-            name = f"{visit.__module__.rpartition('.')[2]} {visit.__name__}"
+            name = f"{Path(visit.__code__.co_filename).stem} {visit.__name__}"
             name += f" {given}" if isinstance(given, str) else ""
             try:
                 visit(self, *(() if given is None else (given,)))
