@@ -1,4 +1,7 @@
-"""Every page of the dashboard in Chromium, on a real node. An error in the browser's console fails the test."""
+"""Every page of the dashboard in Chromium, on a real node. An error in the browser's console fails the test.
+
+script/test has one test of each page. Each costs Chromium about three seconds of CPU, so further ones are `long`.
+"""
 
 from __future__ import annotations
 
@@ -57,6 +60,7 @@ def test_home_shows_the_house_and_renames_a_device(tour):
         expect(card_of(page, "Galley")).to_contain_text("°C")
 
 
+@pytest.mark.long
 def test_home_gives_several_devices_a_room(tour):
     with tour.owner_page("#/home", "phone") as page:
         press(page, "Give devices a room")
@@ -70,6 +74,7 @@ def test_home_gives_several_devices_a_room(tour):
         expect(page.locator(".room", has_text="Upstairs").locator(".group")).to_have_count(2)
 
 
+@pytest.mark.long
 def test_a_device_is_replaced_and_deleted_on_a_phone(tour):
     lines = "pump,site=oldpump power_W=90 1700000000\npump,site=newpump watts_kW=0.08 1700000100"
     httpx.post(
@@ -91,6 +96,7 @@ def test_a_device_is_replaced_and_deleted_on_a_phone(tour):
         expect(page.get_by_role("dialog")).to_contain_text(["no series any more"])
 
 
+@pytest.mark.long
 def test_the_home_of_an_empty_cluster_shows_a_problem(tour):
     pretend = """() => {
         const parse = JSON.parse;
@@ -108,6 +114,7 @@ def test_the_home_of_an_empty_cluster_shows_a_problem(tour):
         page.unroute_all(behavior="ignoreErrors")
 
 
+@pytest.mark.long
 def test_a_name_cannot_turn_the_direction_of_its_value(tour):
     line = "shed\u202e,room=a\u2067 level=20"
     httpx.post(
@@ -202,6 +209,7 @@ def write_hourly(tour, sensor: str, metric: str, values: dict[int, float]) -> No
     httpx.post(address, content="\n".join(lines), trust_env=False, verify=False).raise_for_status()
 
 
+@pytest.mark.long
 def test_chart_converts_an_excursion_that_began_before_its_span(tour):
     write_hourly(
         tour,
@@ -222,6 +230,7 @@ def test_chart_converts_an_excursion_that_began_before_its_span(tour):
         expect(figure(page, "Maximum")).to_have_text(re.compile(r"^232\b(?!,)"))
 
 
+@pytest.mark.long
 def test_a_finger_marks_a_span_across_a_continue_and_a_second_save_adds_only_the_rest(tour):
     write_hourly(tour, "oldwell", "level", dict.fromkeys(range(50), 5))
     write_hourly(tour, "well", "level", dict.fromkeys(range(50, 100), 6))
@@ -250,6 +259,7 @@ def test_a_finger_marks_a_span_across_a_continue_and_a_second_save_adds_only_the
     assert [time / 3_600_000 - 480_000 for time in chart["times_ms"]] == [*range(40), *range(70, 100)]
 
 
+@pytest.mark.long
 def test_a_delete_takes_the_roll_ups_and_leaves_a_name_that_only_looks_like_one(tour):
     for metric in ("depth", "depth@1h.mean", "depth@2x.mean"):
         write_hourly(tour, "pond", metric, {0: 1})
@@ -264,6 +274,7 @@ def test_a_delete_takes_the_roll_ups_and_leaves_a_name_that_only_looks_like_one(
     assert [each["metric"] for each in left] == ["depth@2x.mean"]
 
 
+@pytest.mark.long
 def test_a_line_stays_cut_where_another_has_points(tour):
     column = """async () => {
         const { columnAt } = await import("/chart/lines.js");
@@ -273,6 +284,7 @@ def test_a_line_stays_cut_where_another_has_points(tour):
         assert page.evaluate(column) == ["7", "undefined", "null", "null", "8"]
 
 
+@pytest.mark.long
 def test_back_skips_the_step_of_a_dialog_also_after_a_reload(tour):
     with tour.owner_page("#/settings") as page:
         page.get_by_role("link", name="Home", exact=True).click()
@@ -285,6 +297,7 @@ def test_back_skips_the_step_of_a_dialog_also_after_a_reload(tour):
             expect(page).to_have_title(f"{title} · Raftberry")
 
 
+@pytest.mark.long
 def test_chart_asks_again_at_a_press_after_a_failure(tour):
     # A day that is over is never refreshed.
     with tour.owner_page(f"{route(FREEZER)}&period=day", troubles_allowed=True) as page:
@@ -322,6 +335,7 @@ def test_settings_adds_an_mqtt_user(tour):
         expect(part(page, "MQTT users")).to_contain_text("plug")
 
 
+@pytest.mark.long
 def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
     write_hourly(tour, "cistern", "level", {0: 1, 1: 2})
     tour.command("policy", "set", "cistern/level", "--keep", "100y", "--rollup", "1h")
@@ -335,6 +349,7 @@ def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
         expect(part(page, "Keeping readings")).not_to_contain_text("cistern/level")
 
 
+@pytest.mark.long
 def test_settings_says_that_a_longer_pattern_keeps_its_series(tour):
     write_hourly(tour, "icebox", "coldness", {0: 1})
     tour.command("policy", "set", "*/coldness", "--keep", "100y")
@@ -355,6 +370,7 @@ def test_cluster_shows_the_node_and_its_graphs(tour):
         expect(page.locator("canvas").first).to_be_visible()
 
 
+@pytest.mark.long
 def test_cluster_shows_no_figures_of_a_node_that_takes_no_part(tour):
     pretend = """() => {
         const parse = JSON.parse;
@@ -399,6 +415,7 @@ def test_every_script_loads_and_every_page_has_a_test_here(tour):
     assert set(links) <= set(re.findall(r"test_([a-z]+)_", " ".join(globals())))
 
 
+@pytest.mark.long
 def test_save_does_not_repeat_the_refusal_of_a_preview(tour):
     write_hourly(tour, "cistern", "level", dict.fromkeys(range(100), 6))
     address = route("cistern\nlevel", span=360_000_000, end=480_100 * 3_600_000)
