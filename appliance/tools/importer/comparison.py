@@ -136,8 +136,9 @@ class Comparison:
             for one in self._corrections_of((sensor, metric, key[2])):
                 if one.kind == Correction.KIND_CONTINUE:
                     is_old = is_shown & (readings.times < one.at_time_unix_nano)
-                    old = one.old_sensor, one.old_metric + key[1].removeprefix(source), key[2]
-                    has_reading |= self._has_reading(old, readings, step_ns, is_old)
+                    old = one.old_sensor, one.old_metric, key[2]
+                    # Windows may be computed from the old series' readings, also where it stores none.
+                    has_reading |= is_old if width else self._has_reading(old, readings, step_ns, is_old)
                     pending.append((one.old_sensor, one.old_metric, is_old))
         return has_reading
 
