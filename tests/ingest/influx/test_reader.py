@@ -165,7 +165,8 @@ def test_seconds_taken_for_nanoseconds_are_refused() -> None:
     assert read("a x=1 -1700000000").unreadable_count == 0, "before 1970 there were readings, too"
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))])
 def test_columns_give_what_single_lines_give(seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(60):
@@ -174,6 +175,7 @@ def test_columns_give_what_single_lines_give(seed: int) -> None:
         read(body, unit_ns, slice_bytes=rng.choice([50, 300, 1 << 16]), goes_on=rng.random() < 0.2)
 
 
+@pytest.mark.slow
 def test_a_single_line_is_read_as_by_the_reader() -> None:
     rng = random.Random(5)
     vocabulary = Vocabulary()
@@ -213,6 +215,7 @@ def test_an_unusual_line_is_the_only_one_that_is_read_alone(line: str, alone_cou
     assert alone.call_count == alone_count
 
 
+@pytest.mark.slow
 def test_the_lines_of_a_python_client_are_read_back() -> None:
     """Any sensor and metric, escaped as the documentation says, give the series of that name."""
     rng = random.Random(3)
@@ -249,7 +252,12 @@ TURN_S_MAX = 0.05
 """The product's bound is 5 ms; ten times that is a fault."""
 
 
-@pytest.mark.parametrize("name", HOSTILE)
+COSTLY = ("bad heads", "new heads", "stray quotes", "escaped quotes", "backslashes in a text")
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.long) if name in COSTLY else name for name in HOSTILE]
+)
 @pytest.mark.slow
 def test_no_request_body_blocks_the_loop(name: str) -> None:
     """A really long turn is long in every run. A turn that a busy machine delayed is not."""
@@ -269,8 +277,9 @@ def turns_of(body: bytes) -> list[float]:
 
 
 @pytest.mark.slow
-def test_every_value_is_finite() -> None:
+@pytest.mark.parametrize("count", [300, pytest.param(1_500, marks=pytest.mark.long)])
+def test_every_value_is_finite(count: int) -> None:
     rng = random.Random(1)
-    for _ in range(1_500):
+    for _ in range(count):
         text = "".join(rng.choices("0123456789.-+eEinfatu_ ", k=rng.randrange(1, 8)))
         assert all(math.isfinite(float(value)) for _, _, value in read(f"a x={text}\n").rows)

@@ -1,0 +1,85 @@
+"""The bodies of requests: gzip, and the limits on each, on all together and on their time."""
+
+import asyncio
+import gzip
+from types import SimpleNamespace
+
+import pytest
+
+from appliance.errors import Overloaded
+from appliance.ingest.http import bodies
+from appliance.ingest.http.bodies import Bodies
+
+GZIP = {"content-encoding": "gzip"}
+
+
+async def test_gzip_is_unpacked_also_in_several_files(port):
+    assert (
+        await port.write(gzip.compress(b"a x=1\n") + gzip.compress(b"b x=2\n"), **GZIP)
+    ).status_code == 204
+    assert list(port.node.state.series_names()) == [("a", "x"), ("b", "x")]
+
+
+@pytest.mark.parametrize(
+    ("body", "encoding"),
+    [
+        pytest.param(b"a x=1", "gzip", id="not packed"),
+        pytest.param(gzip.compress(b"a x=1")[:-4], "gzip", id="cut off"),
+        pytest.param(gzip.compress(b"") * (bodies.MEMBERS_MAX + 1), "gzip", id="too many files"),
+        pytest.param(b"a x=1", "br", id="unknown encoding"),
+    ],
+)
+async def test_a_body_that_cannot_be_unpacked_is_refused_whole(port, body, encoding):
+    assert (await port.write(body, **{"content-encoding": encoding})).status_code == 400
+    assert port.node.operations == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("encoding", "pack"), [("identity", bytes), ("gzip", gzip.compress)])
+async def test_a_body_has_a_largest_size(port, encoding, pack):
+    for more, status in ((0, 204), (1, 413)):
+        body = pack(b"a x=1\n".ljust(bodies.BODY_BYTES_MAX + more, b"\n"))
+        answer = await port.write(body, **{"content-encoding": encoding})
+        assert answer.status_code == status
+    assert answer.json()["code"] == "request too large"
+
+
+@pytest.mark.slow
+async def test_a_gzip_bomb_is_not_unpacked(port):
+    assert (await port.write(gzip.compress(bytes(5 << 20)) * 20, **GZIP)).status_code == 413
+
+
+def read(room, part, *, is_endless=False):
+    async def stream():
+        yield part
+        while is_endless:
+            await asyncio.sleep(0)
+            yield b""
+
+    return room.read(SimpleNamespace(headers={}, stream=stream))
+
+
+async def test_a_body_that_never_ends_is_given_up(monkeypatch):
+    monkeypatch.setattr(bodies, "BODY_S", 0.001)
+    room = Bodies()
+    with pytest.raises(Overloaded, match="did not come within"):
+        await read(room, b"\n", is_endless=True).__aenter__()
+    assert room.is_free
+
+
+@pytest.mark.parametrize("begin", [read, Bodies.hold], ids=["in parts", "arrived whole"])
+async def test_bodies_are_bounded_together_in_size_and_number(begin, monkeypatch):
+    monkeypatch.setattr(bodies, "ALL_BODIES_BYTES_MAX", 10)
+    monkeypatch.setattr(bodies, "BODIES_MAX", 2)
+    monkeypatch.setattr(bodies, "TURN_S", 0)
+    room = Bodies()
+    async with begin(room, b"123456"):
+        with pytest.raises(Overloaded, match="limit 10"):
+            await begin(room, b"12345").__aenter__()
+        async with begin(room, b"1234") as body:
+            assert body == b"1234"
+            with pytest.raises(Overloaded, match="2 writes are under way"):
+                await begin(room, b"").__aenter__()
+        async with begin(room, b"3") as body:
+            assert body == b"3"
+    assert room.is_free
