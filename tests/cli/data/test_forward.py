@@ -20,6 +20,8 @@ from tests.cli.served_node import ServedNode
 from tests.node.harness import put
 from tests.tools.forward.receiver import LineReceiver, line_receiver
 
+pytestmark = pytest.mark.slow
+
 HOUR_NS = 3_600 * 10**9
 THEN = 1_700_000_000_000_000_000 // HOUR_NS * HOUR_NS
 
@@ -41,12 +43,19 @@ def line(sensor: str, metric: str, time: int) -> str:
     return f"{metric},sensor={sensor} value={float(time % 97)!r} {time}"
 
 
-def test_everything_is_sent_once_and_then_only_what_is_new(node, raftberry: Raftberry, receiver):
+def test_everything_is_sent_once_uncorrected_and_again_only_from_a_start_time(
+    node, raftberry: Raftberry, receiver
+):
     times = [THEN + number * HOUR_NS for number in range(100)]
     write(node, "kitchen", "temperature", *times)
-    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert raftberry("correction", "convert", "kitchen", "temperature", "--offset", "5").status == 0
+    assert raftberry("forward", f"{receiver.url}&precision=s", "--once").status == 0
     assert receiver.lines == {line("kitchen", "temperature", time): 1 for time in times}
     assert {path for path, _ in receiver.requests} == {"/write?db=home"}
+
+    receiver.lines.clear()
+    assert raftberry("forward", receiver.url, "--once", "--from", str(times[90] // 10**9)).status == 0
+    assert receiver.lines == {line("kitchen", "temperature", time): 1 for time in times[90:]}
 
     receiver.lines.clear()
     write(node, "kitchen", "temperature", THEN + 200 * HOUR_NS)
@@ -75,23 +84,6 @@ def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(node, raft
         *(line("kitchen", "humidity", time) for time in old),
         *(line("attic", "temperature", time) for time in old),
     }
-
-
-def test_a_start_time_resends_everything_from_then_on(node, raftberry: Raftberry, receiver):
-    times = [THEN + number * HOUR_NS for number in range(100)]
-    write(node, "kitchen", "temperature", *times)
-    raftberry("forward", receiver.url, "--once")
-    receiver.lines.clear()
-    result = raftberry("forward", receiver.url, "--once", "--from", str((THEN + 90 * HOUR_NS) // 10**9))
-    assert result.status == 0
-    assert receiver.lines == {line("kitchen", "temperature", time): 1 for time in times[90:]}
-
-
-def test_catching_up_sends_what_was_written_without_corrections(node, raftberry: Raftberry, receiver):
-    write(node, "kitchen", "temperature", THEN)
-    assert raftberry("correction", "convert", "kitchen", "temperature", "--offset", "5").status == 0
-    raftberry("forward", receiver.url, "--once")
-    assert set(receiver.lines) == {line("kitchen", "temperature", THEN)}
 
 
 def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(node, raftberry: Raftberry, receiver):
@@ -156,26 +148,26 @@ def test_a_run_that_fails_leaves_what_has_not_settled_to_the_next(
     assert len(receiver.lines) == 300
 
 
-@pytest.mark.parametrize(
-    "other",
-    [
-        ("/write?db=work",),
-        ("/write?db=home&rp=year",),
-        ("/api/v2/write?bucket=home",),
-        ("/write?db=home", "--sensor", "k*"),
-        ("/write?db=home", "--metric", "t*"),
-        ("/write?db=home", "--tag", "site=farm"),
-    ],
-)
-@pytest.mark.parametrize("name", [(), ("--name", "big")])
-def test_each_database_and_selection_has_its_own_position(node, raftberry: Raftberry, receiver, other, name):
+DESTINATIONS = [
+    ("/write?db=home",),
+    ("/write?db=work",),
+    ("/write?db=home&rp=year",),
+    ("/api/v2/write?bucket=home",),
+    ("/write?db=home", "--sensor", "k*"),
+    ("/write?db=home", "--metric", "t*"),
+    ("/write?db=home", "--tag", "site=farm"),
+]
+
+
+@pytest.mark.parametrize("name", [(), pytest.param(("--name", "big"), marks=pytest.mark.long)])
+def test_each_database_and_selection_has_its_own_position(node, raftberry: Raftberry, receiver, name):
     write(node, "kitchen", "temperature", THEN, THEN + 100 * HOUR_NS)
     for count in (2, 0):
-        for path, *options in (("/write?db=home",), other):
+        for path, *options in DESTINATIONS:
             receiver.lines.clear()
             url = f"http://127.0.0.1:{receiver.port}{path}"
             assert raftberry("forward", url, "--once", *options, *name).status == 0
-            assert len(receiver.lines) == count
+            assert len(receiver.lines) == count, (path, options)
 
 
 def test_a_new_password_keeps_the_position_and_is_not_stored(node, raftberry: Raftberry, receiver):
@@ -225,12 +217,6 @@ def test_a_start_time_does_not_skip_older_readings_that_wait(node, raftberry: Ra
     write(node, "kitchen", "temperature", THEN)
     raftberry("forward", receiver.url, "--once", "--from", str((THEN + HOUR_NS) // 10**9))
     assert list(receiver.lines) == [line("kitchen", "temperature", THEN)]
-
-
-def test_a_coarser_precision_in_the_address_is_not_sent(node, raftberry: Raftberry, receiver):
-    write(node, "kitchen", "temperature", THEN)
-    raftberry("forward", f"{receiver.url}&precision=s", "--once")
-    assert [path for path, _ in receiver.requests] == ["/write?db=home"]
 
 
 def test_values_that_cannot_be_sent_are_named(node, raftberry: Raftberry, receiver):

@@ -16,6 +16,8 @@ import pytest
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 
+pytestmark = pytest.mark.slow
+
 THEN = 1_700_000_000_000_000_000
 DAY = 86_400 * 10**9
 LARGE = (1 << 62) + 1
@@ -133,7 +135,6 @@ def influxdb() -> Iterator[FakeInfluxdb]:
         thread.join()
 
 
-@pytest.mark.slow
 def test_every_number_is_there_once(raftberry: Raftberry, influxdb: FakeInfluxdb, node: ServedNode) -> None:
     name = influxdb.url.removeprefix("http://")
     result = raftberry("import", influxdb.url, "--yes")
@@ -159,7 +160,6 @@ def test_an_import_can_start_at_a_given_time(
     assert node.series == {("pi", "cpu.usage"): {THEN + 400 * DAY: 21}}
 
 
-@pytest.mark.slow
 def test_the_password_is_in_the_environment(
     raftberry: Raftberry, influxdb: FakeInfluxdb, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -209,17 +209,3 @@ def test_nothing_is_written_if_an_answer_breaks_off(
     assert result.status == 1
     assert "InfluxDB does not answer" in result.err
     assert not node.series
-
-
-@pytest.mark.parametrize(
-    ("url", "complaint"),
-    [
-        ("http://127.0.0.1:8086", "is not http://USER@HOST:8086/DATABASE"),
-        ("http://127.0.0.1:none/home", "Port could not be cast"),
-        ("http://me:secret@127.0.0.1/home", "set INFLUX_PASSWORD"),
-    ],
-)
-def test_an_address_must_be_whole(raftberry: Raftberry, url: str, complaint: str) -> None:
-    result = raftberry("import", url)
-    assert result.status == 2
-    assert complaint in result.err

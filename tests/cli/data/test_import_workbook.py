@@ -16,6 +16,8 @@ from appliance.tools.importer import sheets
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 
+pytestmark = pytest.mark.slow
+
 TEN: Final = datetime(2026, 1, 5, 10)
 TEN_NS: Final = 1_767_607_200 * 10**9
 TABLE: Final = [["Time", "t"], [TEN, 21.5]]

@@ -108,6 +108,7 @@ def test_a_first_reading_with_its_unit_is_no_row_of_units(tmp_path: Path) -> Non
     assert read(tmp_path, f"time,t,unit,zone\n{TEN},21.5,°C,UTC\n") == {("logger", "t"): ONE}
 
 
+@pytest.mark.slow
 def test_empty_lines_may_follow_the_header(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     content = "time,t" + "\n" * 150_000 + ROW
     assert read(tmp_path, content) == {("logger", "t"): ONE}

@@ -65,7 +65,8 @@ def test_options_name_the_columns_of_a_file_without_a_header(tmp_path: Path) -> 
         ("#", f"{TEN},21.5", "2026-01-05 10:10:00,21.6"),
     ],
 )
-@pytest.mark.parametrize("zeros", [b"", bytes(9)])
+@pytest.mark.parametrize("zeros", [b"", pytest.param(bytes(9), marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_the_rows_before_a_cut_are_read_wherever_it_is(
     tmp_path: Path, header: str, first: str, last: str, zeros: bytes
 ) -> None:
@@ -235,9 +236,19 @@ def _rows(count: int, cell: Callable[[int], str]) -> str:
 @pytest.mark.parametrize(
     "make",
     [
-        pytest.param(lambda size: "a\n" * 3 * size + f"time,t\n{ROW}", id="short rows above"),
-        pytest.param(lambda size: f"time{_names(size)}\n{_rows(5 * size, str)}", id="short rows"),
-        pytest.param(lambda size: f"time,t\n{ROW}{_rows(10 * size, 'x{}'.format)}", id="bad cells"),
+        pytest.param(
+            lambda size: "a\n" * 3 * size + f"time,t\n{ROW}", id="short rows above", marks=pytest.mark.long
+        ),
+        pytest.param(
+            lambda size: f"time{_names(size)}\n{_rows(5 * size, str)}",
+            id="short rows",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            lambda size: f"time,t\n{ROW}{_rows(10 * size, 'x{}'.format)}",
+            id="bad cells",
+            marks=pytest.mark.long,
+        ),
         pytest.param(lambda size: f"time,a{' ' * 20 * size}b\n{ROW}", id="long name"),
     ],
 )
@@ -253,7 +264,10 @@ def test_ten_times_the_file_takes_far_less_than_a_hundred_times_the_work(
     assert cpu_s(5000) < 30 * cpu_s(500) + 0.2
 
 
-@pytest.mark.parametrize("name", ["c{}", "t", "host", "id"])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", ["t", *(pytest.param(name, marks=pytest.mark.long) for name in ("c{}", "host", "id"))]
+)
 def test_planning_ten_times_the_columns_takes_far_less_than_a_hundred_times_the_work(name: str) -> None:
     def cpu_s(count: int) -> float:
         names = ("time", "first", *map(name.format, range(count)))

@@ -33,6 +33,7 @@ def table(name: str, cells: str, minutes: str) -> str:
         ("1234567.25 7654321.5 " * 2, "0 1 5 6"),
     ],
 )
+@pytest.mark.slow
 def test_devices_that_ran_at_the_same_time_need_an_option(
     tmp_path: Path, name: str, cells: str, minutes: str
 ) -> None:

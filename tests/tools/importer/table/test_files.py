@@ -165,6 +165,7 @@ def test_zero_bytes_do_not_count_towards_the_length_of_a_line(tmp_path: Path) ->
     assert read(tmp_path, f"time,t\n{zeros}{ROW}{zeros}") == {("logger", "t"): ONE}
 
 
+@pytest.mark.slow
 def test_a_wide_export_with_a_very_long_header_is_read(tmp_path: Path) -> None:
     sensors = [f"sensor {number:060}" for number in range(2000)]
     rows = [["sensor", *sensors], ["time", *["id"] * 2000], [TEN, *["21.5"] * 2000]]

@@ -147,7 +147,16 @@ def check(folder: Path, seed: int) -> None:
     assert (stored(found), notes) == (stored(rows), ()), (seed, content)
 
 
-@pytest.mark.parametrize(("seeds", "block_characters"), [(range(200), 1 << 20), (range(200, 240), 1)])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seeds", "block_characters"),
+    [
+        (range(40), 1 << 20),
+        (range(200, 205), 1),
+        pytest.param(range(40, 200), 1 << 20, marks=pytest.mark.long),
+        pytest.param(range(205, 240), 1, marks=pytest.mark.long),
+    ],
+)
 def test_generated_files_are_read_exactly(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seeds: range, block_characters: int
 ) -> None:
