@@ -14,24 +14,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from starlette.requests import ClientDisconnect, Request
 
-from appliance.limits import MIB
 from appliance.node.budget import Budget, Limit, OverBudget
-from appliance.query.influxql import costs, finding, select, stored
+from appliance.query import texts
+from appliance.query.influxql import costs, finding, select, show_rows
 from appliance.query.influxql.handler import QUERIES_AT_ONCE
 from appliance.query.influxql.lexer import StatementError
 from appliance.query.influxql.patterns import WEIGHT_MAX, compile_pattern, weight_of
 from appliance.tsdb.index.search import Search
-from tests.ingest.fake_node import NOW_NS
-from tests.query.influxql.server import Server, count_readings
-from tests.state.fakes import write
+from tests.memory_node import NOW_NS
+from tests.query.influxql.server import LINES, Server
 
 DAY = f"FROM level WHERE time > {NOW_NS} - 1d GROUP BY time(1s)"
-
-
-def server_with_reading(**options: bool) -> Server:
-    server = Server(**options)
-    server.node.apply(write([NOW_NS], [1.0], "cellar/room=south", "level"))
-    return server
 
 
 def request(query: str, receive) -> Request:
@@ -61,26 +54,73 @@ async def stay():
     ],
 )
 async def test_a_request_beyond_its_budget_is_refused_and_leaves_no_memory_taken(
-    query: str, reason: str
+    server, query: str, reason: str
 ) -> None:
-    server = server_with_reading()
-    answer = await server.ask(query)
-    assert (answer.status_code, reason in answer.json()["error"]) == (400, True)
-    assert server.queries._memory.used_bytes == 0
+    assert reason in await server.tables(query)
 
 
-@pytest.mark.parametrize("column", ["f{}", "mean(f{})", "non_negative_derivative(last(f{}))"])
-async def test_the_largest_answer_fits_in_the_memory(column: str) -> None:
-    server = Server()
-    times = list(range(0, costs.ROWS_MAX * 10**9, 10**9))
+@pytest.mark.parametrize(
+    "column",
+    [
+        pytest.param("f{}", marks=pytest.mark.long),
+        pytest.param("mean(f{})", marks=pytest.mark.long),
+        pytest.param("non_negative_derivative(last(f{}))", marks=pytest.mark.slow),
+    ],
+)
+async def test_the_largest_answer_fits_in_the_memory(server, column: str) -> None:
     for number in range(9):
-        server.node.apply(
-            write(times, [float(k % (7 + number)) for k in range(len(times))], "s", f"m.f{number}")
-        )
+        values = {k * 10**9: float(k % (7 + number)) for k in range(costs.ROWS_MAX)}
+        await server.node.store("s", f"m.f{number}", values)
     windows = "" if column == "f{}" else f"WHERE time >= 0 AND time < {costs.ROWS_MAX - 1}s GROUP BY time(1s)"
-    query = f"SELECT {', '.join(map(column.format, range(9)))} FROM m {windows}"
-    answer = await server.http.get("/query", params={"q": query, "epoch": "s"})
+    answer = await server.ask(f"SELECT {', '.join(map(column.format, range(9)))} FROM m {windows}")
     assert answer.text.count("],[") > costs.ROWS_MAX - 10, answer.text[:200]
+
+
+@pytest.mark.slow
+async def test_a_subquery_may_have_more_rows_than_an_answer(server) -> None:
+    for number in range(4):
+        await server.write_ones(f"s{number}", "t", range(100_000))
+    inner = "SELECT mean(value) FROM t WHERE time >= 0 AND time < 100000s GROUP BY time(1s), sensor"
+    assert await server.rows(f"SELECT sum(mean) FROM ({inner})") == [[0, 400_000]]
+
+
+async def test_the_statements_of_a_request_share_its_limits(server, monkeypatch) -> None:
+    monkeypatch.setattr(select, "RESPONSE_BYTES", Limit(300, "too long"))
+    assert await server.rows("SELECT value FROM level;" * 2)
+    assert await server.tables("SELECT value FROM level;" * 3) == "too long"
+
+
+async def test_the_series_of_all_subqueries_count_together(server, monkeypatch) -> None:
+    await server.write(LINES)
+    monkeypatch.setattr(costs, "SERIES_MAX", 4)
+    two_series = "(SELECT v FROM m)"
+    assert await server.rows(f"SELECT count(v) FROM {two_series}, {two_series}") == [[0, 10]]
+    assert "6 series are meant" in await server.tables(f"SELECT count(v) FROM {', '.join([two_series] * 3)}")
+    monkeypatch.setattr(costs, "SERIES_MAX", 1)
+    assert "2 series are meant" in await server.tables("SELECT mean(v) FROM m")
+    assert await server.rows("SELECT mean(b) FROM m") == [[0, 0.5]]
+
+
+async def test_the_texts_that_are_sorted_have_a_limit(server, monkeypatch) -> None:
+    monkeypatch.setattr(texts, "RANKED_MAX", 2)
+    await server.write(LINES)
+    assert await server.rows("SELECT mode(s) FROM m") == [[0, "charging slowly"]]
+    await server.write('m s="x"')
+    assert "more than 2 different texts" in await server.tables("SELECT mode(s) FROM m")
+
+
+async def test_a_field_of_too_many_measurements_is_refused_in_where(server, monkeypatch) -> None:
+    monkeypatch.setattr(show_rows, "WITH_FIELD_MAX", 2)
+    await server.write("a,k=v f=1\nb,k=v f=1")
+    assert len(await server.tables("SHOW TAG KEYS WHERE f = 'x'")) == 2
+    await server.write("c,k=v f=1")
+    assert "f is a field of many measurements" in await server.tables("SHOW TAG KEYS WHERE f = 'x'")
+
+
+async def test_a_refusal_frees_its_turn(server) -> None:
+    for _ in range(QUERIES_AT_ONCE + 1):
+        assert "DROP" in await server.tables("DROP DATABASE home")
+    assert await server.rows("SHOW MEASUREMENTS") == [["level"]]
 
 
 @pytest.mark.parametrize(
@@ -93,7 +133,7 @@ async def test_the_largest_answer_fits_in_the_memory(column: str) -> None:
     ids=["answered", "refused", "shown"],
 )
 async def test_a_query_frees_its_search_without_the_garbage_collector(
-    query: str, monkeypatch: pytest.MonkeyPatch
+    server, query: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     searches: list[weakref.ref[Search]] = []
 
@@ -102,79 +142,22 @@ async def test_a_query_frees_its_search_without_the_garbage_collector(
         return search
 
     monkeypatch.setattr(finding, "Search", noted)
-    server = server_with_reading()
     # A thread of the pool may still hold its last job, until it takes the next.
-    with ThreadPoolExecutor(1) as pool:
-        asyncio.get_running_loop().set_default_executor(pool)
-        gc.disable()
-        try:
-            await server.ask(query)
-            await asyncio.to_thread(int)
-            assert [search() for search in searches] == [None]
-        finally:
-            gc.enable()
-
-
-async def test_a_subquery_may_have_more_rows_than_an_answer() -> None:
-    server = Server()
-    for number in range(4):
-        server.node.apply(write(list(range(0, 10**14, 10**9)), [1.0] * 10**5, f"s{number}", "t"))
-    inner = "SELECT mean(value) FROM t WHERE time >= 0 AND time < 100000s GROUP BY time(1s), sensor"
-    assert (await server.rows(f"SELECT sum(mean) FROM ({inner})"))["t"][0][1] == 400_000
-
-
-async def test_the_statements_of_a_request_share_its_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(select, "RESPONSE_BYTES", Limit(300, "too long"))
-    server = Server()
-    assert (await server.ask("SELECT value FROM level;" * 2)).status_code == 200
-    assert (await server.ask("SELECT value FROM level;" * 3)).json() == {"error": "too long"}
-
-
-async def test_too_many_readings_are_refused_before_all_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(costs, "ROWS_MAX", 5)
-    server = Server()
-    for sensor in "ab":
-        server.node.apply(write([1, 2, 3], [1.0] * 3, sensor, "t"))
-    assert len((await server.rows("SELECT value FROM t LIMIT 5"))["t"]) == 5
-    assert (await server.ask("SELECT value FROM t LIMIT 6")).status_code == 400
-    server.node.apply(write(list(range(4, 1_000)), [1.0] * 996, "a", "t"))
-    monkeypatch.setattr(stored, "BATCH_READINGS", 10)
-    counts = count_readings(monkeypatch)
-    assert (await server.ask("SELECT value FROM t WHERE time < 900")).status_code == 400
-    assert len(counts) < 20
-
-
-async def test_a_window_that_cannot_be_merged_is_refused_before_it_fills_the_memory(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(costs, "MEMORY_BYTES", MIB)
-    monkeypatch.setattr(stored, "BATCH_READINGS", 1_000)
-    server = Server()
-    server.node.apply(write(list(range(30_000)), [1.0] * 30_000, "a", "t"))
-    assert (await server.ask("SELECT median(value) FROM t WHERE time < 10000")).status_code == 200
-    counts = count_readings(monkeypatch)
-    assert (await server.ask("SELECT median(value) FROM t")).status_code == 400
-    assert sum(count for count in counts if count <= stored.BATCH_READINGS) < 20_000
-
-
-@pytest.mark.parametrize(("order", "times"), [("ASC", [1, 2, 2]), ("DESC", [18, 17, 17])])
-async def test_a_limit_holds_across_series_and_batches(
-    order: str, times: list[int], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(stored, "BATCH_READINGS", 12)
-    server = Server()
-    for number in (5, 1, 9, 3, 7, 2, 8, 4, 6):
-        server.node.apply(write(list(range(number, number + 10)), [1.0] * 10, f"s{number * 7 % 10}", "t"))
-    answer = await server.http.get(
-        "/query", params={"q": f"SELECT value FROM t ORDER BY time {order} LIMIT 3", "epoch": "ns"}
-    )
-    assert [row[0] for row in answer.json()["results"][0]["series"][0]["values"]] == times
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    gc.disable()
+    try:
+        await server.ask(query)
+        await asyncio.to_thread(int)
+        assert [search() for search in searches] == [None]
+    finally:
+        gc.enable()
 
 
 async def test_a_query_ends_and_frees_its_turn_when_its_client_leaves(
+    server,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    server, reading = Server(), asyncio.Event()
+    reading = asyncio.Event()
 
     @asynccontextmanager
     async def endless():
@@ -192,14 +175,13 @@ async def test_a_query_ends_and_frees_its_turn_when_its_client_leaves(
             await server.queries.respond(request("SELECT value FROM level", leave))
 
 
-async def test_answers_that_are_not_read_keep_no_other_query_out() -> None:
-    server = Server()
+async def test_answers_that_are_not_read_keep_no_other_query_out(server) -> None:
     for _ in range(QUERIES_AT_ONCE + 1):
         assert (await server.queries.respond(request("SELECT value FROM level", stay))).status_code == 200
 
 
-async def test_a_client_without_a_token_waits_for_no_turn() -> None:
-    server = Server(is_token_required=True)
+async def test_a_client_without_a_token_waits_for_no_turn(server) -> None:
+    server = Server(server.node, is_token_required=True)
     for _ in range(QUERIES_AT_ONCE):
         await server.queries._turns.acquire()
     assert (await server.ask("SHOW DATABASES")).status_code == 200

@@ -70,6 +70,7 @@ def test_a_pattern_for_one_text_tells_it(pattern: str, part: str) -> None:
     assert match_of(Pattern(pattern), Budget()).part == part
 
 
+@pytest.mark.slow
 def test_what_is_known_of_any_pattern_agrees_with_the_engine() -> None:
     rng = random.Random(1)
     pieces = ["a", "b", "|", "\\.", "\\\\", "\\", "\\d", ".", ".*", "*", "(", ")", "$", "^", "\\|", "\\$"]
