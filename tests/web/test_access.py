@@ -1,4 +1,4 @@
-"""Access by token, cookie, host and origin, and the headers that every answer has."""
+"""Access by cookie, host and origin. tests/scenarios/views/port.txt has what needs no login."""
 
 from __future__ import annotations
 
@@ -21,15 +21,6 @@ from tests.web.web_port import (
     routes_of,
 )
 
-SECRETS = [
-    "/metrics",
-    "/api/v1/cluster",
-    "/api/v1/live",
-    "/api/v1/series",
-    "/api/v1/chart",
-    "/api/v1/nothing",
-]
-
 
 @pytest.fixture
 async def secured(node):
@@ -37,19 +28,6 @@ async def secured(node):
     await add_token(node, "anna")
     async with client(node, needs_token=True) as made:
         yield made
-
-
-@pytest.mark.parametrize("path", SECRETS)
-async def test_without_a_token_only_health_login_and_the_page_are_served(secured, path: str) -> None:
-    answer = await secured.get(path)
-    assert (await secured.get("/")).status_code == 200
-    assert answer.status_code == 401
-    assert answer.headers["www-authenticate"] == 'Bearer realm="raftberry"'
-
-
-async def test_a_token_with_the_request_is_enough_as_prometheus_sends_it(secured) -> None:
-    answer = await secured.get("/metrics", headers={"authorization": "Bearer secret-anna"})
-    assert answer.status_code == 200
 
 
 async def test_a_login_gives_a_cookie_that_no_script_and_no_other_site_can_use(secured) -> None:
@@ -167,23 +145,6 @@ def test_names_of_the_internet_are_not_answered_without_tokens(host: str) -> Non
     assert not origins.is_own_host(host)
 
 
-async def test_a_rebound_name_cannot_read_a_node_without_tokens(node) -> None:
-    async with client(node, base_url="http://evil.example:7442") as http:
-        answer = await http.get("/api/v1/cluster")
-    assert answer.status_code == 421
-    assert "answers only to an address, a bare name or a local domain" in answer.text
-
-
-@pytest.mark.parametrize("path", ["/", "/metrics", "/healthz", "/nothing", "/api/v1/chart"])
-async def test_every_answer_forbids_inline_script_and_frames(http, path: str) -> None:
-    headers = (await http.get(path)).headers
-    policy = headers["content-security-policy"]
-    assert "default-src 'none'" in policy
-    assert "frame-ancestors 'none'" in policy
-    assert "unsafe" not in policy
-    assert headers["x-content-type-options"] == "nosniff"
-
-
 async def test_a_bug_is_an_answer_without_its_text(http, node, caplog: pytest.LogCaptureFixture) -> None:
     node.status = Mock(side_effect=ZeroDivisionError("secret of the code"))
     answer = await http.get("/api/v1/cluster")
@@ -197,31 +158,6 @@ async def test_a_long_url_is_refused(http) -> None:
     room = gate.URL_BYTES_MAX - len("/api/v1/series" + "q=")
     assert (await http.get("/api/v1/series", params={"q": "x" * room})).status_code == 200
     assert (await http.get("/api/v1/series", params={"q": "x" * (room + 1)})).status_code == 414
-
-
-@pytest.mark.parametrize(
-    "path", ["/../app.py", "/%2e%2e/app.py", "/static/../../app.py", "/vendor/", "//etc/passwd"]
-)
-async def test_only_the_pages_own_files_are_served(http, path: str) -> None:
-    assert (await http.get(path)).status_code == 404
-
-
-@pytest.mark.parametrize("path", ["/write", "/api/v2/write"])
-async def test_a_write_needs_no_token_that_reads(node, secured, path: str) -> None:
-    await add_token(node, "board", read=(), write=("*",))
-    secured.headers["authorization"] = "Bearer secret-board"
-    assert (await secured.post(path, content="a x=1")).status_code == 204
-    assert (await secured.post("/api/v1/other")).status_code == 401
-
-
-@pytest.mark.parametrize("path", ["/write", "/api/v2/write"])
-async def test_pages_of_other_sites_cannot_write(http, path: str) -> None:
-    for headers, status in (
-        ({"origin": "https://evil.example"}, 403),
-        ({"host": "evil.example"}, 421),
-        ({}, 204),
-    ):
-        assert (await http.post(path, content="a x=1", headers=headers)).status_code == status
 
 
 @pytest.mark.parametrize(("pem", "status"), [(b"-----BEGIN CERTIFICATE-----\n", 200), (b"", 404)])

@@ -10,6 +10,8 @@ import pytest
 from appliance.state.alarms.rules import TARGET_KINDS
 from tests.web.page_scripts import as_script, run_script
 
+pytestmark = pytest.mark.slow
+
 UNDERSTOOD = {
     "-7,5": -7.5,
     "-7.5": -7.5,

@@ -9,6 +9,8 @@ import pytest
 
 from tests.web.page_scripts import as_script, run_script
 
+pytestmark = pytest.mark.slow
+
 PRELUDE = """
   import { billOf, billText, money } from "./chart/costs.js";
   import { alignedBars, earlierOf } from "./chart/earlier.js";

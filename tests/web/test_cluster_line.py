@@ -11,6 +11,8 @@ import pytest
 from appliance.node.status.status import Problem
 from tests.web.page_scripts import as_script, run_script
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = """
 import { problemsOf } from "./cluster/problems.js";
 import { clusterLine } from "./home/cluster-line.js";
@@ -60,7 +62,6 @@ def has(*problems: Problem) -> dict[str, Any]:
     ],
     ids=["well", "just opened", "one fails", "a second fails later", "the page's node hangs"],
 )
-@pytest.mark.slow
 def test_the_line_derives_the_state_from_when_each_node_was_last_heard(
     tmp_path: Path, heard: dict[str, int], has_quorum: bool, opened: int, text: str
 ) -> None:
@@ -156,7 +157,6 @@ def test_one_voter_and_its_copy_have_their_own_words(
     assert "majority" not in "".join(problems)
 
 
-@pytest.mark.slow
 def test_the_line_says_what_to_type_for_moved_cards(tmp_path: Path) -> None:
     moved = Problem("moved_cards", "moved cards wait: type this on b", stops_writes=True, node="a")
     line, _ = shown(tmp_path, {"a": 30}, a={"has_quorum": False, **has(moved)})
@@ -184,7 +184,6 @@ function answer() {
 
 
 @pytest.mark.parametrize("step_s", [-20, -3 * 86_400, 3 * 86_400])
-@pytest.mark.slow
 def test_an_open_page_follows_a_step_of_the_clusters_time(tmp_path: Path, step_s: int) -> None:
     """After a power cut without a time server, the cluster's time is behind by the length of the cut."""
     line = run_script(tmp_path, AFTER_A_STEP.replace("STEP_MS", str(step_s * 1_000)), TZ="UTC", LANG="de_DE")

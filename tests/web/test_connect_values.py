@@ -12,6 +12,8 @@ import pytest
 
 from tests.web.page_scripts import as_script, run_script
 
+pytestmark = pytest.mark.slow
+
 ODD = """<script>=1+1 "a" it's $(x) `y` \\ #z: ü"""
 TO = {"host": "10.0.0.5", "port": "1883", "url": "https://10.0.0.5:7442", "isEncrypted": True, "grpc": "g"}
 

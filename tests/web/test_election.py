@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.web.page_scripts import run_script
+
+pytestmark = pytest.mark.slow
 
 RIVALS = """
 import { live } from "./live.js";

@@ -8,6 +8,8 @@ import pytest
 
 from tests.web.page_scripts import as_script, run_script
 
+pytestmark = pytest.mark.slow
+
 AMERICAN = {"LC_ALL": "en_US.UTF-8", "TZ": "America/New_York"}
 GERMAN = {"LC_ALL": "de_DE.UTF-8", "TZ": "Europe/Berlin"}
 MINUTE_MS = 60_000
@@ -47,7 +49,6 @@ def test_language_and_zone_are_the_browsers(tmp_path: Path) -> None:
         (-3 * MINUTE_MS, None, None, "in 3 min: wrong clock?"),
     ],
 )
-@pytest.mark.slow
 def test_silence_is_judged_by_the_usual_interval(
     tmp_path: Path, age_ms: int, silent_ms: int | None, usual_ms: int | None, text: str
 ) -> None:
@@ -137,7 +138,6 @@ def test_curve_of_a_door_has_steps(tmp_path: Path) -> None:
         ({"step_ms": 60_000, "min": [0, 0], "mean": [0.2, 0], "max": [1, 7]}, False),
     ],
 )
-@pytest.mark.slow
 def test_chart_of_a_door_has_steps(tmp_path: Path, chart: dict[str, object], is_switch: bool) -> None:
     assert said(tmp_path, f"isSwitch({as_script(chart)})") is is_switch
 
@@ -147,7 +147,6 @@ def test_a_node_whose_store_is_still_empty_does_not_show_0_bytes(tmp_path: Path)
     assert said(tmp_path, "format.stored(1024, 3 * 1024)") == "4.0 KiB, 1.0 KiB of it in the journal"
 
 
-@pytest.mark.slow
 def test_the_table_of_a_chart_is_exact_for_large_integers(tmp_path: Path) -> None:
     values = [2**53 + 3, 9, 2**60 + 1, 2**53 + 1]
     answer = {"step_ms": 0, "values": values, "exact": {"values": list(map(str, values))}}

@@ -5,7 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.web.page_scripts import as_script, run_script
+
+pytestmark = pytest.mark.slow
 
 SEEN = """
 import { Live } from "./live.js";

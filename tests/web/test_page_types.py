@@ -11,6 +11,8 @@ from msgspec import defstruct
 
 from appliance.web.views.home import HomeRow
 
+pytestmark = pytest.mark.slow
+
 GENERATOR = runpy.run_path(str(Path(__file__).resolve().parents[2] / "packaging" / "page_types.py"))
 
 

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.web.page_scripts import as_script, run_script
+
+pytestmark = pytest.mark.slow
 
 KEYS = [f"sensor-{number}\ntemperature" for number in range(13)]
 

@@ -8,6 +8,8 @@ import pytest
 
 from tests.web.page_scripts import as_script, run_script
 
+pytestmark = pytest.mark.slow
+
 POINTS = {
     "sensor": "kitchen",
     "metric": "t",
@@ -51,7 +53,6 @@ def remarks_on(folder: Path, *answers: dict[str, object]) -> object:
         ),
     ],
 )
-@pytest.mark.slow
 def test_a_remark_says_what_a_chart_does_not_show(
     tmp_path: Path, changes: dict[str, object], said: list[str]
 ) -> None:

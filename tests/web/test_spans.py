@@ -8,6 +8,8 @@ import pytest
 
 from tests.web.page_scripts import as_script, run_script
 
+pytestmark = pytest.mark.slow
+
 HOUR_MS = 3_600_000
 
 

@@ -162,8 +162,6 @@ class Steps:
     do_chart = partialmethod(_view_span, "chart")
     do_preview = partialmethod(_view_span, "preview")
     do_mark = partialmethod(_view_span, "mark")
-    do_struck = partialmethod(_view_span, "struck")
-    do_suspects = partialmethod(_view_span, "suspects")
 
     def do_line(self, argument, text):
         body = re.sub(rf"(?m) ({_TIME})$", lambda time: f" {self._time_ns(time[1])}", f"{argument}\n{text}")

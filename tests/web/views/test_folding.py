@@ -1,4 +1,4 @@
-"""Home folds away the devices that were heard once or long ago."""
+"""Home with crowds of devices, and with too many series to wait for. Examples: tests/scenarios/views/."""
 
 from __future__ import annotations
 
@@ -11,15 +11,17 @@ import pytest
 
 from appliance.devices.description import Layer
 from appliance.names.families import MANY_IDS
+from appliance.state.operations import delete_series
 from appliance.web.views import catalog, folding, names
 from appliance.web.views.sliced import AT_ONCE
 from tests.memory_node import NOW_NS, MemoryNode
 from tests.state.descriptions.changes import discover, own_device
 from tests.web.web_port import get, store_each
 
+pytestmark = pytest.mark.slow
+
 MINUTE_NS = 60 * 10**9
 HOUR = 60
-DAY = 24 * HOUR
 
 
 @pytest.fixture(autouse=True)
@@ -34,21 +36,6 @@ async def hear(node: MemoryNode, sensors: Iterable[str], *minutes_ago: int) -> N
 
 async def devices(http: httpx.AsyncClient, **parameters: object) -> list[str]:
     return [card["device"] for card in (await get(http, "home", **parameters))["groups"]]
-
-
-@pytest.mark.parametrize(
-    ("minutes_ago", "is_folded"),
-    [((DAY - 1,), False), ((DAY + 1,), True), ((DAY + HOUR, DAY + 1), True), ((DAY + HOUR + 2, DAY + 1), False),
-     ((90 * DAY, 30 * DAY - 1), False), ((90 * DAY, 30 * DAY + 1), True)],
-)  # fmt: skip
-async def test_a_device_is_folded_sooner_if_it_was_heard_briefly(node, http, minutes_ago, is_folded) -> None:
-    await hear(node, ["attic"], 0)
-    await hear(node, ["cellar"], *minutes_ago)
-    assert await devices(http, folded=1) == ["cellar"] * is_folded
-    assert await devices(http) == ["attic"] + ["cellar"] * (not is_folded)
-    assert await devices(http, q="cellar") == ["cellar"]
-    await node.commit(own_device("cellar", Layer(device_name="Cellar")))
-    assert await devices(http) == ["attic", "cellar"]
 
 
 async def test_a_crowd_does_not_push_a_new_sensor_off_home(node, http) -> None:
@@ -109,3 +96,21 @@ async def test_with_many_series_new_devices_delay_neither_home_nor_a_card(
     assert (await get(http, "device", id="phone"))["series_count"] == 1
     await node.commit(own_device("hall", Layer(room="Loft")))
     assert (await get(http, "home"))["is_behind"]
+
+
+async def test_the_first_page_of_many_series_does_not_wait_for_all(
+    node, http, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(catalog, "SMALL_COUNT", AT_ONCE)
+    monkeypatch.setattr(catalog, "KEPT_FOR_EACH_S", 1e9)
+    await store_each(node, ((f"s{number:03}", "m") for number in range(3 * AT_ONCE)))
+    first = await get(http, "home")
+    assert (first["is_behind"], first["group_count"]) == (True, AT_ONCE)
+    assert await devices(http, q="s749") == ["s749"]
+    # Series that come and go are in the next answer, without a new description of all others.
+    await node.commit(delete_series("s000", "m"))
+    await store_each(node, [("hall", "m"), ("s001", "n")])
+    cards = (await get(http, "home", limit=3))["groups"]
+    assert [(card["name"], len(card["series"])) for card in cards] == [("hall", 1), ("s001", 2), ("s002", 1)]
+    last = await get(http, "home")
+    assert (last["is_behind"], last["group_count"]) == (False, 3 * AT_ONCE)

@@ -119,13 +119,6 @@ async def test_elections_drops_and_bytes_written_are_counters(node, resources) -
     assert of(samples, "raftberry_written_bytes_total") == 1 << 20
 
 
-async def test_a_refusal_of_writes_shows_although_there_is_a_quorum(node) -> None:
-    node.core.housekeeping.disk_has(0)
-    samples = await scrape(node)
-    assert of(samples, "raftberry_has_quorum") == 1
-    assert of(samples, "raftberry_writable") == 0
-
-
 async def test_alarms_on_readings_are_counted_by_state_and_their_messages_by_outcome(node) -> None:
     set_figures(
         node,

@@ -26,7 +26,17 @@ def random_names(count: int) -> list[Name]:
     return list(names)
 
 
-@pytest.mark.parametrize("count", [0, 1, AT_ONCE - 1, AT_ONCE, AT_ONCE + 1, SEARCHED_TEXTS * AT_ONCE + 1])
+@pytest.mark.parametrize(
+    "count",
+    [
+        0,
+        1,
+        AT_ONCE - 1,
+        AT_ONCE,
+        AT_ONCE + 1,
+        pytest.param(SEARCHED_TEXTS * AT_ONCE + 1, marks=pytest.mark.slow),
+    ],
+)
 async def test_names_are_sorted_grouped_and_found(node, count: int) -> None:
     stored = random_names(count)
     if stored:

@@ -1,10 +1,8 @@
-"""The timeline of states and text: what held when, for how long, and what the limits cut off."""
+"""The timeline of many changes, and what its limits cut off. Examples: tests/scenarios/views/timelines.txt."""
 
 from __future__ import annotations
 
-import math
 import random
-import time
 from collections import Counter
 from typing import Any
 
@@ -19,68 +17,19 @@ from tests.web.web_port import (
 DOOR = ("zigbee2mqtt/Door", "contact")
 
 
-async def chart(http, start_ms: int, end_ms: int, name: tuple[str, str] = DOOR) -> dict[str, Any]:
-    return await get(http, "chart", sensor=name[0], metric=name[1], start=start_ms, end=end_ms)
+async def chart(http, start_ms: int, end_ms: int) -> dict[str, Any]:
+    return await get(http, "chart", sensor=DOOR[0], metric=DOOR[1], start=start_ms, end=end_ms)
 
 
 def value_of(state: dict[str, Any]) -> object:
     return next(state[key] for key in ("text", "value", "other") if key in state)
 
 
-def changes_of(found: dict[str, Any]) -> list[tuple[float, object]]:
-    return [(change["time_ms"], value_of(found["states"][change["state"]])) for change in found["changes"]]
-
-
 def durations_of(found: dict[str, Any]) -> dict[object, float]:
     return {value_of(state): state["duration_ms"] for state in found["states"]}
 
 
-async def test_a_timeline_begins_with_the_value_that_held_before_the_span(node, http) -> None:
-    await store(node, DOOR, dict(enumerate("zabbccb", 1)))
-    found = (await chart(http, 3, 7))["timeline"]
-    assert (changes_of(found), found["is_open"]) == ([(5, "c"), (3, "b")], True)
-    assert not (await chart(http, 0, 7))["timeline"]["is_open"]
-    later = (await chart(http, 100, 200))["timeline"]
-    assert (changes_of(later), durations_of(later)) == ([(7, "b")], {"b": 100})
-    assert (await chart(http, 0, 1))["timeline"]["states"] == []
-
-
-async def test_a_door_has_its_words_and_the_time_in_each_state(node, http) -> None:
-    await store(node, DOOR, {0: 1, 10: 0, 12: 0, 15: 1, 50: 0, 52: 1})
-    answer = await chart(http, 5, 100)
-    assert (answer["kind"], answer["words"]) == ("state", ["open", "closed"])
-    assert answer["timeline"]["states"] == [
-        {"value": 1, "duration_ms": 88, "count": 3},
-        {"value": 0, "duration_ms": 7, "count": 2},
-    ]
-
-
-async def test_a_measurement_has_a_timeline_only_for_its_text_which_the_next_number_ends(node, http) -> None:
-    name = ("hall", "temperature")
-    await store(node, name, {0: 20, 15: 21})
-    assert "timeline" not in await chart(http, 0, 50, name)
-    await store(node, name, {10: "unavailable", 16: 22, 30: "unavailable", 32: 22})
-    assert durations_of((await chart(http, 0, 50, name))["timeline"]) == {"value": 43, "unavailable": 7}
-
-
-async def test_of_a_number_and_a_text_at_one_time_the_text_counts(node, http) -> None:
-    await store(node, DOOR, {0: 1, 10: 1, 20: 1, 25: math.nan, 26: math.nan})
-    await store(node, DOOR, {10: "jammed"})
-    assert changes_of((await chart(http, 0, 30))["timeline"]) == [
-        (25, "nan"),
-        (20, 1),
-        (10, "jammed"),
-        (0, 1),
-    ]
-
-
-async def test_no_state_holds_in_the_future(node, http) -> None:
-    later_ms = int(time.time() * 1_000) + 86_400_000
-    await store(node, DOOR, {0: 1})
-    assert (await chart(http, 0, later_ms))["timeline"]["end_ms"] <= time.time() * 1_000
-    assert (await chart(http, later_ms, later_ms + 1))["timeline"]["states"] == []
-
-
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_durations_are_those_of_a_count_by_milliseconds(node, http, seed: int) -> None:
     chance = random.Random(seed)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import math
 from datetime import datetime
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import pytest
@@ -21,6 +21,9 @@ from tests.system.browser.cluster import DATA
 from tests.system.browser.old_house import DAY_S, HOUR_S, Name, OldHouse, Readings
 from tests.web.web_port import get, spy_on_queries, store
 
+pytestmark = pytest.mark.slow
+
+LONG = partial(pytest.param, marks=pytest.mark.long)
 NOW_S = 1_750_000_000
 METER = ("zigbee2mqtt/Plug", "energy")
 POWER = ("zigbee2mqtt/Plug", "power")
@@ -69,13 +72,16 @@ async def shown(http, name: Name, span_s: tuple[int, int]) -> Any:
     return await get(http, "chart", **asked, points=2_000)
 
 
-@pytest.mark.parametrize("name", [old.GAS, old.KETTLE, old.CHARGER, old.CHARGED, old.RAIN, old.STUDY])
+@pytest.mark.parametrize(
+    "name", [old.GAS, old.KETTLE, *map(LONG, (old.CHARGER, old.CHARGED, old.RAIN)), old.STUDY]
+)
 async def test_a_healthy_series_is_no_suspect_at_any_span(node, http, name: Name) -> None:
     _, end = await write(node, name, house().true[name])
     for days in (old.DAYS, 365, 60, 20, 7, 1):
         assert await suspects(http, name, (end - days * DAY_S, end), per="") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", sorted(DATA.glob("*.csv")), ids=lambda path: path.stem)
 async def test_a_real_sensor_is_no_suspect(node, http, path) -> None:
     rows = list(csv.reader(path.read_text().splitlines()))[1:]
@@ -167,7 +173,7 @@ async def test_the_offered_correction_hides_only_the_wrong_values(node, http, fa
 
 
 @pytest.mark.parametrize("places", [[50], [50, 51, 52], range(20, 300, 15)], ids=["one", "a run", "many"])
-@pytest.mark.parametrize("middle", [50, 73])
+@pytest.mark.parametrize("middle", [LONG(50), 73])
 async def test_the_offer_for_85_in_a_warm_series_hides_no_real_heat(node, http, places, middle) -> None:
     values = [85 if place in places else each for place, each in enumerate(wave(400, middle))]
     span = await write(node, TEMPERATURE, hourly(values))
@@ -183,7 +189,7 @@ PLATEAU = {100: 80, **dict.fromkeys(range(101, 125), 85), 125: 82}
 
 @pytest.mark.parametrize(
     ("heat", "count"),
-    [({100: 95}, 400), (CLIMB, 400), (CLIMB, 8_000), (CLIMB, 60_000)],
+    [({100: 95}, 400), (CLIMB, 400), (CLIMB, 8_000), LONG(CLIMB, 60_000)],
     ids=["above 85", "up to 85", "within one window", "in the window of the false 85"],
 )
 async def test_the_offer_for_85_in_a_warm_series_ends_before_real_heat(node, http, heat, count) -> None:
@@ -300,12 +306,12 @@ async def test_a_heater_that_runs_for_weeks_has_no_new_unit(node, http, name: Na
     assert await suspects(http, name, await write(node, name, hourly(values))) == []
 
 
-@pytest.mark.parametrize("view", ["suspects", "mark", "struck"])
 @pytest.mark.parametrize("metric", ["temperature", "energy"])
 @pytest.mark.parametrize("values", [[], ["on"], [math.nan], [1], [0] * 20, [1e308, -1e308] * 20])
-async def test_any_series_gets_an_answer(node, http, view: str, metric: str, values: list[Any]) -> None:
+async def test_any_series_gets_an_answer(node, http, metric: str, values: list[Any]) -> None:
     await store(node, (METER[0], metric), dict(enumerate(values)))
-    await get(http, view, sensor=METER[0], metric=metric, start=-5e12, end=5e12)
+    for view in ("suspects", "mark", "struck"):
+        await get(http, view, sensor=METER[0], metric=metric, start=-5e12, end=5e12)
 
 
 @pytest.mark.parametrize(("is_read_only", "status"), [(False, 200), (True, 403)])
@@ -316,3 +322,13 @@ async def test_a_read_only_login_cannot_search_for_suspects(
     origin = {"origin": str(http.base_url).rstrip("/")}
     (await http.post("/api/v1/session", json={"link": link}, headers=origin)).raise_for_status()
     assert (await http.get("/api/v1/suspects", params={"sensor": "s", "metric": "m"})).status_code == status
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("spike", [500.0, -500.0])
+@pytest.mark.parametrize("place", [1, 500, 199_998])
+async def test_a_mark_finds_the_one_spike_among_many_readings(node, http, place: int, spike: float) -> None:
+    readings = {at * 1_000: spike if at == place else math.sin(at / 999) for at in range(200_000)}
+    await node.store("s", "m", readings)
+    found = await get(http, "mark", sensor="s", metric="m", start=0, end=200)
+    assert int(found["readings"][found["place"]]["time_unix_nano"]) == place * 1_000

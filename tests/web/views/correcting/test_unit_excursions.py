@@ -7,6 +7,7 @@ import pytest
 from appliance.web.views.correcting.survey import Survey
 from tests.system.browser.old_house import DAY_S, HOUR_S, LOFT, Name, OldHouse
 from tests.web.views.correcting.test_suspects import (
+    LONG,
     METER,
     NOW_S,
     POWER,
@@ -17,6 +18,8 @@ from tests.web.views.correcting.test_suspects import (
     wave,
     write,
 )
+
+pytestmark = pytest.mark.slow
 
 VOLTAGE = ("mains", "voltage_V")
 TOTALS = [round(12 + place / 10, 1) for place in range(1_500)]
@@ -39,22 +42,22 @@ def hours(start: int, end: int) -> tuple[int, int]:
     return NOW_S + start * HOUR_S, NOW_S + end * HOUR_S
 
 
-@pytest.mark.parametrize("seen", ["all", "begin", "end"])
+@pytest.mark.parametrize("seen", [LONG("all"), "begin", "end"])
 @pytest.mark.parametrize(
     ("name", "true", "error", "count"),
     [
         (METER, TOTALS, UP, 6),
-        (METER, TOTALS, UP, 900),
-        (METER, TOTALS, DOWN, 6),
-        (METER, TOTALS, DOWN, 900),
-        (VOLTAGE, VOLTS, UP, 6),
-        (VOLTAGE, VOLTS, DOWN, 6),
-        (VOLTAGE, VOLTS, DOWN, 900),
+        LONG(METER, TOTALS, UP, 900),
+        LONG(METER, TOTALS, DOWN, 6),
+        LONG(METER, TOTALS, DOWN, 900),
+        LONG(VOLTAGE, VOLTS, UP, 6),
+        LONG(VOLTAGE, VOLTS, DOWN, 6),
+        LONG(VOLTAGE, VOLTS, DOWN, 900),
         (POWER, WATTS, UP, 12),
-        (POWER, WATTS, UP, 900),
-        (POWER, WATTS, DOWN, 240),
+        LONG(POWER, WATTS, UP, 900),
+        LONG(POWER, WATTS, DOWN, 240),
         (TEMPERATURE, DEGREES, FAHRENHEIT, 6),
-        (TEMPERATURE, DEGREES, FAHRENHEIT, 900),
+        LONG(TEMPERATURE, DEGREES, FAHRENHEIT, 900),
     ],
 )
 async def test_only_the_span_of_an_excursion_is_converted(node, http, name, true, error, count, seen) -> None:
@@ -66,10 +69,14 @@ async def test_only_the_span_of_an_excursion_is_converted(node, http, name, true
 
 
 @pytest.mark.parametrize(("name", "true"), [(METER, TOTALS), (VOLTAGE, VOLTS)], ids=["meter", "gauge"])
-@pytest.mark.parametrize("error", [UP, DOWN], ids=["up", "down"])
+@pytest.mark.parametrize("error", [UP, LONG(DOWN)], ids=["up", "down"])
 @pytest.mark.parametrize(
     "spans",
-    [[range(1_490, 1_500)], [range(1_470, 1_482), range(1_488, 1_500)], [range(300, 312), range(318, 330)]],
+    [
+        [range(1_490, 1_500)],
+        LONG([range(1_470, 1_482), range(1_488, 1_500)]),
+        [range(300, 312), range(318, 330)],
+    ],
     ids=["it lasts", "the second lasts", "two"],
 )
 async def test_the_true_readings_around_excursions_stay(node, http, name, true, error, spans) -> None:
@@ -94,6 +101,7 @@ async def test_the_only_run_of_a_heater_is_no_excursion(node, http, name: Name) 
     assert await follow(node, http, name, whole, per="") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("days", [100, 560])
 async def test_a_change_from_fahrenheit_is_found_in_any_season(node, http, days: int) -> None:
     _, end = await write(node, LOFT, OldHouse(NOW_S + days * DAY_S).faulty[LOFT])
