@@ -20,7 +20,7 @@ from tests.simulation.bugs import Bug, Search
 from tests.simulation.household import QUIET
 from tests.simulation.mutation import Patch, mutate
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, isolate
+from tests.simulation.script import calm_world, finish, isolate, leader_of, process_of
 from tests.simulation.world import Mode, Plan
 
 
@@ -126,13 +126,21 @@ def one_producer_for_all_tokens(patch: Patch) -> None:
 
 
 def an_outage_and_a_sensor_that_needs_time() -> None:
-    """Cut all connections for three seconds. The sensor writes again half a second after a leader is elected."""
+    """Cut all connections when an alarm is nearly due. The sensor writes again half a second after an election.
+
+    The leader dies, or it might propose the alarm while it is cut off, and commit that later.
+    """
     with calm_world(mode=Mode.ALARMS, operations_per_second=5) as world:
         world.phone.is_well = True
         world.household.phases = ("good",)
         world.run_for(3 * SECOND_NS)
         world.household.is_resting = True
         world.run_for(9 * QUIET.for_ns // 12)
+        # The alarm's timer advances only with an entry.
+        leader = process_of(leader_of(world))
+        leader.call(partial(leader.core.writes.propose_own, []))
+        world.run_for(SECOND_NS // 50)
+        leader.machine.crash()
         for machine in world.machines:
             isolate(world, machine)
         world.run_for(3 * SECOND_NS)
