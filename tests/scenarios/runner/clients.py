@@ -56,9 +56,9 @@ class MqttClient(asyncio.Protocol):
         self._answers = asyncio.Queue()
         self.transport = None
 
-    async def connect(self, **fields):
+    async def connect(self, password, **fields):
         await asyncio.get_running_loop().create_connection(lambda: self, HOST, BROKER_PORT)
-        return await self.ask(mqtt5.ConnectPacket(**fields))
+        return await self.ask(mqtt5.ConnectPacket(password=password and password.encode(), **fields))
 
     async def ask(self, packet):
         """Send a packet, and return the broker's answer. None if it closes the connection without one."""

@@ -13,7 +13,8 @@ from tests.scenarios.runner.shell import format_json
 _OF_THE_PROCESS = (methods.GET_STATUS, methods.LIST_ARRIVALS, methods.LIST_MEMBERS)
 """The reads that describe the running process, and not what it stores."""
 
-_CHANGING_FIELDS = {"index", "term"}
+_CHANGING_FIELDS = {"index", "term", "problems"}
+"""Each start writes to the log, and the broker keeps its problems in memory."""
 
 _QUESTIONS = [
     *(
