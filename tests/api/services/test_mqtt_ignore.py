@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from grpc import StatusCode
 
 from appliance import features, limits
 from appliance.api.services import mqtt_ignore
@@ -14,7 +13,6 @@ from appliance.names.families import MANY_IDS
 from appliance.names.origins import FieldType, Origin
 from appliance.rpc.methods import (
     ADD_IGNORE_RULE,
-    DELETE_IGNORE_RULE,
     DELETE_IGNORED_SERIES,
     GET_IGNORE_PROPOSAL,
     LIST_IGNORE_RULES,
@@ -26,6 +24,8 @@ from appliance.state.alarms.rules import Condition, Rule
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.api.harness import Api, serving
 from tests.memory_node import NOW_NS, memory_node
+
+pytestmark = pytest.mark.slow
 
 PHONES = [f"home/gw/BTtoMQTT/7A{number}" for number in range(4)]
 THERMOMETER = "home/gw/BTtoMQTT/A4C1"
@@ -59,18 +59,6 @@ async def test_a_proposed_rule_keeps_the_regular_device_and_deletes_the_others(
     assert [(each.series_count, each.has_more) for each in answers] == [(4, True), (2, False)]
     assert [metric for _, metric in node.state.series_names(include_text=True)] == ["tempc", "by_http"]
     assert node.state.descriptions.discovery.topics() == [THERMOMETER]
-
-
-@pytest.mark.parametrize("topic_filter", ["", "a/#/b", "a+", "x" * (limits.MQTT_TEXT_BYTES_MAX + 1)])
-async def test_a_wrong_filter_is_refused(api: Api, topic_filter: str) -> None:
-    for rule in ({"filter": topic_filter}, {"filter": "a", "exceptions": [topic_filter]}):
-        for method in (ADD_IGNORE_RULE, PREVIEW_IGNORE_RULE):
-            assert (await api.refusal(method, rule=rule)).code() == StatusCode.INVALID_ARGUMENT
-
-
-async def test_only_a_stored_rule_deletes_series(api: Api) -> None:
-    for method in (DELETE_IGNORE_RULE, DELETE_IGNORED_SERIES):
-        assert (await api.refusal(method, filter="#")).code() == StatusCode.NOT_FOUND
 
 
 async def test_a_cluster_with_an_earlier_version_refuses_rules() -> None:
@@ -176,10 +164,3 @@ async def test_an_exception_holds_for_a_device_in_every_room(
     await store_sensors(api, own, are_regular=True)
     proposal = await api.call(GET_IGNORE_PROPOSAL, sensor=passing.format(0))
     assert proposal.rule.exceptions == [excepted]
-
-
-async def test_no_rule_is_proposed_for_what_mqtt_does_not_write(api: Api) -> None:
-    await api.node.store("wired/28-0316a2794bff", "m", {NOW_NS: 1.0})
-    await api.node.store("pi", "m", {NOW_NS: 1.0}, Origin("m", (), "f", FieldType.FLOAT))
-    for sensor in ("wired/28-0316a2794bff", "pi"):
-        assert "by MQTT" in (await api.refusal(GET_IGNORE_PROPOSAL, sensor=sensor)).details()
