@@ -1,16 +1,14 @@
-"""The two ways of a message: a source's recorder, on a fake node whose clock runs, and the broker."""
+"""The two ways of a message: a source's recorder and the broker, each on a node in memory."""
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from types import SimpleNamespace
 from typing import Any
 
-import numpy as np
-
-from appliance import features
+from appliance.devices.descriptions import Descriptions
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.broker.commits.committer import CommitCounts
 from appliance.mqtt.broker.server.period import Period
@@ -21,28 +19,22 @@ from appliance.mqtt.message import Publication
 from appliance.mqtt.source.subscriber import SourceRecorder
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
-from appliance.tsdb.query.spec import QuerySpec
-from tests.ingest import fake_node
 from tests.ingest.spool.memory import memory_spool
-from tests.memory_node import MemoryNode, until
+from tests.memory_node import MemoryNode, memory_node, until
+from tests.system.browser.discovered_house import payload_of
 
 
-class FakeNode(fake_node.FakeNode):
-    """A fake node whose clock starts at NOW_NS."""
+@asynccontextmanager
+async def ticking_node(**options):
+    """Run a node whose wall clock starts at NOW_NS and runs, as the times of arrival do."""
+    async with memory_node(**options) as node:
+        started_ns = time.monotonic_ns()
+        node.clock.wall_ns = lambda: node.clock.now_ns + time.monotonic_ns() - started_ns
+        yield node
 
-    def __init__(self, level: int = features.LEVEL) -> None:
-        super().__init__(level=level)
-        self._started_ns = time.monotonic_ns()
 
-    def wall_ns(self) -> int:
-        return super().wall_ns() + time.monotonic_ns() - self._started_ns
-
-    async def query(self, spec: QuerySpec) -> AsyncIterator[list[SimpleNamespace]]:
-        async def chunks() -> AsyncIterator[list[SimpleNamespace]]:
-            readings = self.readings(spec.sensor, spec.metric, is_text=spec.include_text)
-            yield [SimpleNamespace(values=np.array([value for at, value in readings if at == spec.start]))]
-
-        return chunks()
+async def values_of(node, sensor, metric, **options):
+    return list((await node.readings(sensor, metric, **options)).values())
 
 
 def received(packet_id: int, qos: int, topic: str, payload: bytes, **fields: Any) -> Publication:
@@ -53,9 +45,45 @@ def received(packet_id: int, qos: int, topic: str, payload: bytes, **fields: Any
 
 
 def recorder_for(
-    node: FakeNode, left_out: LeftOut, topics: Sequence[str] | None, **options: int
+    node: MemoryNode, left_out: LeftOut, topics: Sequence[str] | None, **options: int
 ) -> SourceRecorder:
     return SourceRecorder(node, left_out, MessageConverter(node, left_out, topics, **options))
+
+
+class House:
+    """Devices whose messages reach a node. Without topics, it stores what a broker without filters does."""
+
+    def __init__(self, node, topics=None):
+        self.node = node
+        self._topics = topics
+        self.move()
+
+    def move(self):
+        """Forget all that the state does not hold, as when another node begins to serve."""
+        self.left_out = LeftOut()
+        self._recorder = recorder_for(self.node, self.left_out, self._topics)
+        self.converter = self._recorder.converter
+        self.discovery = self.converter.discovery
+
+    async def send(self, *messages, user=""):
+        """Send topics with their content in one burst. Return whether they gave a reading, when all is stored."""
+        before = self.node.state.reading_count
+        await self._recorder.record(
+            [received(0, 0, topic, payload_of(content), limited_user=user) for topic, content in messages]
+        )
+        await self.discovery.store_waiting()
+        await asyncio.gather(*(task for task in asyncio.all_tasks() if task.get_name() == "mqtt feeds"))
+        return self.node.state.reading_count > before
+
+    def describe(self, sensor, metric):
+        return Descriptions(self.node.state).describe(sensor, metric)
+
+    @property
+    def problems(self):
+        return {problem.code: problem.text for problem in self.converter.problems()}
+
+    def write_count(self, kind):
+        return sum(each.HasField(kind) for each in self.node.operations)
 
 
 @asynccontextmanager

@@ -6,9 +6,7 @@ import asyncio
 import json
 import secrets
 import socket
-from collections.abc import Iterator
 from dataclasses import replace
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -27,14 +25,6 @@ from tests.mqtt.mosquitto import Mosquitto
 from tests.notify.test_requests import message
 
 TARGET = Target("broker", "mqtt", "mqtt:home/alarms")
-
-
-@pytest.fixture
-def broker(tmp_path: Path) -> Iterator[Mosquitto]:
-    mosquitto = Mosquitto(tmp_path)
-    mosquitto.start()
-    yield mosquitto
-    mosquitto.stop()
 
 
 def connection(port: int, *topics: str) -> SourceConnection:

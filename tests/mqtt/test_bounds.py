@@ -16,7 +16,7 @@ from appliance.mqtt.messages.parsed import MessageRefused
 from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX, MessageReader, read_message
 from appliance.mqtt.messages.topics import Filters
 from benchmarks.harness.cpu_stopwatch import CpuStopwatch
-from tests.ingest.fake_node import NOW_NS
+from tests.memory_node import NOW_NS
 
 SIZE = PAYLOAD_BYTES_MAX - 100
 STEP_S_MAX = 0.05
@@ -81,6 +81,18 @@ SHAPES = {
     },
 }
 
+SAMPLE = {
+    "a long key and a long list",
+    "deep objects",
+    "open quotes",
+    "many lines",
+    "nearly collectd",
+    "topic: escapes",
+}
+MARKED_SHAPES = [
+    pytest.param(each, marks=pytest.mark.slow if each in SAMPLE else pytest.mark.long) for each in SHAPES
+]
+
 
 def step_costs(topic: str, payload: str) -> list[float]:
     """Return the CPU time of each step in seconds."""
@@ -97,7 +109,7 @@ def step_costs(topic: str, payload: str) -> list[float]:
         gc.enable()
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", MARKED_SHAPES)
 def test_steps_are_short_and_the_cost_is_linear(shape: str) -> None:
     large = [step_costs(*SHAPES[shape](SIZE)) for _ in range(2)]
     small = step_costs(*SHAPES[shape](SIZE // 10))
@@ -105,7 +117,7 @@ def test_steps_are_short_and_the_cost_is_linear(shape: str) -> None:
     assert min(map(sum, large)) < 40 * sum(small) + STEP_S_MAX
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", MARKED_SHAPES)
 def test_a_message_takes_little_memory(shape: str) -> None:
     topic, payload = SHAPES[shape](SIZE)
     tracemalloc.start()

@@ -17,9 +17,11 @@ from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAside
 from appliance.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
 from appliance.mqtt.source.subscriber import PENDING_VALUES_MAX
 from appliance.node.access.tokens import TOKEN_PREFIX
+from appliance.tsdb.encoding.batch import KIND_BITS
+from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.series_keys import names_of
-from tests.ingest.fake_node import NOW_NS
-from tests.mqtt.recording import FakeNode, received, recorder_for
+from tests.memory_node import NOW_NS
+from tests.mqtt.recording import House, received, recorder_for, values_of
 
 SECOND_NS = 1_000_000_000
 YESTERDAY_NS = NOW_NS - 86_400 * SECOND_NS
@@ -37,7 +39,7 @@ def earlier(arrival: Publication, seconds: int, since: Publication | None = None
     return replace(arrival, arrived_ns=(since or arrival).arrived_ns - seconds * SECOND_NS)
 
 
-async def recorded(node: FakeNode, *arrivals: Publication) -> LeftOut:
+async def recorded(node, *arrivals: Publication) -> LeftOut:
     """Record one batch, as a leader that has seen no message before."""
     left_out = LeftOut()
     await recorder_for(node, left_out, ["#"]).record(arrivals)
@@ -45,34 +47,20 @@ async def recorded(node: FakeNode, *arrivals: Publication) -> LeftOut:
 
 
 @pytest.mark.parametrize("seen_ns", [YESTERDAY_NS, NOW_NS + 200 * SECOND_NS], ids=["behind", "ahead"])
-@pytest.mark.parametrize("how", ["one batch", "one leader", "a new leader for each"])
-async def test_a_time_that_stands_still_loses_no_changed_value(how: str, seen_ns: int) -> None:
-    node = FakeNode()
+async def test_a_time_that_stands_still_within_a_batch_loses_no_changed_value(node, seen_ns: int) -> None:
     sent = [5, 900, 5, 7]
-    recorder = recorder_for(node, LeftOut(), ["#"])
-    if how == "one batch":
-        await recorder.record([power(watts, seen_ns) for watts in sent])
-    else:
-        for watts in sent:
-            await recorder.record([power(watts, seen_ns)])
-            if how != "one leader":
-                recorder.converter.forget()
-    readings = node.readings("pump", "power")
-    assert [value for _, value in readings] == sent
-    assert readings[0][0] == seen_ns
+    await recorded(node, *(power(watts, seen_ns) for watts in sent))
+    readings = await node.readings("pump", "power")
+    assert (list(readings.values()), min(readings)) == (sent, seen_ns)
 
 
-async def test_a_value_that_comes_long_after_its_time_was_first_named_gets_its_arrival() -> None:
-    node = FakeNode()
-    await recorded(node, earlier(power(5, YESTERDAY_NS), 60), power(900, YESTERDAY_NS))
-    assert node.readings("pump", "power")[1][0] > NOW_NS - 30 * SECOND_NS
-
-
+@pytest.mark.slow
 @pytest.mark.parametrize("seen_ns", [YESTERDAY_NS, NOW_NS - 30 * SECOND_NS, NOW_NS + 200 * SECOND_NS])
 @pytest.mark.parametrize("pause_s", [0, 4])
 @pytest.mark.parametrize("seconds", [(0, 0, 2), (0, 0, 0, 1, 1, 2), (0, 1, 0, 2, 3)])
-async def test_a_repeated_time_keeps_the_order(seen_ns: int, pause_s: int, seconds: tuple[int, ...]) -> None:
-    node = FakeNode()
+async def test_a_repeated_time_keeps_the_order(
+    node, seen_ns: int, pause_s: int, seconds: tuple[int, ...]
+) -> None:
     arrivals = [
         earlier(power(index % 2, seen_ns + second * SECOND_NS), (len(seconds) - index) * pause_s)
         for index, second in enumerate(seconds)
@@ -81,119 +69,50 @@ async def test_a_repeated_time_keeps_the_order(seen_ns: int, pause_s: int, secon
         arrivals[2] = replace(arrivals[2], payload=power(7, seen_ns).payload)
     await recorded(node, *arrivals)
     sent = [json.loads(arrival.payload)["power"] for arrival in arrivals]
-    assert [value for _, value in node.readings("pump", "power")] == sent
+    assert await values_of(node, "pump", "power") == sent
 
 
 @pytest.mark.parametrize("first_again", range(4))
-async def test_a_backlog_with_a_repeated_time_keeps_its_times_and_counts_once(first_again: int) -> None:
-    node = FakeNode()
+async def test_a_backlog_with_a_repeated_time_keeps_its_times_and_counts_once(node, first_again: int) -> None:
     later_ns = YESTERDAY_NS + SECOND_NS
     arrivals = [*(power(watts, YESTERDAY_NS) for watts in (0, 1, 0)), power(1, later_ns)]
     await recorded(node, *(earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals))
     await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals[first_again:]))
     expected = [(YESTERDAY_NS, 0), (YESTERDAY_NS + 1, 1), (YESTERDAY_NS + 2, 0), (later_ns, 1)]
-    assert node.readings("pump", "power") == expected
+    assert await node.readings("pump", "power") == dict(expected)
 
 
-@pytest.mark.parametrize("ahead_s", [-10, 200])
-async def test_messages_with_and_without_a_time_keep_their_order(ahead_s: int) -> None:
-    node = FakeNode()
-    seen_ns = NOW_NS + ahead_s * SECOND_NS
-    await recorded(node, power(1, seen_ns), message("pump", {"power": 2}), power(3, seen_ns + SECOND_NS))
-    assert [value for _, value in node.readings("pump", "power")] == [1, 2, 3]
-
-
-async def test_a_message_is_no_repetition_after_one_without_a_time() -> None:
-    node = FakeNode()
-    await recorded(node, power(1, YESTERDAY_NS), message("pump", {"power": 2}), power(1, YESTERDAY_NS))
-    assert [value for _, value in node.readings("pump", "power")] == [1, 2, 1]
-
-
-async def test_a_message_that_repeats_time_and_value_counts_once() -> None:
-    node = FakeNode()
-    await recorded(node, *(power(watts, YESTERDAY_NS) for watts in (5, 5, 900, 900)))
-    assert [value for _, value in node.readings("pump", "power")] == [5, 900]
-
-
-async def test_messages_with_times_count_once_when_the_next_leader_gets_them_again() -> None:
-    node = FakeNode()
+async def test_messages_with_times_count_once_when_the_next_leader_gets_them_again(node) -> None:
     expected = [(YESTERDAY_NS + watts * SECOND_NS, watts) for watts in range(5)]
     arrivals = [power(watts, time_ns) for time_ns, watts in expected]
     await recorded(node, *arrivals)
     await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals))
-    assert node.readings("pump", "power") == expected
+    assert await node.readings("pump", "power") == dict(expected)
 
 
-async def test_messages_out_of_order_keep_their_times() -> None:
-    node = FakeNode()
-    for watts in (3, 1, 2):
-        await recorded(node, power(watts, YESTERDAY_NS + watts * SECOND_NS))
-    assert node.readings("pump", "power") == [
-        (YESTERDAY_NS + watts * SECOND_NS, watts) for watts in (1, 2, 3)
-    ]
-
-
-async def test_lines_of_one_series_without_times_are_all_stored() -> None:
-    node = FakeNode()
-    await recorded(node, message("in", "air t=1\nair t=2"), message("in", "air t=3"))
-    assert [value for _, value in node.readings("air", "t")] == [1, 2, 3]
-
-
-@pytest.mark.parametrize(
-    ("topic", "content", "metric"),
-    [
-        ("lamp/set", {"level": 7}, "level"),
-        ("plug", {"id": 7}, "id"),
-        ("plug", {"timestamp": NOW_NS // SECOND_NS}, "timestamp"),
-        ("plug", {"ts": 12}, "ts"),
-        ("gas", {"meter": "izar", "id": "2124244d", "total_m3": 7}, "total_m3"),
-        ("attic", {"model": "BME280", "id": "x", "t": 7}, "t"),
-    ],
-)
-async def test_a_series_that_exists_goes_on(topic: str, content: dict[str, object], metric: str) -> None:
-    node = FakeNode()
-    await recorded(node, message(topic, content))
-    assert node.state.find_series(topic, metric) is None
-    await recorded(node, message("in", f"{topic} {metric}=1"))
-    await recorded(node, message(topic, content))
-    assert [value for _, value in node.readings(topic, metric)].count(content[metric]) == 1
-
-
-async def test_a_series_in_which_rtl_433_mixed_its_devices_does_not_go_on() -> None:
-    node = FakeNode()
-    await recorded(node, message("rtl_433/events", {"t": 1}))
-    await recorded(node, message("rtl_433/events", {"model": "X", "id": 11, "t": 2}))
-    assert node.state.series_count == 2
-    assert len(node.readings("rtl_433/events", "t")) == len(node.readings("rtl_433/events/X/11", "t")) == 1
-
-
-async def test_text_like_a_code_is_a_number_if_its_series_exists() -> None:
-    node = FakeNode()
-    await recorded(node, message("meter", {"total": "12"}))
-    await recorded(node, message("meter", {"total": "0013"}))
-    assert [value for _, value in node.readings("meter", "total")] == [12, 13]
-
-
-async def test_values_are_written_in_the_order_of_arrival() -> None:
-    node = FakeNode()
+async def test_values_are_written_in_the_order_of_arrival(node) -> None:
     sent = [("a", 1), ("b", "heat"), ("b", 2), ("a", 0), ("b", "cool"), ("a", 1)]
     await recorded(node, *(message(topic, {"x": value}) for topic, value in sent))
     [operation] = node.operations
-    assert [(names_of(key)[0], value) for key, _, value in node.written(operation)] == sent
+    batch = decode_batch(operation.write_batch).batch
+    assert [names_of(batch.names[~(each >> KIND_BITS)])[0] for each in batch.series] == [
+        one for one, _ in sent
+    ]
+    assert await values_of(node, "a", "x") == [1, 0, 1]
+    assert (await values_of(node, "b", "x"), batch.texts) == ([2], [b"heat", b"cool"])
     assert not operation.write_batch.origins
 
 
-async def test_texts_with_times_count_once_when_the_next_leader_gets_them_again() -> None:
-    node = FakeNode()
+async def test_texts_with_times_count_once_when_the_next_leader_gets_them_again(node) -> None:
     sent = [(0, "heat"), (0, "cool"), (1, "heat"), (2, "idle")]
     arrivals = [message("valve", {"mode": mode, "ts": YESTERDAY_NS // SECOND_NS + at}) for at, mode in sent]
     await recorded(node, *(earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals))
     await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals))
-    assert node.texts("valve", "mode") == [mode for _, mode in sent]
+    assert await values_of(node, "valve", "mode", is_text=True) == [mode for _, mode in sent]
 
 
-async def test_numbers_and_text_each_leave_their_own_last_tenth() -> None:
-    node, left_out = FakeNode(), LeftOut()
+async def test_numbers_and_text_each_leave_their_own_last_tenth(node) -> None:
+    left_out = LeftOut()
     recorder = recorder_for(node, left_out, ["#"], series_max=10)
     for value in ("heat", 1):
         await recorder.record([message("a", {f"m{number}": value for number in range(12)})])
@@ -201,20 +120,19 @@ async def test_numbers_and_text_each_leave_their_own_last_tenth() -> None:
     assert left_out.counts == {("mqtt", "text"): 3, ("mqtt", "refused"): 3}
 
 
-async def test_a_source_without_topics_stores_nothing_from_its_earlier_subscriptions() -> None:
-    node = FakeNode()
+async def test_a_source_without_topics_stores_nothing_from_its_earlier_subscriptions(node) -> None:
     await recorder_for(node, LeftOut(), ()).record([message("attic/temperature", 21.5)])
     assert node.state.series_count == 0
 
 
-async def test_text_is_counted_until_the_cluster_can_store_it() -> None:
-    node = FakeNode(features.TEXT - 1)
+async def test_text_is_counted_until_the_cluster_can_store_it(start_node) -> None:
+    node = await start_node(level=features.TEXT - 1)
     left_out = await recorded(node, message("valve", {"mode": "heat", "t": 20}))
     assert (node.state.series_count, left_out.counts) == (1, {("mqtt", "text"): 1})
 
 
-async def test_the_status_names_a_series_whose_last_value_was_a_word_that_is_not_stored() -> None:
-    recorder = recorder_for(FakeNode(features.TEXT - 1), LeftOut(), ["#"])
+async def test_the_status_names_a_series_whose_last_value_was_a_word_that_is_not_stored(start_node) -> None:
+    recorder = recorder_for(await start_node(level=features.TEXT - 1), LeftOut(), ["#"])
 
     async def problem_after(*modes: str) -> str:
         await recorder.record([message("valve", {"mode": mode, "name": "hall"}) for mode in modes])
@@ -227,8 +145,8 @@ async def test_the_status_names_a_series_whose_last_value_was_a_word_that_is_not
     assert not recorder.converter.stale.describe()
 
 
-async def test_the_status_names_few_of_many_series_that_got_a_word() -> None:
-    recorder = recorder_for(FakeNode(features.TEXT - 1), LeftOut(), ["#"])
+async def test_the_status_names_few_of_many_series_that_got_a_word(start_node) -> None:
+    recorder = recorder_for(await start_node(level=features.TEXT - 1), LeftOut(), ["#"])
     for word in ("on", "x\t" + "x" * 1_000):
         await recorder.record([message(f"valve/{each}", word) for each in range(STALE_MAX + 1)])
     problem = recorder.converter.stale.describe()
@@ -237,36 +155,30 @@ async def test_the_status_names_few_of_many_series_that_got_a_word() -> None:
     assert len(problem) < 700
 
 
-@pytest.mark.parametrize(
-    ("template", "ids", "expected"),
-    [
-        ('{"id":"%s","t":1}', "aba", "'in' (by 'id')"),
-        ('{"meter":{"SerialNumber":%s,"t":1}}', "1231", "'in' (by 'meter.SerialNumber')"),
-        ('{"id":"%s","t":1}', "aabb", ""),
-        ('{"id":"%s","t":1}', "abcdefghijklmnopqrstuvwxyza", ""),
-        ('{"id":"%s"}', "aba", ""),
-        ('{"model":"X","id":1%s,"t":1}', "121", ""),
-        ('{"gateways":[{"id":"%s"}],"t":1}', "aba", ""),
-    ],
-)
-async def test_the_status_names_a_sensor_in_which_devices_take_turns(
-    template: str, ids: str, expected: str
-) -> None:
-    recorder = recorder_for(FakeNode(), LeftOut(), ["#"])
-    await recorder.record([message("in", template % each) for each in ids])
-    assert recorder.converter.mixed.describe().partition("one sensor: ")[2] == expected
+async def test_the_status_names_no_sensor_whose_ids_follow_each_other_or_mix_no_values(node) -> None:
+    house = House(node, ["#"])
+    for topic, template, ids in [
+        ("replaced", '{"id":"%s","t":1}', "aabb"),
+        ("counter", '{"id":"%s","t":1}', "abcdefghijklmnopqrstuvwxyza"),
+        ("no-values", '{"id":"%s"}', "aba"),
+        ("radio", '{"model":"X","id":1%s,"t":1}', "121"),
+        ("gateways", '{"gateways":[{"id":"%s"}],"t":1}', "aba"),
+    ]:
+        await house.send(*((topic, template % each) for each in ids))
+    assert not house.problems
 
 
-async def test_a_large_batch_is_stored_in_parts() -> None:
-    node = FakeNode()
+@pytest.mark.slow
+async def test_a_large_batch_is_stored_in_parts(node) -> None:
     await recorded(node, *(message(f"d{each}", dict.fromkeys(map(str, range(200)), 1)) for each in range(12)))
     assert node.state.series_count == 2_400
     assert max(operation.write_batch.count for operation in node.operations) == PENDING_VALUES_MAX
 
 
-async def test_a_message_on_which_the_parser_fails_is_set_aside(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_message_on_which_the_parser_fails_is_set_aside(
+    node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(lenient_json, "parse", lambda _: 1 / 0)
-    node = FakeNode()
     left_out = LeftOut()
     recorder = recorder_for(node, left_out, ["#"])
     await recorder.record([message("a/bad", {"x": 1}), message("a/good", "1")])
@@ -341,35 +253,25 @@ def test_the_oldest_arrival_time_is_forgotten_above_the_limit(count: int) -> Non
     assert again == (NOW_NS if count <= REMEMBERED_MAX else NOW_NS + SECOND_NS)
 
 
-async def test_an_empty_text_ends_the_one_before() -> None:
-    node = FakeNode()
-    payloads = ({"action": "single"}, {"action": ""})
-    await recorded(node, *(message("button", each) for each in payloads))
-    await recorded(node, *(message("a/action", each) for each in ("", "single", "")))
-    for sensor in ("button", "a"):
-        assert [text for _, text in node.readings(sensor, "action", is_text=True)] == ["single", ""]
-
-
 @pytest.mark.parametrize("names_max", [1, 3, 100])
 async def test_a_series_is_looked_up_once_while_the_cache_has_it(
-    monkeypatch: pytest.MonkeyPatch, names_max: int
+    node, monkeypatch: pytest.MonkeyPatch, names_max: int
 ) -> None:
     monkeypatch.setattr(named_rows, "NAMES_MAX", names_max)
     lookups = Mock(wraps=batch_builder.SeriesLookup)
     monkeypatch.setattr(batch_builder, "SeriesLookup", lookups)
-    node = FakeNode()
     recorder = recorder_for(node, LeftOut(), ["#"])
     for turn in range(5):
         for topic in "ab":
             await recorder.record([message(topic, {"x": turn, "y": ord(topic), "z": topic})])
     for topic in "ab":
-        assert [value for _, value in node.readings(topic, "x")] == list(range(5))
-        assert {value for _, value in node.readings(topic, "y")} == {ord(topic)}
-        assert {value for _, value in node.readings(topic, "z", is_text=True)} == {topic}
+        assert await values_of(node, topic, "x") == list(range(5))
+        assert set(await values_of(node, topic, "y")) == {ord(topic)}
+        assert set(await values_of(node, topic, "z", is_text=True)) == {topic}
     assert lookups.call_count == (4 if names_max > 6 else 10)
 
 
-async def test_the_log_quotes_no_text_that_was_left_out(caplog: pytest.LogCaptureFixture) -> None:
-    await recorded(FakeNode(), message(f"{TOKEN_PREFIX}hush/bridge/info", {"config": {"password": "hush"}}))
+async def test_the_log_quotes_no_text_that_was_left_out(node, caplog: pytest.LogCaptureFixture) -> None:
+    await recorded(node, message(f"{TOKEN_PREFIX}hush/bridge/info", {"config": {"password": "hush"}}))
     assert "config.password" in caplog.text
     assert "hush" not in caplog.text

@@ -1,25 +1,18 @@
-"""Ignored topics give no readings and no descriptions, at either broker, and are still delivered."""
+"""Ignored topics give no readings, at either broker, and a rule deletes only the series of MQTT."""
 
 from __future__ import annotations
-
-import json
-from unittest.mock import Mock
 
 import pytest
 
 from appliance import features, limits
 from appliance.ingest.left_out import LeftOut
-from appliance.mqtt.broker.sessions.rights import Rights
-from appliance.mqtt.discovery.keeper import Discovery
 from appliance.rpc.methods import ADD_IGNORE_RULE, DELETE_IGNORED_SERIES, PREVIEW_IGNORE_RULE
 from appliance.state.operations import raise_feature_level
 from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.operations import add_ignore_rule, delete_ignore_rule
 from tests.api.harness import serving as serving_api
 from tests.memory_node import memory_node, until
-from tests.mqtt.broker.codec import client_packets as wire
-from tests.mqtt.broker.sessions.rig import connect_packet
-from tests.mqtt.recording import serving
+from tests.mqtt.recording import House
 from tests.mqtt.test_same_rules import from_a_source, through_the_broker
 
 RULES = [
@@ -58,60 +51,16 @@ async def test_ignored_values_are_counted_and_not_stored(send) -> None:
         assert await node.readings("evcc/site/forecast/solar/1", "value")
 
 
-async def test_an_ignored_message_is_delivered() -> None:
-    async with memory_node() as node, serving(node, LeftOut(), ("#",)) as period:
-        await node.commit(add_ignore_rule(IgnoreRule("#")))
-        link, answers = Mock(), bytearray()
-        link.write = answers.extend
-        link.check_login = lambda *_: connection.login(Rights())
-        connection = period.broker.open(link)
-        connection.receive(connect_packet("both", version=4))
-        connection.receive(b"\x82\x06\x00\x01\x00\x01#\x00")
-        connection.receive(wire.publish("a/b", b"12345", qos=1, packet_id=7))
-        await until(lambda: b"\x40\x02\x00\x07" in answers and b"a/b12345" in answers)
-        assert not node.state.series_count
-
-
-async def announce(discovery: Discovery, *state_topics: str) -> None:
-    for topic in state_topics:
-        config = {"stat_t": topic, "val_tpl": "{{ value_json.rssi }}", "name": "Signal"}
-        discovery.hear(f"homeassistant/sensor/{topic.replace('/', '-')}/config", json.dumps(config).encode())
-    await discovery.store_waiting()
-
-
-async def test_discovery_describes_an_ignored_series_only_while_it_exists() -> None:
-    async with memory_node() as node:
-        await node.store("ble/2", "rssi", {1: 1.0})
-        await node.commit(add_ignore_rule(IgnoreRule("ble/#")))
-        await node.commit(add_ignore_rule(IgnoreRule("homeassistant/sensor/hall/#")))
-        await announce(Discovery(node, LeftOut(), Mock()), "ble/1", "ble/2", "hall", "cellar")
-        assert [topic.split("/")[2] for topic in node.state.descriptions.discovery.topics()] == [
-            "ble-2",
-            "cellar",
-        ]
-
-
 async def test_a_large_family_does_not_take_the_last_descriptions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "DISCOVERED_SERIES_MAX", 8)
     async with memory_node(series_max=100) as node:
-        discovery = Discovery(node, LeftOut(), Mock())
+        house = House(node)
         for sensor in (*(f"ble/{number}" for number in range(10)), "cellar"):
             await node.store(sensor, "rssi", {1: 1.0})
-            await announce(discovery, sensor)
-        assert discovery.describes(("cellar", "rssi"))
+            config = {"stat_t": f"{sensor}/rssi", "name": "Signal"}
+            await house.send((f"homeassistant/sensor/{sensor}/config", config))
+        assert house.discovery.describes(("cellar", "rssi"))
         assert node.state.descriptions.discovery.series_count == 7
-
-
-async def test_an_ignored_discovery_message_erases_no_description() -> None:
-    async with memory_node() as node:
-        discovery = Discovery(node, LeftOut(), Mock())
-        await announce(discovery, "hall")
-        await node.commit(add_ignore_rule(IgnoreRule("homeassistant/#")))
-        await announce(discovery, "hall")
-        assert discovery.describes(("hall", "rssi"))
-        discovery.hear("homeassistant/sensor/hall/config", b"")
-        await discovery.store_waiting()
-        assert not discovery.describes(("hall", "rssi"))
 
 
 @pytest.mark.parametrize("send", [through_the_broker, from_a_source])

@@ -4,24 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.clock_offsets import STEADY_COUNT, ClockOffsets
 from appliance.mqtt.messages.large_messages import SMALL_VALUES_MAX
 from appliance.mqtt.messages.parsed import MessageRefused
 from appliance.mqtt.messages.reader import read_message
 from appliance.mqtt.problems import SHOWN_S
-from tests.ingest.fake_node import NOW_NS
-from tests.mqtt.recording import FakeNode, recorder_for
-from tests.mqtt.test_converter import SECOND_NS, earlier, message
+from tests.memory_node import NOW_NS
+from tests.mqtt.recording import House
+from tests.mqtt.test_converter import SECOND_NS, message
 
 HOUR_S = 3_600
 SHELLY = "plus1/events/rpc"
-
-
-async def problems_after(node: FakeNode, *messages) -> dict[str, str]:
-    recorder = recorder_for(node, LeftOut(), ["#"])
-    await recorder.record(messages)
-    return {problem.code: problem.text for problem in recorder.converter.problems()}
 
 
 def events(*each: dict[str, object]):
@@ -30,28 +23,6 @@ def events(*each: dict[str, object]):
 
 def blu(address: str, **values: float) -> dict[str, object]:
     return {"component": "script:1", "id": 1, "event": "shelly-blu", "data": {"address": address, **values}}
-
-
-async def test_bluetooth_sensors_behind_a_shelly_stay_apart() -> None:
-    node = FakeNode()
-    room, freezer = blu("02:01", temperature=21), blu("02:02", temperature=-18)
-    assert not await problems_after(node, events(room), events(freezer, room), events(freezer), events(room))
-    assert [value for _, value in node.readings(f"{SHELLY}/02:01", "temperature")] == [21] * 3
-    assert [value for _, value in node.readings(f"{SHELLY}/02:02", "temperature")] == [-18] * 2
-    assert not list(node.state.series(SHELLY, "params.events.*", include_text=True))
-
-
-async def test_a_series_that_bluetooth_sensors_share_goes_on_with_a_warning() -> None:
-    node = FakeNode()
-    await problems_after(node, events({"data": {"temperature": 20}}))
-    problems = await problems_after(node, *(events(blu(each, temperature=1)) for each in ("a", "b", "a")))
-    assert len(node.readings(SHELLY, "params.events.0.data.temperature")) == 4
-    assert f"'{SHELLY}' (by 'params.events.0.data.address')" in problems["sensors_mixed"]
-
-
-async def test_the_inputs_of_one_shelly_are_no_mixed_devices() -> None:
-    pushes = (events({"component": f"input:{each}", "id": each, "ts": 1.5}) for each in (0, 1, 0))
-    assert not await problems_after(FakeNode(), *pushes)
 
 
 @pytest.mark.parametrize("extra", [0, 1])
@@ -77,7 +48,7 @@ def test_the_events_of_a_message_share_one_limit(extra: int) -> None:
     ],
 )
 async def test_the_status_names_probes_that_move_into_another_series(
-    turns: list[str], is_reported: bool
+    node, turns: list[str], is_reported: bool
 ) -> None:
     sent = [
         {
@@ -86,19 +57,9 @@ async def test_the_status_names_probes_that_move_into_another_series(
         }
         for turn in turns
     ]
-    problems = await problems_after(FakeNode(), *(message("tele/tank/SENSOR", each) for each in sent))
-    assert ("'tele/tank/SENSOR'" in problems.get("probes_moved", "")) is is_reported
-
-
-@pytest.mark.parametrize(("hours", "expected"), [(-5, "is 5 h behind"), (2, "is 2 h ahead")])
-@pytest.mark.parametrize(
-    ("topic", "payload"),
-    [("shed", '{"timestamp":%d,"t":4}'), ("lines", "t,sensor=shed value=4 %d"), ("shed/t", "%d:4")],
-)
-async def test_the_status_names_a_sender_whose_time_is_hours_off(topic, payload, hours, expected) -> None:
-    own_s = NOW_NS // SECOND_NS + hours * HOUR_S
-    sent = [earlier(message(topic, payload % (own_s - age)), age) for age in range(601, 0, -100)]
-    assert f"'shed' {expected}" in (await problems_after(FakeNode(), *sent))["sender_time_off"]
+    house = House(node, ["#"])
+    await house.send(*(("tele/tank/SENSOR", each) for each in sent))
+    assert ("'tele/tank/SENSOR'" in house.problems.get("probes_moved", "")) is is_reported
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,8 @@ from appliance.state.operations import delete_series
 from tests.memory_node import NOW_NS, MemoryNode, memory_node
 from tests.mqtt.recording import received, recorder_for
 
+pytestmark = pytest.mark.slow
+
 LIMIT = 200
 PHONE = "home/gateway/BTtoMQTT/7A{:010X}"
 

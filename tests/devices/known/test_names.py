@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import tomllib
 from collections.abc import Iterator
@@ -15,12 +14,10 @@ from hypothesis import strategies as st
 
 from appliance import limits
 from appliance.devices.description import Description, Kind
-from appliance.devices.descriptions import Descriptions
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
-from appliance.ingest.left_out import LeftOut
 from appliance.names.from_tags import metric_name, sensor_name
-from tests.mqtt.recording import FakeNode, received, recorder_for
+from tests.mqtt.recording import House, ticking_node
 
 LINE = "lines"
 """A topic for line protocol, whose series are named as by HTTP."""
@@ -34,12 +31,10 @@ def summary(one: Description) -> str:
 
 async def described(*messages: tuple[str, Any]) -> list[Description]:
     """Return the descriptions of the series that messages make."""
-    node = FakeNode()
-    payloads = [(topic, each if isinstance(each, str) else json.dumps(each)) for topic, each in messages]
-    arrivals = [received(0, 0, topic, payload.encode()) for topic, payload in payloads]
-    await recorder_for(node, LeftOut(), ["#"]).record(arrivals)
-    names = dict.fromkeys(node.state.series_names(include_text=True))
-    return [Descriptions(node.state).describe(*each) for each in names]
+    async with ticking_node() as node:
+        house = House(node, ["#"])
+        await house.send(*messages)
+        return [house.describe(*each) for each in dict.fromkeys(node.state.series_names(include_text=True))]
 
 
 def entity(measurement: str, entity_id: str, fields: str) -> tuple[str, str]:

@@ -76,6 +76,7 @@ def test_a_filter_covers_another_if_it_matches_all_its_topics() -> None:
         assert covers(allowed, wanted) == (matched_by(wanted) <= matched_by(allowed)), (allowed, wanted)
 
 
+@pytest.mark.slow
 def test_a_topic_finds_exactly_its_subscriptions_while_they_come_and_go() -> None:
     rng, tree = Random(1), SubscriptionTree[int, str]()
     present: set[tuple[str, int]] = set()

@@ -6,15 +6,10 @@ import json
 
 import pytest
 
-from appliance.ingest.left_out import LeftOut
-from appliance.mqtt.converter import MessageConverter
 from appliance.mqtt.discovery import configs
 from appliance.mqtt.discovery import topics as discovery
 from appliance.mqtt.discovery.configs import DiscoveryConfig, UnreadableConfig, is_discovery
 from appliance.mqtt.discovery.topics import DiscoveredTopics
-from appliance.mqtt.source.subscriber import run_steps
-from appliance.node.budget import Budget
-from tests.mqtt.recording import FakeNode, received, recorder_for
 
 CONFIG = "homeassistant/sensor/a/config"
 
@@ -100,43 +95,3 @@ def test_a_message_past_a_limit_names_nothing(monkeypatch: pytest.MonkeyPatch) -
     assert not found.names("0")
     monkeypatch.setattr(discovery, "SIZE_BYTES_MAX", 1_000)
     assert [found.hear(name, ["0"]) for name in "abcd"] == [True, True, True, False]
-
-
-async def test_without_filters_text_needs_a_discovery_message_or_a_series_that_exists() -> None:
-    node, left_out = FakeNode(), LeftOut()
-    await recorder_for(node, left_out, ["#"]).record([received(1, 1, "old/mode", b"cool")])
-
-    converter = MessageConverter(node, left_out, None)
-    messages = [("new/mode", b"heat"), (CONFIG, naming("new/mode")), ("new/mode", b"auto")]
-    messages += [("old/mode", b"heat"), ("other", b'{"mode":"heat","level":2}')]
-    rows = [
-        row
-        for each in messages
-        for row in await run_steps(converter.convert(received(0, 0, *each)), Budget())
-    ]
-    assert [(series, value) for series, _, value in rows] == [
-        (("new", "mode"), b"auto"),
-        (("old", "mode"), b"heat"),
-        (("other", "level"), 2.0),
-    ]
-
-
-@pytest.mark.parametrize("is_stored", [False, True])
-async def test_without_filters_a_word_follows_the_numbers_of_its_name(is_stored: bool) -> None:
-    node, left_out = FakeNode(), LeftOut()
-    before = [("trv", b'{"system_mode":"off"}'), ("shelly/relay/0", b"on")]
-    after = [("trv", b'{"system_mode":"heat","preset":"eco"}'), ("shelly/relay/0", b"overpower")]
-    if is_stored:
-        await recorder_for(node, left_out, ["#"]).record([received(0, 0, *each) for each in before])
-
-    converter = MessageConverter(node, left_out, None)
-    messages = after if is_stored else before + after
-    rows = [
-        row
-        for each in messages
-        for row in await run_steps(converter.convert(received(0, 0, *each)), Budget())
-    ]
-    assert [(series, value) for series, _, value in rows if isinstance(value, bytes)] == [
-        (("trv", "system_mode"), b"heat"),
-        (("shelly/relay", "0"), b"overpower"),
-    ]

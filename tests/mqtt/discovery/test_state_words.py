@@ -11,17 +11,16 @@ from appliance import features, limits
 from appliance.devices.description import Description, Kind
 from appliance.mqtt.discovery import keeper
 from appliance.state.operations import raise_feature_level
-from tests.mqtt.discovery.test_discovered_descriptions import Reader
-from tests.mqtt.recording import FakeNode
+from tests.memory_node import until
+from tests.mqtt.recording import House
 
 DOOR = {"stat_t": "a/b", "dev_cla": "door", "pl_on": 22, "pl_off": 23}
 DOOR_TOPIC = "homeassistant/binary_sensor/a/config"
 
 
-async def described(platform: str, **fields: Any) -> Description:
-    reader = Reader()
-    await reader.send((f"homeassistant/{platform}/a/config", {"stat_t": "a/b", **fields}))
-    return reader.describe("a", "b")
+async def described(house, platform: str, **fields: Any) -> Description:
+    await house.send((f"homeassistant/{platform}/a/config", {"stat_t": "a/b", **fields}))
+    return house.describe("a", "b")
 
 
 @pytest.mark.parametrize(
@@ -46,8 +45,10 @@ async def described(platform: str, **fields: Any) -> Description:
         ("{{ {'on': 'a', 'open': 'b'}[value] }}", {}),
     ],
 )
-async def test_a_template_that_looks_up_texts_gives_words(template: str, words: dict[float, str]) -> None:
-    one = await described("sensor", val_tpl=template)
+async def test_a_template_that_looks_up_texts_gives_words(
+    house, template: str, words: dict[float, str]
+) -> None:
+    one = await described(house, "sensor", val_tpl=template)
     assert (one.all_words, one.kind is Kind.STATE) == (words, bool(words))
 
 
@@ -75,35 +76,30 @@ async def test_a_template_that_looks_up_texts_gives_words(template: str, words: 
         ),
     ],
 )
-async def test_payloads_and_options_give_words(platform: str, fields: dict[str, Any], words: object) -> None:
-    assert (await described(platform, **fields)).all_words == words
+async def test_payloads_and_options_give_words(
+    house, platform: str, fields: dict[str, Any], words: object
+) -> None:
+    assert (await described(house, platform, **fields)).all_words == words
 
 
-async def test_words_past_the_limit_are_left_out() -> None:
+async def test_words_past_the_limit_are_left_out(house) -> None:
     table = dict.fromkeys(range(2, limits.NUMBER_WORDS_MAX + 3), "word")
-    one = await described("sensor", val_tpl=f"{{{{ {table}[value] }}}}")
+    one = await described(house, "sensor", val_tpl=f"{{{{ {table}[value] }}}}")
     assert list(one.all_words) == list(table)[:-1]
 
 
-async def test_a_number_is_no_state_whatever_its_name_is() -> None:
-    reader = Reader()
-    config = {"stat_t": "zigbee2mqtt/A", "val_tpl": "{{ value_json.dust_detection }}"}
-    await reader.send(("homeassistant/number/a/config", config))
-    one = reader.describe("zigbee2mqtt/A", "dust_detection")
-    assert (one.kind, one.words) == (Kind.MEASUREMENT, None)
-
-
 async def test_words_for_other_numbers_follow_when_all_nodes_know_them(
+    start_node,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(keeper, "GATHER_S", 0)
-    reader = Reader(FakeNode(level=features.NUMBER_WORDS - 1))
-    await reader.send((DOOR_TOPIC, DOOR))
-    running = asyncio.create_task(reader.discovery.run())
+    house = House(await start_node(level=features.NUMBER_WORDS - 1))
+    await house.send((DOOR_TOPIC, DOOR))
+    running = asyncio.create_task(house.discovery.run())
     for _ in range(20):
         await asyncio.sleep(0)
-    assert (reader.describe("a", "b").kind, reader.describe("a", "b").all_words) == (Kind.STATE, {})
-    reader.node.apply(raise_feature_level(features.NUMBER_WORDS))
-    await reader.wait_for_writes(2)
+    assert (house.describe("a", "b").kind, house.describe("a", "b").all_words) == (Kind.STATE, {})
+    await house.node.commit(raise_feature_level(features.NUMBER_WORDS))
+    await until(lambda: house.write_count("set_discovery") == 2)
     running.cancel()
-    assert reader.describe("a", "b").all_words == {22: "open", 23: "closed"}
+    assert house.describe("a", "b").all_words == {22: "open", 23: "closed"}

@@ -9,17 +9,15 @@ import pytest
 
 from appliance.devices.description import Layer
 from tests.fuzz.discovery_messages import TASMOTA_MESSAGES, describe_tasmota_message
-from tests.mqtt.discovery.test_discovered_descriptions import Reader
 from tests.state.descriptions.changes import own_device
 
 TOPIC = "tasmota/discovery/020000ABCDEF/config"
 CONFIG = json.loads(TASMOTA_MESSAGES[0])
 
 
-async def titles(stat: str, tele: str, **fields: Any) -> dict[str, str]:
+async def titles(house, stat: str, tele: str, **fields: Any) -> dict[str, str]:
     """Return the main values of a device with two relays, each with its unit."""
-    reader = Reader()
-    await reader.send(
+    await house.send(
         (TOPIC, CONFIG | fields),
         (f"{tele}/LWT", "Online"),
         (f"{tele}/STATE", {"UptimeSec": 5, "Heap": 25, "POWER1": "ON", "POWER2": "OFF"}),
@@ -28,7 +26,7 @@ async def titles(stat: str, tele: str, **fields: Any) -> dict[str, str]:
         (f"{stat}/POWER2", "OFF"),
         (f"{tele}/SENSOR", {"ENERGY": {"Power": 5}, "Lid": "ON"}),
     )
-    found = [reader.describe(*names) for names in reader.node.state.series_names()]
+    found = [house.describe(*names) for names in house.node.state.series_names()]
     assert len({one.device for one in found}) == 1
     main = [one for one in found if not one.diagnostic]
     assert len(main) == 4
@@ -44,8 +42,10 @@ async def titles(stat: str, tele: str, **fields: Any) -> dict[str, str]:
         ("things/%id%/", "things/ABCDEF", "things/ABCDEF"),
     ],
 )
-async def test_all_topics_of_a_tasmota_are_one_named_device(full_topic: str, stat: str, tele: str) -> None:
-    assert await titles(stat, tele, ft=full_topic) == {
+async def test_all_topics_of_a_tasmota_are_one_named_device(
+    house, full_topic: str, stat: str, tele: str
+) -> None:
+    assert await titles(house, stat, tele, ft=full_topic) == {
         "Pond Pump": "off/on",
         "Pond Light 2": "off/on",
         "Pond Power": "W",
@@ -53,19 +53,18 @@ async def test_all_topics_of_a_tasmota_are_one_named_device(full_topic: str, sta
     }
 
 
-async def test_the_default_name_does_not_replace_the_one_that_tells_devices_apart() -> None:
-    assert "Plug Power" in await titles("stat/plug", "tele/plug", dn="Tasmota")
+async def test_the_default_name_does_not_replace_the_one_that_tells_devices_apart(house) -> None:
+    assert "Plug Power" in await titles(house, "stat/plug", "tele/plug", dn="Tasmota")
 
 
-async def test_the_owners_fields_stay_and_follow_a_new_topic() -> None:
-    reader = Reader()
-    reader.node.apply(own_device("tele/plug", Layer(room="Garden")))
-    await reader.send((TOPIC, CONFIG))
-    assert reader.describe("stat/plug", "POWER1").room == "Garden"
-    await reader.send((TOPIC, CONFIG | {"t": "pond"}))
-    assert reader.describe("tele/pond/SENSOR", "ENERGY.Power").room == "Garden"
-    await reader.send((TOPIC, ""))
-    assert not reader.node.state.descriptions.discovery.topics()
+async def test_the_owners_fields_stay_and_follow_a_new_topic(house) -> None:
+    await house.node.commit(own_device("tele/plug", Layer(room="Garden")))
+    await house.send((TOPIC, CONFIG))
+    assert house.describe("stat/plug", "POWER1").room == "Garden"
+    await house.send((TOPIC, CONFIG | {"t": "pond"}))
+    assert house.describe("tele/pond/SENSOR", "ENERGY.Power").room == "Garden"
+    await house.send((TOPIC, ""))
+    assert not house.node.state.descriptions.discovery.topics()
 
 
 @pytest.mark.parametrize(

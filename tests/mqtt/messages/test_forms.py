@@ -40,6 +40,7 @@ def random_form(rng: random.Random, depth: int = 0) -> str:
     return "{" + ",".join(members) + "}"
 
 
+@pytest.mark.slow
 def test_random_forms_give_what_the_parser_gives_while_series_come_and_go() -> None:
     rng = random.Random(1)
     missing: set[int] = set()

@@ -8,7 +8,7 @@ import pytest
 
 from appliance.mqtt.messages.large_messages import DEVICES_MAX, SMALL_VALUES_MAX
 from appliance.mqtt.messages.reader import read_message
-from tests.ingest.fake_node import NOW_NS
+from tests.memory_node import NOW_NS
 
 NOW_S = NOW_NS // 10**9
 HOURS = [f"2026-01-{5 + hour // 24:02}T{hour % 24:02}:00" for hour in range(48)]

@@ -12,7 +12,7 @@ from appliance.mqtt.messages.parsed import MessageRefused
 from appliance.mqtt.messages.reader import TEXTS_MAX, read_message
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.from_tags import series_name
-from tests.ingest.fake_node import NOW_NS
+from tests.memory_node import NOW_NS
 
 NOW_MS = NOW_NS // 1_000_000
 

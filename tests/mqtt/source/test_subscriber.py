@@ -4,27 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable
-from pathlib import Path
 
 import pytest
 
-from appliance import features
 from appliance.errors import NoLeader
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.subscriber import Subscriber
-from appliance.state.operations import encode_command, raise_feature_level, set_series
+from appliance.state.operations import set_series
 from appliance.util.mqtt_address import BrokerAddress
+from tests.memory_node import until
 from tests.mqtt.mosquitto import Mosquitto
-from tests.mqtt.recording import FakeNode, recorder_for
+from tests.mqtt.recording import recorder_for, values_of
 from tests.system.cluster.proxy import Proxy
 
-
-async def until(is_so: Callable[[], bool]) -> None:
-    async with asyncio.timeout(30):
-        while not is_so():
-            await asyncio.sleep(0.02)
+pytestmark = pytest.mark.slow
 
 
 class Leader:
@@ -33,7 +27,7 @@ class Leader:
     def __init__(
         self,
         broker: Mosquitto,
-        node: FakeNode,
+        node,
         *,
         series_max: int = 1_000,
         port: int = 0,
@@ -60,44 +54,37 @@ class Leader:
         await asyncio.wait([self.task])
 
 
-@pytest.fixture
-async def broker(tmp_path: Path) -> AsyncIterator[Mosquitto]:
-    mosquitto = Mosquitto(tmp_path)
-    mosquitto.start()
-    yield mosquitto
-    mosquitto.stop()
-
-
-def has(node: FakeNode, sensor: str, metric: str) -> bool:
+def has(node, sensor: str, metric: str) -> bool:
     return node.state.find_series(sensor, metric) is not None
 
 
-def values_of(node: FakeNode) -> list[float]:
-    if not has(node, "home/hall", "count"):
-        return []
-    return [value for _, value in node.readings("home/hall", "count")]
+async def counts(node):
+    return await values_of(node, "home/hall", "count")
 
 
-@pytest.mark.slow
-async def test_a_message_becomes_readings(broker: Mosquitto) -> None:
-    node = FakeNode()
+def last_count(node):
+    return next((each.value for each in node.state.latest("home/hall", "count")), None)
+
+
+async def test_a_message_becomes_readings(node, broker: Mosquitto) -> None:
     leader = Leader(broker, node)
     await leader.connected()
     await asyncio.to_thread(broker.publish, "home/kitchen", '{"temperature": 21.5, "name": "x"}')
     await until(lambda: has(node, "home/kitchen", "temperature"))
-    assert [value for _, value in node.readings("home/kitchen", "temperature")] == [21.5]
-    assert node.texts("home/kitchen", "name") == ["x"]
+    assert await values_of(node, "home/kitchen", "temperature") == [21.5]
+    assert await values_of(node, "home/kitchen", "name", is_text=True) == ["x"]
     await leader.stop()
 
 
-@pytest.mark.slow
-async def test_a_message_that_was_not_stored_is_sent_to_the_next_leader(broker: Mosquitto) -> None:
-    first, second = FakeNode(), FakeNode()
-    first.failures.extend([NoLeader("no leader")] * 10_000)
+async def test_a_message_that_was_not_stored_is_sent_to_the_next_leader(
+    start_node, broker: Mosquitto
+) -> None:
+    first, second = await start_node(), await start_node()
+    first.write_errors.extend([NoLeader("no leader")] * 10_000)
     leader = Leader(broker, first)
     await leader.connected()
     await asyncio.to_thread(broker.publish, "home/kitchen/temperature", "21.5")
-    await until(lambda: len(first.failures) < 10_000)
+    await until(lambda: len(first.write_errors) < 10_000)
     leader.leads = False
     await until(lambda: not leader.subscriber.is_connected)
     successor = Leader(broker, second)
@@ -107,9 +94,7 @@ async def test_a_message_that_was_not_stored_is_sent_to_the_next_leader(broker: 
     await successor.stop()
 
 
-@pytest.mark.slow
-async def test_the_broker_keeps_messages_through_its_restart(broker: Mosquitto) -> None:
-    node = FakeNode()
+async def test_the_broker_keeps_messages_through_its_restart(node, broker: Mosquitto) -> None:
     leader = Leader(broker, node)
     await leader.connected()
     leader.leads = False
@@ -118,16 +103,14 @@ async def test_the_broker_keeps_messages_through_its_restart(broker: Mosquitto) 
     broker.stop()
     broker.start()
     leader.leads = True
-    await until(lambda: has(node, "home/hall", "count") and len(node.readings("home/hall", "count")) == 50)
-    assert [value for _, value in node.readings("home/hall", "count")] == list(range(50))
+    await until(lambda: node.state.reading_count == 50)
+    assert await values_of(node, "home/hall", "count") == list(range(50))
     await leader.stop()
 
 
-@pytest.mark.slow
-async def test_no_message_is_lost_when_the_network_drops_all_packets(broker: Mosquitto) -> None:
+async def test_no_message_is_lost_when_the_network_drops_all_packets(node, broker: Mosquitto) -> None:
     network = Proxy("127.0.0.1", random.Random(1), lambda _: "node")
     port = int(network.listen("broker", ("127.0.0.1", broker.port)).rpartition(":")[2])
-    node = FakeNode()
     leader = Leader(broker, node, port=port)
     await leader.connected()
     silent = leader.subscriber.connection
@@ -138,28 +121,23 @@ async def test_no_message_is_lost_when_the_network_drops_all_packets(broker: Mos
     assert not has(node, "home/hall", "count")
     network.mend()
     await until(lambda: has(node, "home/hall", "count"))
-    assert [value for _, value in node.readings("home/hall", "count")] == [7]
+    assert await values_of(node, "home/hall", "count") == [7]
     await leader.stop()
     await asyncio.to_thread(network.close)
 
 
-@pytest.mark.slow
-async def test_a_retained_message_is_not_stored(broker: Mosquitto) -> None:
+async def test_a_retained_message_is_not_stored(node, broker: Mosquitto) -> None:
     await asyncio.to_thread(broker.publish, "home/hall/temperature", "19", retain=True)
-    node = FakeNode()
     leader = Leader(broker, node)
     await leader.connected()
     await asyncio.to_thread(broker.publish, "home/hall/temperature", "20")
     await until(lambda: has(node, "home/hall", "temperature"))
-    assert [value for _, value in node.readings("home/hall", "temperature")] == [20.0]
+    assert await values_of(node, "home/hall", "temperature") == [20.0]
     await leader.stop()
 
 
-@pytest.mark.slow
-async def test_mqtt_does_not_create_the_last_tenth_of_the_series(broker: Mosquitto) -> None:
-    node = FakeNode()
-    made = [raise_feature_level(features.ROLL_UP_ALLOWANCE), set_series("a", "b@1m.mean", unit="", labels={})]
-    node.state.apply(node.state.position.index + 1, 1, encode_command(made, time_unix_nano=0, elapsed_nano=0))
+async def test_mqtt_does_not_create_the_last_tenth_of_the_series(node, broker: Mosquitto) -> None:
+    await node.commit(set_series("a", "b@1m.mean", unit="", labels={}))
     leader = Leader(broker, node, series_max=10)
     await leader.connected()
     await asyncio.to_thread(broker.publish_all, [(f"home/hall/m{each}", "1") for each in range(12)])
@@ -169,11 +147,11 @@ async def test_mqtt_does_not_create_the_last_tenth_of_the_series(broker: Mosquit
     await leader.stop()
 
 
-@pytest.mark.slow
 async def test_finish_stores_what_was_received_and_leaves_the_rest_to_the_next_leader(
+    start_node,
     broker: Mosquitto,
 ) -> None:
-    first, second = FakeNode(), FakeNode()
+    first, second = await start_node(), await start_node()
     leader = Leader(broker, first, keepalive_s=60)
     await leader.connected()
     sent = [("home/hall/count", str(value)) for value in range(1_500)]
@@ -183,15 +161,13 @@ async def test_finish_stores_what_was_received_and_leaves_the_rest_to_the_next_l
     await leader.stop()
     await sending
     successor = Leader(broker, second, keepalive_s=60)
-    await until(lambda: 1_499 in values_of(first) + values_of(second))
+    await until(lambda: 1_499 in (last_count(first), last_count(second)))
     await successor.stop()
-    assert values_of(first) + values_of(second) == list(range(1_500))
+    assert await counts(first) + await counts(second) == list(range(1_500))
 
 
-@pytest.mark.slow
-async def test_a_message_with_qos_1_arrives_behind_a_queue_with_qos_0(broker: Mosquitto) -> None:
+async def test_a_message_with_qos_1_arrives_behind_a_queue_with_qos_0(node, broker: Mosquitto) -> None:
     """This needs the manual's `max_inflight_messages 0` with Mosquitto 2.0.11."""
-    node = FakeNode()
     leader = Leader(broker, node)
     await leader.connected()
     await leader.subscriber.finish()
@@ -203,36 +179,35 @@ async def test_a_message_with_qos_1_arrives_behind_a_queue_with_qos_0(broker: Mo
     await successor.stop()
 
 
-@pytest.mark.slow
-async def test_a_node_that_no_longer_leads_still_stores_the_messages_with_qos_0(broker: Mosquitto) -> None:
-    node = FakeNode()
-    node.failures.extend([NoLeader("no leader")] * 10_000)
+async def test_a_node_that_no_longer_leads_still_stores_the_messages_with_qos_0(
+    node, broker: Mosquitto
+) -> None:
+    node.write_errors.extend([NoLeader("no leader")] * 10_000)
     leader = Leader(broker, node, keepalive_s=60)
     await leader.connected()
     await asyncio.to_thread(broker.publish, "home/hall/count", "1", qos=0)
-    await until(lambda: len(node.failures) < 10_000)
+    await until(lambda: len(node.write_errors) < 10_000)
     await asyncio.to_thread(broker.publish, "home/hall/count", "2", qos=0)
     await asyncio.to_thread(broker.publish, "home/hall/count", "3", qos=1)
     leader.leads = False
     await until(lambda: not leader.subscriber.is_connected)
-    node.failures.clear()
+    node.write_errors.clear()
     await until(lambda: leader.subscriber.connection is None)
-    assert values_of(node) == [1, 2]
+    assert await counts(node) == [1, 2]
     leader.leads = True
-    await until(lambda: values_of(node) == [1, 2, 3])
+    await until(lambda: last_count(node) == 3)
+    assert await counts(node) == [1, 2, 3]
     await leader.stop()
 
 
-@pytest.mark.slow
-async def test_a_message_that_is_set_aside_does_not_reach_the_next_leader(broker: Mosquitto) -> None:
-    leader = Leader(broker, FakeNode(), keepalive_s=60)
+async def test_a_message_that_is_set_aside_does_not_reach_the_next_leader(node, broker: Mosquitto) -> None:
+    leader = Leader(broker, node, keepalive_s=60)
     await leader.connected()
     await asyncio.to_thread(broker.publish, "home/camera", "1" * 1_000_000)
     await until(lambda: leader.subscriber.message_count == 1)
     assert "'home/camera'" in leader.subscriber.recorder.converter.set_aside.describe()
     await leader.subscriber.finish()
     await leader.stop()
-    node = FakeNode()
     successor = Leader(broker, node)
     await asyncio.to_thread(broker.publish, "home/hall/end", "1")
     await until(lambda: has(node, "home/hall", "end"))

@@ -22,7 +22,7 @@ from appliance.state.operations import delete_series
 from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from tests.state.broker import changes as c
-from tests.state.fakes import write
+from tests.state.fakes import seeds, write
 
 GATHER_NS = GATHER_NS_MAX - 2 * COMMIT_NS_FIRST
 
@@ -260,6 +260,7 @@ def test_a_series_that_is_deleted_under_way_is_created_again() -> None:
     assert (rig.latest(), rig.left_out.counts) == ([("s", 2.0)], {})
 
 
+@pytest.mark.slow
 def test_without_a_majority_memory_is_bounded_and_losses_are_counted() -> None:
     rig = Rig(waiting_bytes_max=20_000)
     committer = rig.committer
@@ -305,6 +306,7 @@ def test_a_full_disk_takes_what_frees_and_acknowledgements_wait() -> None:
     assert (rig.contents(), rig.latest()) == ([c.retain("t", b"1")], [("s", 1.0)])
 
 
+@pytest.mark.slow
 def test_operations_fit_the_log_however_much_is_added() -> None:
     rig = Rig()
     changes = [c.retain(f"t{number}", bytes(limits.MIB)) for number in range(12)]
@@ -335,7 +337,8 @@ def random_change(rng: random.Random, numbers: list[int], sessions: list[int]) -
     ))  # fmt: skip
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(8, 40))
 def test_whatever_becomes_of_its_operations_the_state_gets_what_was_added(seed: int) -> None:
     rng = random.Random(seed)
     rig = Rig()

@@ -228,6 +228,7 @@ def test_unfinished_packets_have_a_limit_and_the_largest_goes() -> None:
     )
 
 
+@pytest.mark.slow
 def test_an_idle_connection_takes_a_few_kibibytes() -> None:
     rig = Rig()
     tracemalloc.start()
@@ -252,6 +253,7 @@ def largest_slice(rig: Rig, progress: Callable[[], int]) -> int:
     return largest
 
 
+@pytest.mark.slow
 def test_more_retained_messages_than_a_queue_holds_reach_one_subscriber_in_slices() -> None:
     rig = Rig()
     publisher, client = rig.connect(), rig.connect()
@@ -270,6 +272,7 @@ def test_a_long_subscribe_is_done_in_slices() -> None:
     assert client.take()[0].reasons == bytes(500)
 
 
+@pytest.mark.slow
 def test_a_message_for_many_subscribers_is_sent_in_slices() -> None:
     rig = Rig()
     clients = [rig.subscriber("a") for _ in range(limits.BROKER_CONNECTIONS_MAX)]
@@ -278,6 +281,7 @@ def test_a_message_for_many_subscribers_is_sent_in_slices() -> None:
     assert all(client.payloads() == [b"x"] for client in clients)
 
 
+@pytest.mark.slow
 def test_a_long_queue_is_restored_and_sent_in_slices() -> None:
     rig = Rig()
     rig.subscriber("a", options=1, client_id="c", expiry_s=NEVER).disconnect()

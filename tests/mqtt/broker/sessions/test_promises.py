@@ -218,6 +218,7 @@ def test_while_nothing_can_be_stored_messages_pass_in_bounded_memory_and_are_ask
     assert rig.counts.refusals == {Refusal.NOT_STORED: 1_000 - rig.reading_count}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("qos", [0, 1])
 def test_a_publisher_that_is_faster_than_the_disk_waits_and_loses_nothing(qos: int) -> None:
     rig = Rig(waiting_bytes_max=16 * KIB)

@@ -23,6 +23,7 @@ from tests.mqtt.broker.sessions.rig import (
     answer_to,
     connect_packet,
 )
+from tests.state.fakes import seeds
 
 
 class Device:
@@ -71,7 +72,8 @@ class Device:
             self.client.connection.receive(data)
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(6, 30))
 def test_qos_1_arrives_and_qos_2_arrives_once(seed: int) -> None:
     chance = random.Random(seed)
     rig = Rig()

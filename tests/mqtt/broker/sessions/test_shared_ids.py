@@ -72,6 +72,7 @@ def test_one_device_that_reconnects_is_no_problem(hosts: str, pause_s: int, is_c
     assert (problems_of(rig), rig.counts.refusals) == ([], {})
 
 
+@pytest.mark.slow
 def test_many_shared_ids_make_few_problems() -> None:
     rig = Rig()
     for number in range(IDS_MAX + 1):
