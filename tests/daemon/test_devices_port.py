@@ -19,32 +19,38 @@ from appliance.security.keyring import Keyring
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
 from appliance.web.devices_port import open_devices
-from tests.ingest.fake_node import FakeNode
+from tests.ingest.line_port import line_port
+from tests.memory_node import MemoryNode
 from tests.process.support.nodes import free_port
 
 
-@asynccontextmanager
-async def port(node: FakeNode, *, is_any_host_allowed: bool = False) -> AsyncIterator[httpx.AsyncClient]:
-    address = f"127.0.0.1:{free_port()}"
+def open_at(address, node):
     access = Access(lambda: node.state.access, system_clock, is_token_required=False)
+    return open_devices(address, node, access, SharedIngest(), is_any_host_allowed=False)
+
+
+@asynccontextmanager
+async def port() -> AsyncIterator[tuple[MemoryNode, httpx.AsyncClient]]:
+    address = f"127.0.0.1:{free_port()}"
     async with (
-        open_devices(address, node, access, SharedIngest(), is_any_host_allowed=is_any_host_allowed),
+        line_port() as lines,
+        open_at(address, lines.node),
         httpx.AsyncClient(base_url=f"http://{address}", trust_env=False) as http,
     ):
-        yield http
+        yield lines.node, http
 
 
 async def test_the_port_accepts_readings_and_returns_none() -> None:
-    async with port(node := FakeNode()) as http:
+    async with port() as (node, http):
         assert (await http.post("/write?precision=s", content="balcony x=1 1700000000")).status_code == 204
-        assert node.readings("balcony", "x") == [(1_700_000_000 * 10**9, 1)]
+        assert await node.readings("balcony", "x") == {1_700_000_000 * 10**9: 1}
         assert (await http.get("/ping")).status_code == 204
         for path in ("/", "/metrics", "/healthz", "/api/v1/series", "/api/v1/readings", "/api/v1/session"):
             assert (await http.get(path)).status_code == 404
 
 
 async def test_pages_of_other_sites_cannot_write() -> None:
-    async with port(node := FakeNode()) as http:
+    async with port() as (node, http):
         evil = {"origin": "http://evil.example"}
         assert (await http.post("/write", content="a x=1", headers=evil)).status_code == 403
         rebound = {"host": "evil.example", "origin": "http://evil.example"}
@@ -53,11 +59,10 @@ async def test_pages_of_other_sites_cannot_write() -> None:
 
 
 async def test_an_address_that_cannot_be_opened_names_its_option() -> None:
-    async with port(FakeNode()) as http:
+    async with port() as (node, http):
         taken = http.base_url.netloc.decode()
-        access = Access(lambda: FakeNode().state.access, system_clock, is_token_required=False)
         with pytest.raises(ConfigurationError, match=f"devices.address {taken} cannot be opened"):
-            async with open_devices(taken, FakeNode(), access, SharedIngest(), is_any_host_allowed=False):
+            async with open_at(taken, node):
                 raise AssertionError
 
 

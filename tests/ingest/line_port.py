@@ -1,9 +1,11 @@
 """The routes of line protocol in front of the node in memory, without a socket."""
 
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import httpx
 
+from appliance.ingest import appender
 from appliance.ingest.http.tokens import WriteOnlyAccess
 from appliance.ingest.influx import handler
 from appliance.ingest.influx.routes import make_app
@@ -44,7 +46,8 @@ class LinePort:
 
 
 @asynccontextmanager
-async def line_port(**options):
-    """Yield a port with the options of `memory_node`."""
-    async with memory_node(**options) as node:
-        yield LinePort(node)
+async def line_port(*, is_token_required=False, **options):
+    """Yield a port with the options of `memory_node`. Its writes outlast a busy machine, and retry at once."""
+    with patch.object(handler, "STORE_NS", 120 * SECOND_NS), patch.object(appender, "RETRY_S", 0):
+        async with memory_node(**options) as node:
+            yield LinePort(node, is_token_required=is_token_required)

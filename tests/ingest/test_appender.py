@@ -214,6 +214,7 @@ async def test_a_series_is_looked_up_once(port, monkeypatch):
     await port.write('a x=1,t="on"\nb,k=v y=1i')
     monkeypatch.setattr(Vocabulary, "describe", Mock(side_effect=AssertionError))
     assert (await port.write('b,k=v y=2i\na t="off"\na x=2')).status_code == 204
+    assert (await port.write("a x=3\n" * 1_000)).status_code == 204
 
 
 def plug(areas, more=""):

@@ -7,7 +7,7 @@ import hashlib
 import math
 from collections.abc import Callable
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -193,9 +193,9 @@ def time_writes(node, monkeypatch, write_ns):
 
 
 @pytest.mark.usefixtures("small_parts")
+@patch.object(handler, "STORE_NS", STORE_NS)
 async def test_a_slow_machine_stores_a_large_body(port, monkeypatch):
     clock = time_writes(port.node, monkeypatch, 3 * SECOND_NS)
-    monkeypatch.setattr(handler, "STORE_NS", STORE_NS)
     monkeypatch.setattr(series_lookup, "NAMED_SERIES_MAX", 5)
     assert (await port.write(new_series(100))).status_code == 204
     assert port.node.state.series_count == 100
@@ -220,12 +220,12 @@ async def test_new_series_are_submitted_no_more_after_the_limit_was_met():
 
 
 @pytest.mark.parametrize(("error", "status"), [(None, 204), (NoLeader("no majority"), 503)])
+@patch.object(handler, "STORE_NS", 0)
 async def test_bodies_wait_unparsed_while_others_wait_for_the_cluster(
     port: LinePort, error: NotApplied | None, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(parsing_queue, "UNSTORED_BYTES_MAX", 1)
     monkeypatch.setattr(parsing_queue, "SMALL_BODY_BYTES", 10)
-    monkeypatch.setattr(handler, "STORE_NS", 0)
     waiting = asyncio.Queue()
 
     def stalled_write(*_, **__):

@@ -1,6 +1,6 @@
 """The write routes where a scenario cannot follow them: failures of the node, the devices' port, and the log."""
 
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -30,9 +30,9 @@ async def test_a_write_waits_for_the_next_leader(port):
 
 
 @pytest.mark.parametrize("error", [NoLeader("no majority"), Overloaded("disk full"), OutcomeUnknown("doubt")])
-async def test_a_temporary_error_is_not_json(port, error, monkeypatch):
+@patch.object(handler, "STORE_NS", 0)
+async def test_a_temporary_error_is_not_json(port, error):
     port.node.write = Mock(side_effect=error)
-    monkeypatch.setattr(handler, "STORE_NS", 0)
     answer = await port.write("a x=1")
     assert (answer.status_code, answer.text, answer.headers["retry-after"]) == (503, f"{error}\n", "5")
     assert answer.headers["content-type"].startswith("text/plain")

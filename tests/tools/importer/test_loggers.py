@@ -244,11 +244,7 @@ def _rows(count: int, cell: Callable[[int], str]) -> str:
             id="short rows",
             marks=pytest.mark.long,
         ),
-        pytest.param(
-            lambda size: f"time,t\n{ROW}{_rows(10 * size, 'x{}'.format)}",
-            id="bad cells",
-            marks=pytest.mark.long,
-        ),
+        pytest.param(lambda size: f"time,t\n{ROW}{_rows(10 * size, 'x{}'.format)}", id="bad cells"),
         pytest.param(lambda size: f"time,a{' ' * 20 * size}b\n{ROW}", id="long name"),
     ],
 )

@@ -16,7 +16,7 @@ from appliance.ingest.influx.routes import make_app, plain_endpoints
 from appliance.web.server import port as server
 from appliance.web.server.gate import Gate
 from appliance.web.server.plain_posts import BODY_BYTES_MAX, Endpoint, PlainPosts, PostHead
-from tests.ingest.influx.server import Server
+from tests.ingest.line_port import line_port
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 TOKEN = "Authorization: Token good"
@@ -31,14 +31,14 @@ def post(*headers: str, body: str = "a x=1", target: str = "/write", host: str =
 @asynccontextmanager
 async def port(endpoints: dict[str, Endpoint] | None = None) -> AsyncIterator[server.WebServer]:
     """Serve the write paths. endpoints: those for plain requests, in place of the real ones."""
-    ingest = Server(is_token_required=True)
-    ingest.add_token("good", write=("a",))
-    requests = ingest.tallies.requests
-    gate = Gate(make_app(ingest.writing, requests), is_any_host_allowed=False)
-    plain = plain_endpoints(ingest.writing, requests) if endpoints is None else endpoints
-    posts = PlainPosts(plain, is_any_host_allowed=False)
-    async with server.WebServer(gate, "127.0.0.1:0", posts=posts) as web:
-        yield web
+    async with line_port(is_token_required=True) as ingest:
+        await ingest.add_token("good", write=("a",))
+        requests = ingest.tallies.requests
+        gate = Gate(make_app(ingest.writing, requests), is_any_host_allowed=False)
+        plain = plain_endpoints(ingest.writing, requests) if endpoints is None else endpoints
+        posts = PlainPosts(plain, is_any_host_allowed=False)
+        async with server.WebServer(gate, "127.0.0.1:0", posts=posts) as web:
+            yield web
 
 
 async def send(web: server.WebServer, *pieces: bytes) -> Streams:
