@@ -1,19 +1,18 @@
 """The real node in memory: runtime, consensus and state machine, without a disk, a port or a process.
 
 `async with memory_node() as node` runs a cluster of one that leads, at the newest feature level. It starts in about
-10 ms. Its wall clock stands still, and its election timeouts outlast any test.
+10 ms. It has no threads, its clocks stand still, and its election timeouts outlast any test.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
-import threading
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import aclosing, asynccontextmanager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 from unittest.mock import patch
@@ -37,12 +36,13 @@ from appliance.node.writes.outcome import Done
 from appliance.node.writes.senders import Connection
 from appliance.state import Applied, OperationResult, StateOptions
 from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.encoding.batch import Batch, name_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2, peer_pb2
+from tests.scenarios.runner.virtual_time import InlineWorkers
 
 NOW_NS = 1_767_607_200 * SECOND_NS
 """2026-01-05T10:00:00Z"""
@@ -53,18 +53,30 @@ _CONSENSUS = ConsensusOptions(
     election_timeout_min_ns=600 * SECOND_NS, election_timeout_max_ns=601 * SECOND_NS
 )
 _OPTIONS = NodeOptions(default_deadline_ns=120 * SECOND_NS)
-"""The deadline only ends a call that would hang. A busy machine may hold a test for longer than a real node waits."""
+"""The deadline outlasts the time that most tests pass, and that a busy machine adds to a running clock."""
+
+_SHORT_WAIT_NS = 250 * MILLISECOND_NS
+"""The longest batching delay of a write."""
 
 
 @dataclass
 class SettableClock:
     now_ns: int | None = NOW_NS
-    """The wall clock. None: the machine's. 0: a clock that was never set."""
+    """The wall clock. 0: a clock that was never set. None: both clocks are the machine's."""
 
     skipped_ns: int = 0
+    stopped_ns: int = field(default_factory=time.monotonic_ns)
+    is_running: bool = False
+    """True if the monotonic clock follows the machine's."""
+
+    @property
+    def stands_still(self) -> bool:
+        return self.now_ns is not None and not self.is_running
 
     def monotonic_ns(self) -> int:
-        return time.monotonic_ns() + self.skipped_ns
+        if not self.stands_still:
+            self.stopped_ns = max(self.stopped_ns, time.monotonic_ns())
+        return self.stopped_ns + self.skipped_ns
 
     def wall_ns(self) -> int:
         return time.time_ns() + self.skipped_ns if self.now_ns is None else self.now_ns
@@ -92,6 +104,8 @@ class MemoryNode(Node):
         options: NodeOptions,
         state_options: StateOptions,
         clock: SettableClock,
+        workers_class: type[ThreadWorkers],
+        disk: MemoryDisk,
     ) -> None:
         self.clock = clock
         self.outbox = Outbox()
@@ -103,14 +117,14 @@ class MemoryNode(Node):
 
         self.fatal_errors: list[BaseException] = []
         self.links: dict[MemberId, CoreLinks] = {}
-        workers = ThreadWorkers(asyncio.get_running_loop(), self.fatal_errors.append)
-        disk = MemoryDisk()
+        self.workers = workers_class(asyncio.get_running_loop(), self.fatal_errors.append)
+        self.disk = disk
         self.core = NodeCore(
             Self(member.member_id, member.name, CLUSTER_ID, founders, member.number, __version__),
             MemoryJournal(disk),
             MemoryStore(disk),
             hooks=NodeHooks(send=self._send, wake=self.wake, notifications=self.outbox),
-            workers=workers,
+            workers=self.workers,
             clock=self.clock,
             rng=random.Random(member.number),
             options=options,
@@ -118,7 +132,7 @@ class MemoryNode(Node):
             state_options=state_options,
         )
         self.core.applied_listeners.append(self._record)
-        super().__init__(self.core, workers, self.fatal_errors.append)
+        super().__init__(self.core, self.workers, self.fatal_errors.append)
 
     # what a test does ------------------------------------------------------------------------------------
 
@@ -199,12 +213,11 @@ class MemoryNode(Node):
     @contextmanager
     def stalled_disk(self) -> Iterator[None]:
         """Let all writes wait for their commit."""
-        is_over = threading.Event()
-        self._workers.write("journal", is_over.wait, lambda _: None)
+        self.workers.stall(True)
         try:
             yield
         finally:
-            is_over.set()
+            self.workers.stall(False)
 
     # where it differs from a Node ------------------------------------------------------------------------
 
@@ -225,9 +238,29 @@ class MemoryNode(Node):
 
     def _deadline(self, deadline_ns: int | None) -> int:
         """Convert a caller's deadline, which is on the machine's clock."""
-        return super()._deadline(deadline_ns and deadline_ns + self.clock.skipped_ns)
+        return super()._deadline(
+            deadline_ns and deadline_ns - time.monotonic_ns() + self.clock.monotonic_ns()
+        )
+
+    def _plan_wake(self) -> None:
+        """Skip the delays by which the node batches or retries its work. They would never end."""
+        core, now_ns = self.core, self.clock.monotonic_ns()
+        ends_ns = (
+            core.writes.next_deadline_ns(),
+            core.changes.next_deadline_ns(),
+            core._pacing.next_deadline_ns(),
+            core.engine._guard.news.due_ns(),
+            core.engine._deferral.ends_ns,
+        )
+        waits_ns = [end - now_ns for end in ends_ns if end and 0 < end - now_ns <= _SHORT_WAIT_NS]
+        if waits_ns and self.clock.stands_still:
+            self.clock.stopped_ns += min(waits_ns)
+            self.wake()
+        super()._plan_wake()
 
     def _record(self, applied: Applied) -> None:
+        # The broker compares this clock with the machine's.
+        self.clock.is_running |= self.state.settings.needs_serving_node
         if applied.command is not None:
             self.operations += (one for one in applied.command.operations if one.origin_member)
 
@@ -252,16 +285,30 @@ async def memory_cluster(
     level: int = features.LEVEL,
     now_ns: int | None = NOW_NS,
     options: NodeOptions | None = None,
+    has_threads: bool = False,
+    disk: MemoryDisk | None = None,
     **bounds: Any,
 ) -> AsyncIterator[list[MemoryNode]]:
-    """Run node-1, which leads, node-2 and so on. The feature level stays at `level`. `bounds` are StateOptions."""
+    """Run node-1, which leads, node-2 and so on. The feature level stays at `level`. `bounds` are StateOptions.
+
+    `has_threads` is for tests of what happens while a thread works. The nodes start from copies of `disk`.
+    """
     founders = tuple(
         Member(MemberId(number), f"node-{number}", number, f"node-{number}:7441")
         for number in range(1, size + 1)
     )
     state_options = StateOptions(**bounds)
+    workers_class = ThreadWorkers if has_threads else InlineWorkers
     nodes = [
-        MemoryNode(member, founders, options or _OPTIONS, state_options, SettableClock(now_ns))
+        MemoryNode(
+            member,
+            founders,
+            options or _OPTIONS,
+            state_options,
+            SettableClock(now_ns),
+            workers_class,
+            disk.copy() if disk else MemoryDisk(),
+        )
         for member in founders
     ]
     pairs = [(node, other) for node in nodes for other in nodes if other is not node]

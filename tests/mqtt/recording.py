@@ -29,6 +29,7 @@ async def ticking_node(**options):
     """Run a node whose wall clock starts at NOW_NS and runs, as the times of arrival do."""
     async with memory_node(**options) as node:
         started_ns = time.monotonic_ns()
+        node.clock.is_running = True
         node.clock.wall_ns = lambda: node.clock.now_ns + time.monotonic_ns() - started_ns
         yield node
 

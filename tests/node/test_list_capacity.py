@@ -18,8 +18,7 @@ from appliance.node.reads.scan import ScanCapacity
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.v1 import reading_pb2
-from tests.node.reads.test_watches import end
-from tests.node.test_runtime import Alone
+from tests.memory_node import MemoryNode, memory_node
 from tests.node.test_slices import SERIES, write_all
 
 CONTEXT: Any = SimpleNamespace(time_remaining=lambda: 10.0)
@@ -32,9 +31,9 @@ Open = Callable[..., Any]
 class Reads:
     """Starts reads of one method, as the client port does."""
 
-    def __init__(self, alone: Alone, method: str) -> None:
-        self.alone = alone
-        self.begin: Callable[[Any, Any], Any] = getattr(ReadingService(alone.node), method)
+    def __init__(self, node: MemoryNode, method: str) -> None:
+        self.node = node
+        self.begin: Callable[[Any, Any], Any] = getattr(ReadingService(node), method)
         self.request = REQUESTS[method]
 
     def open(self, sensor: str = "") -> Any:
@@ -46,7 +45,7 @@ class Reads:
 
     @property
     def free(self) -> int:
-        return self.alone.node._list_capacity._free
+        return self.node._list_capacity._free
 
 
 @pytest.fixture(params=METHODS)
@@ -54,13 +53,12 @@ async def reads(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
     """Yield reads on a node with memory for two reads of all series."""
     monkeypatch.setattr(runtime, "LISTED_SERIES_MAX", 2 * SERIES)
     monkeypatch.setattr(scan, "SCAN_WAIT_S", 0.01)
-    alone = Alone()
-    await alone.node.write(write_all(), deadline_ns=None)
-    made = Reads(alone, request.param)
-    yield made
-    assert made.free == 2 * SERIES
-    assert not alone.node.state._tables.series.stats._copies
-    await end(alone)
+    async with memory_node() as node:
+        await node.commit(write_all())
+        made = Reads(node, request.param)
+        yield made
+        assert made.free == 2 * SERIES
+        assert not node.state._tables.series.stats._copies
 
 
 async def test_a_third_read_of_all_series_is_refused_and_reads_of_few_series_are_not(reads: Reads) -> None:
@@ -76,7 +74,7 @@ async def test_a_third_read_of_all_series_is_refused_and_reads_of_few_series_are
 
 
 async def test_queries_and_lists_share_one_memory_limit(reads: Reads) -> None:
-    node = reads.alone.node
+    node = reads.node
     held = [await node.query(QuerySpec("*", "*")) for _ in range(2)]
     assert reads.free == 0
     with pytest.raises(Overloaded, match="lists of"):
@@ -119,13 +117,13 @@ async def test_a_failed_read_returns_its_memory(reads: Reads, monkeypatch: pytes
 
 
 async def test_a_quarantine_ends_reads_that_wait_for_memory(reads: Reads) -> None:
-    reads.alone.core.quarantine("its card is broken")
+    reads.node.core.quarantine("its card is broken")
     with pytest.raises(Quarantined):
-        await reads.alone.node.reserve_listing("*", "m")
+        await reads.node.reserve_listing("*", "m")
 
 
 async def test_reads_of_few_series_never_wait(reads: Reads) -> None:
-    capacity = reads.alone.node.reserve_listing
+    capacity = reads.node.reserve_listing
     with await capacity("*", "m"), await capacity("", ""), await capacity("s0007", "m"):
         assert reads.free == 0
 

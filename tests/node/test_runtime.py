@@ -4,76 +4,36 @@ from __future__ import annotations
 
 import asyncio
 import io
-import random
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
+from unittest.mock import patch
 
 import pytest
 
-from appliance.consensus import ConsensusOptions, Engine
+from appliance.consensus import Engine
 from appliance.errors import CorruptData, NoLeader, Overloaded, Quarantined
 from appliance.limits import KIB, SCANS_MAX
-from appliance.model import ClusterId, Member, MemberId
+from appliance.model import MemberId
 from appliance.node import runtime
-from appliance.node.core import NodeCore
-from appliance.node.hooks import NodeHooks
-from appliance.node.identity import Self
-from appliance.node.options import NodeOptions
 from appliance.node.reads import scan
 from appliance.node.reads.scan import RunningScan
 from appliance.node.recovery.backup_file import BackupReader
-from appliance.node.runtime import Node
 from appliance.node.workers import ThreadWorkers
-from appliance.state import Applied, StateOptions
+from appliance.state import Applied
 from appliance.state.membership import RemoveMember
 from appliance.state.operations import put_key
-from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
-from appliance.times.clock import system_clock
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.v1 import reading_pb2
-from tests.memory_node import memory_cluster, until
+from tests.memory_node import MemoryNode, memory_cluster, memory_node, until
 from tests.node.harness import MILLISECOND_NS, put
 
 ME = MemberId(1)
 
 
-class Alone:
-    """A cluster of one."""
-
-    def __init__(self, disk: MemoryDisk | None = None, options: NodeOptions | None = None) -> None:
-        self.fatal: list[BaseException] = []
-        self.workers = ThreadWorkers(asyncio.get_running_loop(), self.fatal.append)
-        disk = disk or MemoryDisk()
-        self.core = NodeCore(
-            Self(ME, "n1", ClusterId(5), (Member(ME, "n1", 1, "n1:1"),), 9, "test"),
-            MemoryJournal(disk),
-            MemoryStore(disk),
-            hooks=NodeHooks(
-                send=lambda *_: False,
-                wake=lambda: self.node.wake(),  # noqa: PLW0108 - there is no node yet
-            ),
-            workers=self.workers,
-            clock=system_clock,
-            rng=random.Random(1),
-            options=options or NodeOptions(),
-            consensus_options=ConsensusOptions(
-                heartbeat_ns=MILLISECOND_NS,
-                election_timeout_min_ns=5 * MILLISECOND_NS,
-                election_timeout_max_ns=6 * MILLISECOND_NS,
-            ),
-            state_options=StateOptions(),
-        )
-        self.node = Node(self.core, self.workers, self.fatal.append)
-        self.node.start()
-
-
 @pytest.fixture
-async def alone() -> AsyncIterator[Alone]:
-    made = Alone()
-    await made.node.write(put(), deadline_ns=None)
-    yield made
-    await made.node.stop(deadline_ns=system_clock.monotonic_ns())
-    await made.node.close()
+async def node() -> AsyncIterator[MemoryNode]:
+    async with memory_node(has_threads=True) as node:
+        yield node
 
 
 async def brought_back(workers: ThreadWorkers) -> None:
@@ -103,34 +63,33 @@ async def left_while_computed(running: RunningScan[object], is_begun: threading.
     return reading
 
 
-async def test_damage_found_in_a_thread_causes_a_quarantine_and_not_the_end(alone: Alone) -> None:
-    alone.workers.write("store", failing(CorruptData("store", "a wrong checksum")), lambda _: None)
-    await brought_back(alone.workers)
-    assert "a wrong checksum" in alone.core.quarantine_reason
-    assert alone.fatal == []
+async def test_damage_found_in_a_thread_causes_a_quarantine_and_not_the_end(node: MemoryNode) -> None:
+    node.workers.write("store", failing(CorruptData("store", "a wrong checksum")), lambda _: None)
+    await brought_back(node.workers)
+    assert "a wrong checksum" in node.core.quarantine_reason
 
 
-async def test_a_bug_in_a_threads_callback_ends_the_node(alone: Alone) -> None:
+async def test_a_bug_in_a_threads_callback_ends_the_node(node: MemoryNode) -> None:
     bug = AssertionError("a bug")
-    alone.workers.write("store", lambda: None, lambda _: failing(bug)())
-    await brought_back(alone.workers)
-    assert alone.fatal == [bug]
+    node.workers.write("store", lambda: None, lambda _: failing(bug)())
+    await brought_back(node.workers)
+    assert node.fatal_errors.pop() is bug
 
 
-async def test_damage_found_by_a_query_is_reported_as_a_quarantine(alone: Alone) -> None:
+async def test_damage_found_by_a_query_is_reported_as_a_quarantine(node: MemoryNode) -> None:
     def chunks() -> Iterator[object]:
         yield from ()
         raise CorruptData("store blocks", "a wrong checksum")
 
     running = RunningScan(
-        chunks(), alone.core.store.snapshot(), alone.workers, position=alone.node.state.position, at_once=8
+        chunks(), node.core.store.snapshot(), node.workers, position=node.state.position, at_once=8
     )
     with pytest.raises(Quarantined, match="a wrong checksum"):
         [batch async for batch in running]
-    assert "a wrong checksum" in alone.core.quarantine_reason
+    assert "a wrong checksum" in node.core.quarantine_reason
 
 
-async def test_a_caller_may_leave_while_its_query_is_computed(alone: Alone) -> None:
+async def test_a_caller_may_leave_while_its_query_is_computed(node: MemoryNode) -> None:
     is_begun, may_end, is_closed = threading.Event(), threading.Event(), threading.Event()
 
     def chunks() -> Iterator[object]:
@@ -142,7 +101,7 @@ async def test_a_caller_may_leave_while_its_query_is_computed(alone: Alone) -> N
             is_closed.set()
 
     running = RunningScan(
-        chunks(), alone.core.store.snapshot(), alone.workers, position=alone.node.state.position, at_once=8
+        chunks(), node.core.store.snapshot(), node.workers, position=node.state.position, at_once=8
     )
 
     await left_while_computed(running, is_begun)
@@ -153,7 +112,7 @@ async def test_a_caller_may_leave_while_its_query_is_computed(alone: Alone) -> N
     assert is_closed.is_set()
 
 
-async def test_a_cancelled_query_soon_frees_its_thread_and_takes_no_other(alone: Alone) -> None:
+async def test_a_cancelled_query_soon_frees_its_thread_and_takes_no_other(node: MemoryNode) -> None:
     is_begun, is_abandoned = threading.Event(), threading.Event()
     ends: list[str] = []
 
@@ -167,15 +126,15 @@ async def test_a_cancelled_query_soon_frees_its_thread_and_takes_no_other(alone:
         finally:
             ends.append("items")
 
-    reader = alone.core.store.snapshot()
+    reader = node.core.store.snapshot()
     close = reader.close
     reader.close = lambda: (close(), ends.append("reader"))[0]  # type: ignore[method-assign, func-returns-value]
     may_abandon: list[Callable[[], None]] = []
     running = RunningScan(
         chunks(),
         reader,
-        alone.workers,
-        position=alone.node.state.position,
+        node.workers,
+        position=node.state.position,
         at_once=8,
         abandon=lambda: may_abandon.append(is_abandoned.set),
         on_close=lambda: ends.append("room"),
@@ -187,7 +146,7 @@ async def test_a_cancelled_query_soon_frees_its_thread_and_takes_no_other(alone:
     leaving.cancel()
     await asyncio.wait([reading, leaving])
     # The second of two threads is free, and the thread that computes has not ended yet.
-    assert await asyncio.wait_for(alone.workers.in_pool(lambda: "an answer"), 5) == "an answer"
+    assert await asyncio.wait_for(node.workers.in_pool(lambda: "an answer"), 5) == "an answer"
     assert ends == []
     may_abandon.pop()()
     await running.aclose()
@@ -195,13 +154,13 @@ async def test_a_cancelled_query_soon_frees_its_thread_and_takes_no_other(alone:
     assert not may_abandon
 
 
-async def test_a_query_cancelled_before_a_thread_is_free_computes_nothing(alone: Alone) -> None:
+async def test_a_query_cancelled_before_a_thread_is_free_computes_nothing(node: MemoryNode) -> None:
     may_end = threading.Event()
-    others = [asyncio.create_task(alone.workers.in_pool(may_end.wait)) for _ in range(2)]
+    others = [asyncio.create_task(node.workers.in_pool(may_end.wait)) for _ in range(2)]
     await asyncio.sleep(0)
     begun: list[int] = []
-    reader = alone.core.store.snapshot()
-    running = RunningScan(map(begun.append, [1]), reader, alone.workers, position=reader.position, at_once=8)
+    reader = node.core.store.snapshot()
+    running = RunningScan(map(begun.append, [1]), reader, node.workers, position=reader.position, at_once=8)
     reading = asyncio.ensure_future(anext(aiter(running)))
     await asyncio.sleep(0)
     reading.cancel()
@@ -214,122 +173,142 @@ async def test_a_query_cancelled_before_a_thread_is_free_computes_nothing(alone:
         reader.get("meta", b"")
 
 
-async def test_a_caller_that_leaves_during_its_checkpoint_does_no_harm(alone: Alone) -> None:
-    leaving = asyncio.create_task(alone.node.checkpoint())
+async def test_the_replay_for_a_recovery_counts_as_a_query_after_its_caller_has_left(
+    node: MemoryNode,
+) -> None:
+    begun, may_end = threading.Event(), threading.Event()
+
+    def slow_search(_: object) -> None:
+        begun.set()
+        may_end.wait()
+
+    with patch("appliance.node.runtime.replay"), patch("appliance.node.runtime.newest_reading", slow_search):
+        asking = asyncio.create_task(node.newest_stored())
+        try:
+            await until(begun.is_set)
+            asking.cancel()
+            await asyncio.wait([asking])
+            assert node._scan_capacity.taken_count == 1
+        finally:
+            may_end.set()
+    await until(lambda: node._scan_capacity.taken_count == 0)
+
+
+async def test_a_caller_that_leaves_during_its_checkpoint_does_no_harm(node: MemoryNode) -> None:
+    leaving = asyncio.create_task(node.checkpoint())
     await asyncio.sleep(0)
     leaving.cancel()
-    assert (await alone.node.checkpoint()).index >= 2
-    assert alone.fatal == []
+    assert await node.checkpoint() == node.state.position
 
 
 async def test_a_stop_does_not_wait_for_a_checkpoint_that_never_ends(
-    alone: Alone, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runtime, "LAST_CHECKPOINT_S_MAX", 0)
-    monkeypatch.setattr(alone.core.receiver, "_incoming", object())
-    monkeypatch.setattr(alone.core.receiver, "cycle", lambda: None)
-    await asyncio.wait_for(alone.node.stop(deadline_ns=system_clock.monotonic_ns()), 10)
-    assert alone.core.quarantine_reason
+    monkeypatch.setattr(node.core.receiver, "_incoming", object())
+    monkeypatch.setattr(node.core.receiver, "cycle", lambda: None)
+    await asyncio.wait_for(node.stop(deadline_ns=0), 10)
+    assert node.core.quarantine_reason
 
 
-async def test_a_query_returns_the_index_of_its_state_not_of_the_last_checkpoint(alone: Alone) -> None:
-    await alone.node.checkpoint()
-    await alone.node.write(put(), deadline_ns=None)
-    result = await alone.node.query(QuerySpec("", ""))
-    assert result.position == alone.node.state.position
+async def test_a_query_returns_the_index_of_its_state_not_of_the_last_checkpoint(node: MemoryNode) -> None:
+    await node.checkpoint()
+    await node.commit(put())
+    result = await node.query(QuerySpec("", ""))
+    assert result.position == node.state.position
     await result.aclose()
 
 
-async def test_a_short_scan_takes_a_thread_once(alone: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_short_scan_takes_a_thread_once(node: MemoryNode, monkeypatch: pytest.MonkeyPatch) -> None:
     hops = []
-    real = alone.workers.in_pool
+    real = node.workers.in_pool
 
     async def counted(work: Callable[[], object]) -> object:
         hops.append(work)
         return await real(work)
 
-    monkeypatch.setattr(alone.workers, "in_pool", counted)
-    reader = alone.core.store.snapshot()
-    running = RunningScan(iter("abc"), reader, alone.workers, position=reader.position, at_once=8)
+    monkeypatch.setattr(node.workers, "in_pool", counted)
+    reader = node.core.store.snapshot()
+    running = RunningScan(iter("abc"), reader, node.workers, position=reader.position, at_once=8)
     assert [batch async for batch in running] == [["a", "b", "c"]]
     await running.aclose()
     assert len(hops) == 1
     assert running.is_closed
 
 
-async def test_a_batch_ends_with_the_item_that_reaches_its_bound(alone: Alone) -> None:
-    reader = alone.core.store.snapshot()
+async def test_a_batch_ends_with_the_item_that_reaches_its_bound(node: MemoryNode) -> None:
+    reader = node.core.store.snapshot()
     sizes = iter([3, 3, 3, 9, 1])
     running = RunningScan(
-        sizes, reader, alone.workers, position=reader.position, at_once=8, size_of=lambda size: size
+        sizes, reader, node.workers, position=reader.position, at_once=8, size_of=lambda size: size
     )
     assert [batch async for batch in running] == [[3, 3, 3], [9], [1]]
     await running.aclose()
 
 
 async def test_queries_without_a_reader_leave_threads_for_the_nodes_own_work(
-    alone: Alone, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(scan, "SCAN_WAIT_S", 0.01)
     for _ in range(2):
-        stalled = [await alone.node.query(QuerySpec("", "")) for _ in range(SCANS_MAX)]
+        stalled = [await node.query(QuerySpec("", "")) for _ in range(SCANS_MAX)]
         with pytest.raises(Overloaded, match=f"{SCANS_MAX} queries .* ask another node"):
-            await alone.node.query(QuerySpec("", ""))
+            await node.query(QuerySpec("", ""))
         with pytest.raises(Overloaded):
-            await alone.node.state_hash()
+            await node.state_hash()
         for one in stalled:
             await one.aclose()
             await one.aclose()
 
 
-async def test_a_query_waits_a_moment_for_another_to_end(alone: Alone) -> None:
-    others = [await alone.node.query(QuerySpec("", "")) for _ in range(SCANS_MAX)]
-    waiting = asyncio.create_task(alone.node.query(QuerySpec("", "")))
+async def test_a_query_waits_a_moment_for_another_to_end(node: MemoryNode) -> None:
+    others = [await node.query(QuerySpec("", "")) for _ in range(SCANS_MAX)]
+    waiting = asyncio.create_task(node.query(QuerySpec("", "")))
     await asyncio.sleep(0)
     assert not waiting.done()
-    leaving = asyncio.create_task(alone.node.query(QuerySpec("", "")))
+    leaving = asyncio.create_task(node.query(QuerySpec("", "")))
     await asyncio.sleep(0)
     leaving.cancel()
     for one in others:
         await one.aclose()
     await (await waiting).aclose()
-    for one in [await alone.node.query(QuerySpec("", "")) for _ in range(SCANS_MAX)]:
+    for one in [await node.query(QuerySpec("", "")) for _ in range(SCANS_MAX)]:
         await one.aclose()
 
 
 async def test_a_query_that_fails_at_its_start_keeps_no_memory(
-    alone: Alone, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> None:
         raise AssertionError("a bug")
 
     with monkeypatch.context() as broken:
-        broken.setattr(alone.node.state, "begin_query", fail)
+        broken.setattr(node.state, "begin_query", fail)
         for _ in range(SCANS_MAX + 1):
             with pytest.raises(AssertionError):
-                await alone.node.query(QuerySpec("", ""))
-    await (await alone.node.query(QuerySpec("", ""))).aclose()
+                await node.query(QuerySpec("", ""))
+    await (await node.query(QuerySpec("", ""))).aclose()
 
 
-async def test_watches_and_queries_of_a_node_in_quarantine_are_refused(alone: Alone) -> None:
-    watch = alone.node.watches.watch(None)
+async def test_watches_and_queries_of_a_node_in_quarantine_are_refused(node: MemoryNode) -> None:
+    watch = node.watches.watch(None)
     waiting = asyncio.ensure_future(anext(watch))
     await asyncio.sleep(0)
-    alone.core.quarantine("its card is broken")
+    node.core.quarantine("its card is broken")
     with pytest.raises(Quarantined):
         await waiting
     with pytest.raises(Quarantined):
-        await alone.node.query(QuerySpec("*", "*"))
+        await node.query(QuerySpec("*", "*"))
     with pytest.raises(Quarantined):
-        await alone.node.checkpoint()
+        await node.checkpoint()
 
 
-async def test_a_node_in_quarantine_gives_a_backup_of_its_own_copy_only(alone: Alone) -> None:
-    await alone.node.commit(put_key("kept", b"1"), deadline_ns=None)
-    alone.core.quarantine("its peers say that it lost data")
+async def test_a_node_in_quarantine_gives_a_backup_of_its_own_copy_only(node: MemoryNode) -> None:
+    await node.commit(put_key("kept", b"1"), deadline_ns=None)
+    node.core.quarantine("its peers say that it lost data")
     with pytest.raises(Quarantined):
-        await alone.node.backup(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None)
-    backup = await alone.node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+        await node.backup(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None)
+    backup = await node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
     data = b"".join([chunk async for chunks in backup for chunk in chunks])
     assert ("keys", b"kept") in [record[:2] for record in BackupReader(io.BytesIO(data)).records()]
 
@@ -348,29 +327,29 @@ async def test_a_local_backup_without_a_majority_holds_the_entries_whose_commit_
         assert follower.state.key_count == 0
 
 
-async def test_a_cancelled_watch_leaves_nothing_behind(alone: Alone) -> None:
+async def test_a_cancelled_watch_leaves_nothing_behind(node: MemoryNode) -> None:
     for _ in range(5):
-        waiting = asyncio.ensure_future(anext(alone.node.watches.watch(None)))
+        waiting = asyncio.ensure_future(anext(node.watches.watch(None)))
         await asyncio.sleep(0)
         waiting.cancel()
         await asyncio.wait([waiting])
-    assert not alone.node.watches._waiting
-    assert alone.node.watches.count == 0
+    assert not node.watches._waiting
+    assert node.watches.count == 0
 
 
-async def test_decoded_entries_are_kept_by_size(alone: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(alone.node.watches._decoded, "_bytes_max", 50 * KIB)
-    watch = alone.node.watches.watch(alone.core.state.position.index)
+async def test_decoded_entries_are_kept_by_size(node: MemoryNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node.watches._decoded, "_bytes_max", 50 * KIB)
+    watch = node.watches.watch(node.core.state.position.index)
     for _ in range(10):
-        await alone.node.write(put(value=bytes(16 * KIB)), deadline_ns=None)
+        await node.commit(put(value=bytes(16 * KIB)))
         applied = await anext(watch)
-        assert applied.index == alone.core.state.position.index
-    assert 0 < len(alone.node.watches._decoded) <= 3
+        assert applied.index == node.core.state.position.index
+    assert 0 < len(node.watches._decoded) <= 3
 
 
-async def test_only_one_of_two_simultaneous_backups_runs(alone: Alone) -> None:
+async def test_only_one_of_two_simultaneous_backups_runs(node: MemoryNode) -> None:
     """Both requests check for another backup before either waits for its checkpoint."""
-    asked = [alone.node.backup(runtime.LOCAL, deadline_ns=None) for _ in range(2)]
+    asked = [node.backup(runtime.LOCAL, deadline_ns=None) for _ in range(2)]
     given = await asyncio.gather(*asked, return_exceptions=True)
     scans = [one for one in given if isinstance(one, RunningScan)]
     for one in scans:
@@ -378,38 +357,38 @@ async def test_only_one_of_two_simultaneous_backups_runs(alone: Alone) -> None:
     assert len(scans) == 1
     assert [type(one) for one in given if one not in scans] == [Overloaded]
     # A request that was refused, or cancelled while it waited, does not prevent the next one.
-    leaving = asyncio.create_task(alone.node.backup(runtime.LOCAL, deadline_ns=None))
+    leaving = asyncio.create_task(node.backup(runtime.LOCAL, deadline_ns=None))
     await asyncio.sleep(0)
     leaving.cancel()
     await asyncio.wait({leaving})
-    await (await alone.node.backup(runtime.LOCAL, deadline_ns=None)).aclose()
+    await (await node.backup(runtime.LOCAL, deadline_ns=None)).aclose()
 
 
 async def test_no_caller_waits_for_a_leader_that_is_silent(
-    alone: Alone, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     silence = NoLeader("this node has heard no leader for 9.9 s")
     monkeypatch.setattr(Engine, "silence", lambda _: silence)
     for asked in (
-        alone.node.change_members(RemoveMember(ME), deadline_ns=None),
-        alone.node.transfer_leadership("", deadline_ns=None),
+        node.change_members(RemoveMember(ME), deadline_ns=None),
+        node.transfer_leadership("", deadline_ns=None),
     ):
         with pytest.raises(NoLeader, match="has heard no leader"):
             await asked
-    alone.core.quarantine("a wrong checksum")
+    node.core.quarantine("a wrong checksum")
     for asked in (
-        alone.node.change_members(RemoveMember(ME), deadline_ns=None),
-        alone.node.transfer_leadership("", deadline_ns=None),
+        node.change_members(RemoveMember(ME), deadline_ns=None),
+        node.transfer_leadership("", deadline_ns=None),
     ):
         with pytest.raises(Quarantined, match="a wrong checksum"):
             await asked
 
 
 async def test_upkeep_runs_after_the_answers_of_its_cycle(
-    alone: Alone, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     order: list[str] = []
-    upkeep, applied = alone.core.upkeep, alone.core.writes.applied
+    upkeep, applied = node.core.upkeep, node.core.writes.applied
 
     def watched_upkeep() -> None:
         order.append("upkeep")
@@ -419,15 +398,15 @@ async def test_upkeep_runs_after_the_answers_of_its_cycle(
         order.append("applied")
         applied(one)
 
-    monkeypatch.setattr(alone.core, "upkeep", watched_upkeep)
-    monkeypatch.setattr(alone.core.writes, "applied", watched_applied)
+    monkeypatch.setattr(node.core, "upkeep", watched_upkeep)
+    monkeypatch.setattr(node.core.writes, "applied", watched_applied)
     told = asyncio.Event()
 
     def tell(_: object) -> None:
         order.append("told")
         told.set()
 
-    alone.node.submit(put(), tell, deadline_ns=None)
+    node.submit(put(), tell, deadline_ns=None)
     await told.wait()
     while order[-1] != "upkeep":
         await asyncio.sleep(0)
@@ -435,11 +414,8 @@ async def test_upkeep_runs_after_the_answers_of_its_cycle(
     assert order[place : place + 3] == ["applied", "told", "upkeep"]
 
 
-async def test_the_lag_of_the_loop_is_measured(alone: Alone) -> None:
+async def test_the_lag_of_the_loop_is_measured(node: MemoryNode) -> None:
     blocked_ns = 200 * MILLISECOND_NS
-    end_ns = system_clock.monotonic_ns() + blocked_ns
-    while system_clock.monotonic_ns() < end_ns:
-        pass
-    async with asyncio.timeout(60):
-        while alone.node.turns.longest_ns()["lag"] < blocked_ns // 2:
-            await asyncio.sleep(0.01)
+    await node.wait()
+    node.pass_time(node.core.consensus_options.heartbeat_ns + 2 * blocked_ns)
+    await until(lambda: node.turns.longest_ns()["lag"] >= blocked_ns)

@@ -38,9 +38,8 @@ from appliance.tsdb.series.table import SeriesTable
 from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
+from tests.memory_node import MemoryNode
 from tests.node.harness import cluster, put
-from tests.node.reads.test_watches import end
-from tests.node.test_runtime import Alone
 from tests.state.fakes import Cluster
 
 SERIES = 4 * ITEMS_PER_TURN + 5
@@ -87,11 +86,12 @@ class LoopTurns:
 
 
 async def test_reads_of_many_series_take_a_slice_per_turn_and_show_one_moment(
+    node: MemoryNode,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    alone, turns = Alone(), LoopTurns()
-    await alone.node.write(write_all(), deadline_ns=None)
-    state = alone.node.state
+    turns = LoopTurns()
+    await node.commit(write_all())
+    state = node.state
     looks: Counter[int] = Counter()
 
     def is_visible(_sensor: str, _metric: str) -> bool:
@@ -99,11 +99,11 @@ async def test_reads_of_many_series_take_a_slice_per_turn_and_show_one_moment(
         return True
 
     with counted(FrozenStats, "copy_some", monkeypatch, lambda: turns.count) as copies:
-        running = asyncio.create_task(alone.node.query(QuerySpec("s*", "*", is_visible=is_visible)))
+        running = asyncio.create_task(node.query(QuerySpec("s*", "*", is_visible=is_visible)))
         latest = state.begin_latest("*", "")
         assert not latest.capture_some()
-        await alone.node.write(write_all(SERIES + 3, time=2), deadline_ns=None)
-        await alone.node.write(delete_series("*7", "*"), deadline_ns=None)
+        await node.commit(write_all(SERIES + 3, time=2))
+        await node.commit(delete_series("*7", "*"))
         result = await running
         found = [chunk async for chunks in result for chunk in chunks]
         await result.aclose()
@@ -115,7 +115,6 @@ async def test_reads_of_many_series_take_a_slice_per_turn_and_show_one_moment(
     await capture(latest)
     assert [one.time for one in latest.results()] == [1] * SERIES
     turns.close()
-    await end(alone)
 
 
 @pytest.mark.parametrize("limit", [0, 3])
@@ -185,19 +184,18 @@ def test_the_memory_of_many_deleted_series_is_released(monkeypatch: pytest.Monke
 
 
 async def test_a_cancelled_query_releases_its_moment(
+    node: MemoryNode,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(stats, "GROUP_BITS", 1)
-    alone = Alone()
-    await alone.node.write(write_all(), deadline_ns=None)
-    running = asyncio.create_task(alone.node.query(QuerySpec("*", "*")))
+    await node.commit(write_all())
+    running = asyncio.create_task(node.query(QuerySpec("*", "*")))
     await asyncio.sleep(0)
-    table: SeriesTable = alone.node.state._tables.series
+    table: SeriesTable = node.state._tables.series
     assert table.stats._copies
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
     assert not table.stats._copies
-    await end(alone)
 
 
 def test_a_checkpoint_of_many_series_captures_a_slice_per_turn(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -286,14 +284,16 @@ def test_a_tick_applies_a_bounded_number_of_entries(monkeypatch: pytest.MonkeyPa
         assert 1 < max(applied.values()) <= 2 * APPLY_BYTES_MAX // (4 * KIB)
 
 
-async def test_each_turn_wakes_some_watchers_and_all_are_woken() -> None:
-    alone, turns = Alone(), LoopTurns()
-    await alone.node.write(put(), deadline_ns=None)
-    after = alone.core.state.position.index
+async def test_each_turn_wakes_some_watchers_and_all_are_woken(
+    node: MemoryNode,
+) -> None:
+    turns = LoopTurns()
+    await node.commit(put())
+    after = node.core.state.position.index
     first_seen: Counter[int] = Counter()
 
     async def follow() -> list[int]:
-        found, watch = [], alone.node.watches.watch(after)
+        found, watch = [], node.watches.watch(after)
         for _ in range(3):
             found.append((await anext(watch)).index)
             first_seen[turns.count] += len(found) == 1
@@ -303,13 +303,12 @@ async def test_each_turn_wakes_some_watchers_and_all_are_woken() -> None:
     tasks = [asyncio.create_task(follow()) for _ in range(10 * watches.WAKES_PER_TURN)]
     await asyncio.sleep(0)
     for _ in range(3):
-        await alone.node.write(put(), deadline_ns=None)
+        await node.commit(put())
     expected = [after + 1, after + 2, after + 3]
     assert await asyncio.gather(*tasks) == [expected] * len(tasks)
     assert sum(first_seen.values()) == len(tasks)
     assert max(first_seen.values()) <= watches.WAKES_PER_TURN
     turns.close()
-    await end(alone)
 
 
 def test_long_turns_are_counted_and_the_longest_is_forgotten_after_two_minutes() -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import threading
 import time
 from collections.abc import AsyncIterator
 from unittest.mock import patch
@@ -118,25 +116,6 @@ async def test_a_query_streams_messages_of_bounded_size_and_closes_its_reader(ap
     )
     assert all(each.ByteSize() <= limits.MIB for each in responses)
     assert api.node._scan_capacity.taken_count == 0
-
-
-async def test_the_replay_for_a_recovery_counts_as_a_query_after_its_caller_has_left(api: Api) -> None:
-    begun, may_end = threading.Event(), threading.Event()
-
-    def slow_search(_: object) -> None:
-        begun.set()
-        may_end.wait()
-
-    with patch("appliance.node.runtime.replay"), patch("appliance.node.runtime.newest_reading", slow_search):
-        asking = asyncio.create_task(api.node.newest_stored())
-        try:
-            await until(begun.is_set)
-            asking.cancel()
-            await asyncio.wait([asking])
-            assert api.node._scan_capacity.taken_count == 1
-        finally:
-            may_end.set()
-    await until(lambda: api.node._scan_capacity.taken_count == 0)
 
 
 async def stalled_query(api: Api, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[object]:
