@@ -97,6 +97,7 @@ async def test_a_write_adapts_to_a_series_that_became_one_of_integers_meanwhile(
         (f"{2**64 - 1}u", True),
     ],
 )  # fmt: skip
+@pytest.mark.slow
 async def test_an_integer_that_a_series_of_floats_rounds_is_named(port, text, is_rounded, caplog):
     for _ in range(3):
         answer = await port.write(f"a x={text}")

@@ -20,6 +20,7 @@ def test_the_last_hour_of_each_series_is_remembered():
     assert again.last_hour_ns("kitchen", "humidity") is None
 
 
+@pytest.mark.slow
 def test_many_series_are_divided_over_keys():
     sent = SentTimes()
     for number in range(30_000):

@@ -112,6 +112,7 @@ def days(folder: Path, cells: tuple[str, ...], **options: Any) -> list[str]:
     ],
 )
 @pytest.mark.parametrize("block_characters", [1, 1000])
+@pytest.mark.slow
 def test_the_order_is_asked_for_where_another_one_brings_rows_much_closer(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

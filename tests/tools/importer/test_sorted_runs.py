@@ -57,5 +57,6 @@ def peak_bytes(part_count: int) -> int:
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 def test_ten_times_the_readings_need_no_more_memory() -> None:
     assert peak_bytes(40) < 1.2 * peak_bytes(4)
