@@ -16,6 +16,7 @@ from appliance.api.alarms.preview import preview_of
 from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
 from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
+from appliance.errors import InvalidArgument
 from appliance.names.spelling import kept_name
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.standby import AnyNode
@@ -88,6 +89,8 @@ class AlarmService(Service):
     async def MuteAlarm(
         self, request: alarm_pb2.MuteAlarmRequest, context: Context
     ) -> alarm_pb2.MuteAlarmResponse:
+        if request.metric and not request.sensor:
+            raise InvalidArgument("metric", "needs a sensor; leave out both to mute all series of the alarm")
         sensor, metric = kept_name(
             self._node.state.keeps_spelling,
             validate.name("sensor", request.sensor) if request.sensor else "",
