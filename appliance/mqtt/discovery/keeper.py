@@ -342,7 +342,7 @@ class Discovery:
             return
         before = self._said_before(topic) or under_earlier_node(state, topic, described, self._removed)
         if self._publishers.may_move(topic, before):
-            at = state.alarms.entry_unix_ns + 1 if arrival_ns is None else arrival_ns
+            at = state.times.last_ns + 1 if arrival_ns is None else arrival_ns
             for operation in discovery_hints(state, before, described, at):
                 await self._write(operation)
 

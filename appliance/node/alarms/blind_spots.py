@@ -57,7 +57,7 @@ class BlindSpots:
     def __init__(self, state: WordedState, rule: Rule, elapsed_ns: int) -> None:
         self._state = state
         self._rule = rule
-        self._unix_ns = state.alarms.entry_unix_ns + max(0, elapsed_ns - state.elapsed_ns)
+        self._unix_ns = state.times.last_ns + max(0, elapsed_ns - state.elapsed_ns)
         self._newest: tuple[int, Names] | None = None
         self._missed = ""
 

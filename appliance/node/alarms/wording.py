@@ -18,6 +18,7 @@ from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.alarms.texts import Wording
 from appliance.state.corrections import CorrectionTable
+from appliance.state.log_times import LogTimes
 from raftberry.internal.v1 import command_pb2
 
 DESCRIBED_MAX: Final = 5 * LINES_MAX
@@ -29,6 +30,8 @@ class WordedState(DescribedState, Protocol):
     def alarms(self) -> AlarmTable: ...
     @property
     def corrections(self) -> CorrectionTable: ...
+    @property
+    def times(self) -> LogTimes: ...
 
 
 class Wordings:

@@ -73,7 +73,7 @@ def _is_in_use(state: StateMachine, change: DeviceChangeRecord, renames: list[De
     """Return whether a replaced name has sent within a day: after a rename, in place of the new one, or for a day."""
     olds = [(one.sensor, one.metric) for one in change.series[:EXAMINED_MAX]]
     sent, replaced = _last_time(state, olds), change.time_unix_nano
-    if sent <= max(replaced, state.alarms.entry_unix_ns - DAY_NS):
+    if sent <= max(replaced, state.times.last_ns - DAY_NS):
         return False
     sensors = {sensor for sensor, _ in olds}
     renamed = (one for hint in renames for one in hint.series)

@@ -58,7 +58,7 @@ from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.batch_writes import RowReadings, append
-from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS, PresentGroup, Reading
+from appliance.tsdb.series.present_readings import PresentGroup, Reading
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
@@ -172,12 +172,6 @@ class AlarmTable:
     def present_of(self, series: Series | None) -> Reading | None:
         """Return the reading that alarms judge: the newest one outside the future."""
         return None if series is None else self._present.of(series)
-
-    @property
-    def entry_unix_ns(self) -> int:
-        """The time of the newest entry, by the clock of its leader. It is 0 if that is not known."""
-        horizon = self._present.horizon
-        return 0 if horizon >= TIME_MAX else horizon - FUTURE_AFTER_NS
 
     @property
     def has_meters(self) -> bool:
