@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from appliance import limits
 from appliance.times.nanoseconds import HOUR_NS
 from appliance.tools.forward.position import SentTimes
