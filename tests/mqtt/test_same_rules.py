@@ -17,6 +17,8 @@ from tests.mqtt.broker.codec import client_packets as wire
 from tests.mqtt.broker.sessions.rig import connect_packet
 from tests.mqtt.recording import received, recorder_for, serving
 
+pytestmark = pytest.mark.slow
+
 BIG = 2**53 + 1
 Messages = Sequence[tuple[str, str]]
 

@@ -16,7 +16,7 @@ def latest(house) -> dict[str, object]:
     return {f"{each.sensor} {each.metric}": each.value for each in found}
 
 
-async def test_such_a_topic_is_stored_when_all_nodes_know_its_marker(start_node) -> None:
+async def test_the_topic_of_a_trigger_is_stored_when_all_nodes_know_its_marker(start_node) -> None:
     house = House(await start_node(level=features.STATE_TOPIC_MARKERS - 1))
     await house.send((CONFIG, {"atype": "trigger", "t": "button/action"}))
     assert not house.node.state.descriptions.discovery.of_topic(CONFIG)

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from appliance.mqtt.source.inbox import WAITING_MAX
 from tests.memory_node import until
 from tests.mqtt.mosquitto import Mosquitto
 from tests.mqtt.source.test_subscriber import Leader, counts, has, last_count
@@ -65,8 +66,9 @@ async def test_at_most_20_messages_count_twice_when_the_leader_dies(
     assert 1 <= len(stored) - 400 <= 20
 
 
+@pytest.mark.parametrize("count", [WAITING_MAX + 100, pytest.param(3_000, marks=pytest.mark.long)])
 async def test_a_long_queue_counts_once_when_its_acknowledgements_are_lost(
-    node, broker: Mosquitto, link: tuple[Proxy, int]
+    node, count, broker: Mosquitto, link: tuple[Proxy, int]
 ) -> None:
     network, port = link
 
@@ -79,13 +81,14 @@ async def test_a_long_queue_counts_once_when_its_acknowledgements_are_lost(
 
     node.write = cut_off_and_write
 
-    await queue_messages(broker, node, 3_000)
+    await queue_messages(broker, node, count)
     leader = Leader(broker, node, port=port, keepalive_s=60)
-    await until(lambda: leader.subscriber.message_count >= 2_000)
+    # Without a confirmation, the node goes on only while its inbox is full.
+    await until(lambda: leader.subscriber.message_count >= count - WAITING_MAX)
     assert network.cut([LINK])
     network.mend()
     await asyncio.to_thread(broker.publish, "home/hall/end", "1")
     await until(lambda: has(node, "home/hall", "end"))
     await leader.stop()
-    assert leader.subscriber.message_count > 5_000, "the broker has sent them again"
-    assert await counts(node) == list(range(3_000))
+    assert leader.subscriber.message_count > 2 * count - WAITING_MAX, "the broker has sent them again"
+    assert await counts(node) == list(range(count))

@@ -175,6 +175,7 @@ def test_the_owners_unit_and_kind_stay_as_long_as_the_roll_ups(delete: Callable[
     assert stored(node) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "delete",
     [

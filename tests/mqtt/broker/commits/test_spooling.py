@@ -21,6 +21,8 @@ from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, until
 from tests.simulation.mutation import mutate
 from tests.state.broker import changes as c
 
+pytestmark = pytest.mark.slow
+
 ON, OFF = c.retain("lamp", b"ON"), c.retain("lamp", b"OFF")
 GROUP_FILLER = c.retain("filler", bytes(GROUP_BYTES_MAX))
 

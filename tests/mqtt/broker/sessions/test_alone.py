@@ -94,6 +94,7 @@ def route(rig: Rig, payload: bytes) -> None:
     rig.run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True])
 @pytest.mark.parametrize("event", ["none", "early reconnect", "reconnect", "restart"])
 @pytest.mark.parametrize("progress", ["unsent", "lost", "received", "answered"])

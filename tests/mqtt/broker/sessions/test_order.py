@@ -17,6 +17,7 @@ def received(rig: Rig, client: Client) -> list[bytes]:
     return payloads
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expiry_s", [0, NEVER])
 @pytest.mark.parametrize("granted", [0, 1, 2])
 @pytest.mark.parametrize(("topics", "receive_max"), [("abc", 100), ("aaa", 1)])

@@ -51,6 +51,7 @@ def test_connections_that_look_alike_are_named_only_if_they_take_turns_quickly()
     assert "If it is one device" in problems_of(rig)[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hosts", "pause_s", "is_closed"),
     [
