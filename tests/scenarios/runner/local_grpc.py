@@ -162,6 +162,8 @@ class _Call:
         self._loop.call_soon_threadsafe(self._to_server.put_nowait, request)
 
     def _next_answer(self):
+        with self._loop.lock, suppress(asyncio.QueueEmpty):
+            return self._to_client.get_nowait()
         with suppress(TimeoutError):
             left_s = WAIT_S_MAX if self._ends_s is None else self._ends_s - time.monotonic()
             return self._loop.wait(self._to_client.get(), left_s)
