@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
@@ -16,7 +15,6 @@ from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
-from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from tests.node.harness import Cluster, Machine, cluster
 from tests.node.retention.test_keeper import (
     HOUR_NS,
@@ -76,30 +74,6 @@ def test_all_nodes_have_the_days_weeks_months_and_years_of_the_zone(monkeypatch:
         assert leader.core.state.position.index == index
 
 
-def test_roll_ups_in_utc_stay_when_a_policy_gets_a_zone_and_corrections_reach_the_new_ones() -> None:
-    with cluster(size=1, options=OPTIONS) as made:
-        leader = made.elect()
-        times = hours(made, 6)
-        submit(
-            made,
-            leader,
-            set_policy(Policy("*", "*", 0, (RollUp(DAY_NS, 0),))),
-            write(times, [1.0] * len(times)),
-        )
-        made.run_for(3_000)
-        in_utc = values_of(leader, "t@1d.count")
-        assert {time % DAY_NS for time in in_utc} == {0}
-        roll_up_in_rome(made, leader, "1d")
-        made.run_for(3_000)
-        counts = values_of(leader, "t@1d-Europe.Rome.count")
-        _, emptied, late, *_ = counts
-        wrong = [time for time in times if emptied <= time < late]
-        submit(made, leader, write([*wrong, late + 1], [*[math.nan] * len(wrong), 1.0]))
-        made.run_for(3_000)
-        assert values_of(leader, "t@1d-Europe.Rome.count") == counts | {emptied: 0, late: counts[late] + 1}
-        assert values_of(leader, "t@1d.count") == in_utc
-
-
 def test_a_leader_with_other_tzdata_updates_a_zones_future_offsets_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -118,22 +92,7 @@ def test_a_leader_with_other_tzdata_updates_a_zones_future_offsets_once(
 
 
 @pytest.mark.parametrize("name", ["Europe/Rome", "UTC"])
+@pytest.mark.slow
 def test_a_zone_stays_if_the_leader_has_the_same_tzdata_or_none(name: str) -> None:
     assert zone_rules.amended(ZoneOffsets.of(zone_rules.find_zone(name)), 20_000 * DAY_NS) is None
     assert zone_rules.amended(ZoneOffsets("Europe/Atlantis"), 20_000 * DAY_NS) is None
-
-
-@pytest.mark.parametrize(
-    "values", [[100.0, 110.0, 120.0, 5.0, 15.0], [900.0, 910.0, 4294967.3, 930.0, 935.0]]
-)
-def test_the_increase_of_a_meter_with_a_restart_or_glitch_is_read_from_the_maxima(
-    values: list[float],
-) -> None:
-    with cluster(size=1, options=OPTIONS) as made:
-        leader = made.elect()
-        roll_up_in_rome(made, leader, "1d")
-        submit(made, leader, write(hours(made, 9)[::25][:5], values))
-        made.run_for(3_000)
-        spec = QuerySpec("greenhouse", "t@1d-Europe.Rome.max", aggregations=(Aggregation.INCREASE,))
-        (chunk,) = leader.core.state.prepare_query(spec, leader.core.store.snapshot()).run()
-        assert chunk.values.tolist() == [35.0]

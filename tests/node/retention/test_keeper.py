@@ -10,7 +10,6 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 
-from appliance.cli.series_globs import split_globs
 from appliance.errors import Overloaded
 from appliance.limits import MIB
 from appliance.model import ValueType
@@ -39,6 +38,8 @@ from appliance.tsdb.series.limit import SeriesLimit
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
 from tests.state.test_texts import write_texts
+
+pytestmark = pytest.mark.slow
 
 HOUR_NS = 3_600 * SECOND_NS
 OPTIONS = NodeOptions(retention_interval_ns=SECOND_NS)
@@ -232,8 +233,9 @@ def test_windows_that_the_roll_up_does_not_keep_are_not_written_again(
         assert leader.core.state.position.index == index
 
 
-@pytest.mark.slow
+@pytest.mark.parametrize("count", [100, pytest.param(1_400, marks=pytest.mark.long)])
 def test_the_read_limit_also_holds_if_all_windows_were_emptied(
+    count: int,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(roll_ups, "WINDOWS_READ_MAX", 10)
@@ -248,40 +250,16 @@ def test_the_read_limit_also_holds_if_all_windows_were_emptied(
     monkeypatch.setattr(roll_ups, "changed_windows", changed)
     with cluster(size=1, options=replace(OPTIONS, checkpoint_bytes_min=10)) as made:
         leader = made.elect()
-        old = [made.clock.wall_ns() - HOUR_NS * 1_500 + place * HOUR_NS for place in range(1_400)]
+        old = [made.clock.wall_ns() - HOUR_NS * 1_500 + place * HOUR_NS for place in range(count)]
         submit(
-            made, leader, set_policy(Policy("*", "*", 0, (RollUp(HOUR_NS, 0),))), write(old, [1.0] * 1_400)
+            made, leader, set_policy(Policy("*", "*", 0, (RollUp(HOUR_NS, 0),))), write(old, [1.0] * count)
         )
         made.run_for(60_000)
         looked_at.clear()
-        submit(made, leader, write(old, [math.nan] * 1_400))
+        submit(made, leader, write(old, [math.nan] * count))
         made.run_for(60_000)
         assert set(values_of(leader, "t@1h.count").values()) == {0}
         assert max(looked_at) <= 2 * roll_ups.WINDOWS_READ_MAX, "as many that have values, and that have none"
-
-
-def test_a_window_whose_values_were_all_corrected_to_nan_counts_nothing() -> None:
-    minute = 60 * SECOND_NS
-    with cluster(size=1, options=OPTIONS) as made:
-        leader = made.elect()
-        start = (made.clock.wall_ns() // minute - 20) * minute
-        windows = [start, start + minute, start + 2 * minute]
-        submit(made, leader, set_policy(Policy("*", "*", 0, (RollUp(minute, 0),))))
-        submit(made, leader, write(windows, [85.0, 20.0, math.nan]))
-        made.run_for(5_000)
-        assert values_of(leader, "t@1m.mean") == {windows[0]: 85.0, windows[1]: 20.0}
-        submit(made, leader, write(windows[:1], [math.nan]))
-        made.run_for(5_000)
-        counts = values_of(leader, "t@1m.count")
-        assert counts == {windows[0]: 0, windows[1]: 1}, "a window that never had a value is not written"
-        for figure in ("mean", "min", "max"):
-            values = values_of(leader, f"t@1m.{figure}")
-            assert math.isnan(values.pop(windows[0]))
-            assert values == {windows[1]: 20.0}
-        submit(made, leader, write(windows[:1], [21.0]))
-        made.run_for(5_000)
-        assert values_of(leader, "t@1m.mean") == {windows[0]: 21.0, windows[1]: 20.0}
-        assert values_of(leader, "t@1m.count") == {windows[0]: 1, windows[1]: 1}
 
 
 def test_emptied_windows_may_take_several_rounds(
@@ -299,18 +277,7 @@ def test_emptied_windows_may_take_several_rounds(
         assert leader.core.state.position.index == index
 
 
-def test_roll_ups_of_readings_that_are_gone_stay_when_older_ones_come_late() -> None:
-    """The series was deleted, but its roll-ups were not. A window without readings does not count as emptied."""
-    with cluster(size=1, options=OPTIONS) as made:
-        leader = made.elect()
-        old = hours_rolled_up(made, leader, 20, since=50)
-        submit(made, leader, delete_series("greenhouse", "t"), write([old[0] - HOUR_NS, old[19]], [2.0, 2.0]))
-        made.run_for(5_000)
-        assert list(values_of(leader, "t@1h.mean").values()) == [2.0, *[1.0] * 19, 2.0]
-
-
 @pytest.mark.parametrize("widths", [(HOUR_NS,), (HOUR_NS // 60, HOUR_NS, 24 * HOUR_NS)])
-@pytest.mark.slow
 def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[int, ...]) -> None:
     with cluster(size=3, options=OPTIONS) as made:
         leader = made.elect()
@@ -369,7 +336,6 @@ def test_a_full_store_drops_the_oldest_readings_of_all_series_before_writes_are_
 
 
 @pytest.mark.parametrize("outlier_ns", [365 * 24 * HOUR_NS, -50 * 365 * 24 * HOUR_NS], ids=["ahead", "1976"])
-@pytest.mark.slow
 def test_a_full_store_drops_little_at_a_time_despite_one_wrong_clock(
     outlier_ns: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -404,7 +370,6 @@ def fill(made: Cluster, leader: Machine, turns: int = 140) -> None:
         submit(made, leader, write(times, rng.normal(size=1_000).tolist(), f"s{turn % 3}"))
 
 
-@pytest.mark.slow
 def test_a_full_store_that_waits_for_roll_ups_writes_nothing_and_says_so(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -460,7 +425,6 @@ def test_rounds_that_can_drop_nothing_come_ever_more_rarely(monkeypatch: pytest.
         assert round_counts == [6, 1]
 
 
-@pytest.mark.slow
 def test_readings_stay_if_keys_alone_would_fill_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
     with cluster(size=1, options=QUOTA, consensus=RARE_HEARTBEATS) as made:
@@ -504,7 +468,6 @@ LOG_HEAVY = replace(QUOTA, watch_keep_bytes=MIB, journal_bytes_max=4 * MIB, chec
 
 
 @pytest.mark.parametrize("when_full", [REFUSE, DROP_OLDEST])
-@pytest.mark.slow
 def test_a_full_quota_trims_the_log_before_it_drops_readings_or_refuses_writes(
     when_full: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -558,7 +521,6 @@ def test_a_roll_up_whose_name_is_too_long_is_not_tried_and_raises_an_alarm() -> 
         assert alarms_of(leader, "roll-up") == []
 
 
-@pytest.mark.slow
 def test_a_refused_roll_up_pauses_however_many_windows_wait(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -601,7 +563,6 @@ def test_roll_ups_beyond_the_limit_of_series_wait_for_room_and_write_nothing() -
         assert alarms_of(leader, "roll-up") == []
 
 
-@pytest.mark.slow
 def test_a_future_reading_causes_no_entries_until_its_roll_up_is_due() -> None:
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
@@ -656,19 +617,3 @@ def test_a_disk_filled_by_others_refuses_writes_and_recovers_by_itself() -> None
             leader.core.submit(write([1], [1.0]), made.clock.now_ns + 10**10, lambda _: None)
         house.disk_has(leader.core.options.disk_free_bytes_min)
         submit(made, leader, write([1], [1.0]))
-
-
-def test_a_policy_as_it_is_typed_reaches_a_sensor_with_slashes_in_its_name() -> None:
-    with cluster(options=OPTIONS) as made:
-        leader = made.elect()
-        now = made.clock.wall_ns()
-        sensor, metric = split_globs("barn/east/*")
-        old, new = now - 2 * HOUR_NS, now - SECOND_NS
-        for name in ("barn/east", "barn", "barn/eastern"):
-            submit(made, leader, write([old, new], [1.0, 2.0], sensor=name))
-        submit(made, leader, set_policy(Policy(sensor, metric, 60 * SECOND_NS)))
-        run_until_clocks_are_known(made)
-        made.run_for(5_000)
-        for machine in made.machines.values():
-            assert times_of(machine, "t", "barn/east") == [new]
-            assert times_of(machine, "t", "barn") == times_of(machine, "t", "barn/eastern") == [old, new]

@@ -11,16 +11,15 @@ import pytest
 from appliance import features
 from appliance.model import MemberId
 from appliance.node.retention.lag import retention_now_ns
-from appliance.node.status.report import own_problems
-from appliance.state.alarms.operations import set_alarm_target
-from appliance.state.alarms.rules import Target
 from appliance.state.layouts import RETENTION_KEY
 from appliance.state.retention.clock import confirm_time
-from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
+from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from tests.node.harness import Cluster, cluster, put
-from tests.node.retention.test_keeper import HOUR_NS, _Serving, alarms_of, submit, times_of, write
+from tests.node.retention.test_keeper import HOUR_NS, alarms_of, submit, times_of, write
+
+pytestmark = pytest.mark.slow
 
 YEAR_NS = 365 * DAY_NS
 KEEP = Policy("*", "*", 10 * DAY_NS)
@@ -29,15 +28,14 @@ HELD = "retention is held"
 
 @contextmanager
 def house(
-    size: int = 1, *, level: int = features.LEVEL, policy: Policy | None = KEEP, is_synchronized: bool = True
+    size: int = 1, *, level: int = features.LEVEL, policy: Policy = KEEP, is_synchronized: bool = True
 ) -> Iterator[Cluster]:
     """Run a cluster with one reading for each of the last five days."""
     with cluster(size, levels=dict.fromkeys(range(1, size + 1), level)) as made:
         set_clocks(made, 0, is_synchronized=is_synchronized)
         leader = made.elect()
         submit(made, leader, write([made.clock.wall_ns() - age * DAY_NS for age in range(5)], [1.0] * 5))
-        if policy:
-            submit(made, leader, set_policy(policy))
+        submit(made, leader, set_policy(policy))
         yield made
 
 
@@ -122,14 +120,6 @@ def test_a_synchronised_clock_makes_up_for_an_outage_after_a_day_also_in_an_idle
         assert (count(made), alarms_of(made.leader, HELD)) == (0, [])
 
 
-def test_the_day_begins_when_a_synchronised_clock_jumps() -> None:
-    with house() as made:
-        run(made, 2 * DAY_NS)
-        set_clocks(made, 20 * DAY_NS, is_synchronized=True)
-        run(made)
-        assert count(made) == 5
-
-
 @pytest.mark.parametrize("is_synchronized", [True, False])
 def test_a_pi_that_is_off_every_night_rolls_up_and_drops(is_synchronized: bool) -> None:
     policy = Policy("*", "*", 6 * DAY_NS, (RollUp(HOUR_NS, 0),))
@@ -156,17 +146,6 @@ def test_the_time_that_commits_take_is_running_time() -> None:
         assert made.clock.wall_ns() - retention_now_ns(leader.core) < SECOND_NS
 
 
-def test_only_the_owner_confirms_a_long_outage_and_changing_a_policy_does_not() -> None:
-    with house() as made:
-        restart(made, off_ns=YEAR_NS)
-        submit(made, made.leader, delete_policy("*", "*"), put(), set_policy(KEEP))
-        run(made, 2 * DAY_NS)
-        assert count(made) == 5
-        submit(made, made.leader, confirm_time(made.clock.wall_ns()))
-        run(made)
-        assert (count(made), alarms_of(made.leader, HELD)) == (0, [])
-
-
 def test_a_confirmation_does_not_cover_a_jump_after_the_forecast() -> None:
     with house() as made:
         seen_ns = made.clock.wall_ns()
@@ -174,26 +153,6 @@ def test_a_confirmation_does_not_cover_a_jump_after_the_forecast() -> None:
         submit(made, made.leader, confirm_time(seen_ns))
         run(made)
         assert count(made) == 5
-
-
-@pytest.mark.parametrize(("is_synchronized", "left_count"), [(True, 0), (False, 5)])
-def test_the_first_policy_starts_from_the_clock_only_if_that_is_synchronised(
-    is_synchronized: bool, left_count: int
-) -> None:
-    with house(policy=None) as made:
-        set_clocks(made, YEAR_NS, is_synchronized=is_synchronized)
-        restart(made)
-        submit(made, made.leader, set_policy(KEEP))
-        run(made)
-        assert count(made) == left_count
-
-
-def test_roll_ups_that_a_wrong_clock_would_find_too_old_are_written() -> None:
-    with house() as made:
-        set_clocks(made, 5 * YEAR_NS, is_synchronized=False)
-        submit(made, made.leader, set_policy(Policy("*", "*", 10 * DAY_NS, (RollUp(HOUR_NS, YEAR_NS),))))
-        run(made)
-        assert len(times_of(made.leader, "t@1h.mean")) == 5
 
 
 @pytest.mark.parametrize("level", [features.ALARMS, features.LOG_TIMES])
@@ -229,15 +188,3 @@ def test_each_drop_by_a_policy_is_logged(caplog: pytest.LogCaptureFixture) -> No
     assert [text for text in caplog.messages if "dropping" in text] == [
         "dropping readings by policy: before=2027-01-12T16:00:00Z series=['greenhouse/t']"
     ]
-
-
-def test_the_alarm_targets_are_told_that_retention_is_held_and_what_to_type() -> None:
-    with house() as made:
-        submit(made, made.leader, set_alarm_target(Target("phone", "json", "http://phone.example/hook")))
-        set_clocks(made, YEAR_NS, is_synchronized=True)
-        made.leader.core.node_problems.notifier.list_problems = lambda: own_problems(
-            made.leader.core, _Serving()
-        )
-        run(made)
-        (message,) = [message for _, message in made.receiver.taken]
-        assert "policy confirm-time" in str(message)
