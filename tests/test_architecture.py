@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parent.parent
 HOUSE = ROOT / "appliance"
 
@@ -96,24 +98,51 @@ class Import:
     line: int
 
 
+@cache
 def part_of(path: Path) -> str:
     """Return the part that a file belongs to: its package, or its own name if it is at the top level."""
     relative = path.relative_to(HOUSE)
     return relative.parts[0] if len(relative.parts) > 1 else relative.stem
 
 
+@cache
 def sources() -> list[Path]:
     return sorted(HOUSE.rglob("*.py"))
 
 
-@cache
-def tree_of(path: Path) -> ast.Module:
-    return ast.parse(path.read_text(encoding="utf-8"), filename=str(path))
+def nodes_of(path: Path, *words: str) -> Iterator[ast.AST]:
+    """Yield all nodes of a file that has one of the words. A walk through all files would take seconds."""
+    text = path.read_text(encoding="utf-8")
+    if any(word in text for word in words):
+        yield from ast.walk(ast.parse(text))
 
 
-@cache
-def nodes_of(path: Path) -> list[ast.AST]:
-    return list(ast.walk(tree_of(path)))
+def statements_in(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield the nested statements, and skip the expressions, which are most of a tree."""
+    for block in ("body", "orelse", "handlers", "finalbody", "cases"):
+        for statement in getattr(node, block, ()):
+            yield statement
+            yield from statements_in(statement)
+
+
+def imports_in(node: ast.AST) -> list[ast.Import | ast.ImportFrom]:
+    return [one for one in statements_in(node) if isinstance(one, ast.Import | ast.ImportFrom)]
+
+
+class Outline:
+    """What the tests need of a file's tree. Whole trees in a cache would keep the garbage collector busy."""
+
+    def __init__(self, path: Path) -> None:
+        tree = ast.parse(path.read_bytes(), filename=str(path))
+        functions = (
+            one for one in statements_in(tree) if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)
+        )
+        self.imports = imports_in(tree)
+        self.imports_in_functions = [one for function in functions for one in imports_in(function)]
+        self.lacks_docstring = bool(tree.body) and not ast.get_docstring(tree)
+
+
+outline_of = cache(Outline)
 
 
 def name_of(path: Path) -> str:
@@ -137,7 +166,7 @@ def imports_of(path: Path) -> list[Import]:
 def _imports_of(path: Path) -> Iterator[Import]:
     """List every import of a file. `from package import module` counts as the module."""
     package = name_of(path) if path.stem == "__init__" else name_of(path).rpartition(".")[0]
-    for node in nodes_of(path):
+    for node in outline_of(path).imports:
         if isinstance(node, ast.Import):
             for alias in node.names:
                 yield Import(alias.name, node.lineno)
@@ -240,8 +269,7 @@ def test_grpc_stubs_are_used_only_at_the_edges() -> None:
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
         if part_of(path) not in {"api", "client", "peers"}
-        for node in nodes_of(path)
-        if isinstance(node, ast.Import | ast.ImportFrom)
+        for node in outline_of(path).imports
         for alias in node.names
         if alias.name.endswith("_pb2_grpc")
     ]
@@ -254,7 +282,7 @@ def test_channels_and_keepalive_options_are_made_in_one_place() -> None:
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
         if path != HOUSE / "rpc" / "channels.py"
-        for node in nodes_of(path)
+        for node in nodes_of(path, "secure_channel", "keepalive_")
         if (isinstance(node, ast.Attribute) and node.attr in {"insecure_channel", "secure_channel"})
         or (isinstance(node, ast.Constant) and str(node.value).startswith("grpc.keepalive_"))
     ]
@@ -269,7 +297,7 @@ def test_floors_0_to_4_get_clock_random_and_io_from_outside() -> None:
         for found in imports_of(path):
             if found.module.split(".")[0] in HANDED_IN:
                 wrong.append(f"{path.relative_to(ROOT)}:{found.line} imports {found.module}")
-        for node in nodes_of(path):
+        for node in nodes_of(path, "random"):
             if (
                 isinstance(node, ast.Call)
                 and isinstance(node.func, ast.Attribute)
@@ -284,10 +312,7 @@ def test_no_function_contains_an_import() -> None:
     wrong = [
         f"{path.relative_to(ROOT)}:{inner.lineno}"
         for path in sources()
-        for node in nodes_of(path)
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        for inner in ast.walk(node)
-        if isinstance(inner, ast.Import | ast.ImportFrom)
+        for inner in outline_of(path).imports_in_functions
     ]
     assert wrong == []
 
@@ -296,7 +321,7 @@ def test_no_module_has_a_star_import() -> None:
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
-        for node in nodes_of(path)
+        for node in outline_of(path).imports
         if isinstance(node, ast.ImportFrom) and any(alias.name == "*" for alias in node.names)
     ]
     assert wrong == []
@@ -321,20 +346,16 @@ def test_imports_form_no_cycle() -> None:
 
 
 def test_every_module_says_what_it_is_for() -> None:
-    silent = [path for path in sources() if tree_of(path).body and not ast.get_docstring(tree_of(path))]
+    silent = [path for path in sources() if outline_of(path).lacks_docstring]
     assert silent == []
 
 
 def test_no_unfinished_work_is_left_in_the_code() -> None:
-    marks = ("TO" + "DO", "FIX" + "ME", "XX" + "X")
+    marks = re.compile(b"TO" + b"DO|FIX" + b"ME|XX" + b"X")
     wrong = [
-        f"{path.relative_to(ROOT)}:{number}"
+        path.relative_to(ROOT)
         for folder in ("appliance", "tests", "benchmarks", "proto", "script", "packaging")
         for path in sorted((ROOT / folder).rglob("*"))
-        if path.suffix in {".py", ".proto", ".sh", ""} and path.is_file()
-        for number, line in enumerate(
-            path.read_text(encoding="utf-8", errors="replace").splitlines(), start=1
-        )
-        if any(mark in line for mark in marks)
+        if path.suffix in {".py", ".proto", ".sh", ""} and path.is_file() and marks.search(path.read_bytes())
     ]
     assert wrong == []

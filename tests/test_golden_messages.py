@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.golden_messages import describe, missing_fields, parse, read_lines
 
-LINES = read_lines()
 
-
-@pytest.mark.parametrize(("name", "encoded", "text"), LINES, ids=lambda value: str(value)[:40])
-def test_golden_bytes_keep_their_meaning(name: str, encoded: bytes, text: str) -> None:
-    message = parse(name, encoded)
-    assert describe(message) == text
-    assert message.SerializeToString(deterministic=True) == encoded
+def test_golden_bytes_keep_their_meaning() -> None:
+    for name, encoded, text in read_lines():
+        message = parse(name, encoded)
+        assert describe(message) == text, name
+        assert message.SerializeToString(deterministic=True) == encoded, name
 
 
 def test_every_field_has_golden_bytes() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -47,6 +48,7 @@ def links_of(page: str) -> Iterator[str]:
             yield target
 
 
+@cache
 def anchors_of(page: str) -> set[str]:
     """Return the anchors that Markdown renderers make from a page's headings."""
     found: set[str] = set()

@@ -133,6 +133,7 @@ def test_every_finding_of_doctor_says_what_to_do() -> None:
         ("limits_page", "limits"),
     ],
 )
+@pytest.mark.slow
 def test_a_page_that_is_made_from_the_program_is_current(script: str, page: str) -> None:
     made = subprocess.run(
         [sys.executable, f"packaging/{script}.py"], cwd=ROOT, capture_output=True, text=True, check=True

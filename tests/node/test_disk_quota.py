@@ -62,6 +62,7 @@ def test_room_ends_at_the_quota_or_where_the_disk_is_full() -> None:
     assert space.capacity_bytes() == 0
 
 
+@pytest.mark.slow
 def test_the_leader_learns_what_the_followers_disks_allow() -> None:
     with cluster() as made:
         leader = made.elect()

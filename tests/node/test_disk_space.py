@@ -139,9 +139,12 @@ def give_disk(machine: Machine, size_bytes: int) -> None:
     machine.core.housekeeping.disk_has(size_bytes - machine.core.store.pages().file_bytes)
 
 
-def write_turn(made: Cluster, turn: int) -> None:
-    times = [1_000_000 * turn + place * 1_000 for place in range(1_000)]
-    submit(made, made.leader, write(times, np.random.default_rng(turn).normal(size=1_000).tolist()))
+def write_turn(made: Cluster, turn: int, turn_count: int = 1) -> None:
+    """Write 1,000 readings for each turn, all in one entry."""
+    times = range(1_000_000 * turn, 1_000_000 * (turn + turn_count), 1_000)
+    submit(
+        made, made.leader, write(list(times), np.random.default_rng(turn).normal(size=len(times)).tolist())
+    )
 
 
 def write_checkpoints(made: Cluster) -> None:
@@ -160,6 +163,7 @@ def fill_disk(made: Cluster, size_bytes: int = DISK_BYTES) -> None:
     pytest.fail("the disk never filled")
 
 
+@pytest.mark.slow
 def test_a_disk_that_readings_have_filled_takes_writes_after_a_delete() -> None:
     with cluster(size=1, options=replace(SMALL, when_full=REFUSE)) as made:
         leader = made.elect()
@@ -171,6 +175,7 @@ def test_a_disk_that_readings_have_filled_takes_writes_after_a_delete() -> None:
         write_turn(made, 0)
 
 
+@pytest.mark.slow
 def test_deletions_on_a_full_disk_share_their_checkpoints() -> None:
     with cluster(size=1, options=replace(SMALL, when_full=REFUSE)) as made:
         leader = made.elect()
@@ -188,6 +193,7 @@ def test_deletions_on_a_full_disk_share_their_checkpoints() -> None:
 
 
 @pytest.mark.parametrize("is_installed", [False, True])
+@pytest.mark.slow
 def test_the_copy_that_a_snapshot_brings_does_not_fill_the_disk(
     is_installed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -234,6 +240,7 @@ def test_a_sample_names_its_index_only_after_its_compaction() -> None:
         assert sample.checkpoint_index == leader.core.state.position.index > 0
 
 
+@pytest.mark.slow
 def test_a_disk_that_hovers_at_its_floor_costs_no_checkpoints() -> None:
     with cluster(options=RARE_CHECKPOINTS) as made:
         made.elect()

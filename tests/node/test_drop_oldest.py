@@ -26,6 +26,9 @@ from tests.node.alarms.test_node_problems import told
 from tests.node.harness import Cluster, Machine, cluster
 from tests.node.retention.test_keeper import _Serving, submit, times_of
 from tests.node.test_disk_space import DISK_BYTES, RARE_CHECKPOINTS, SMALL, fill_disk, give_disk, write_turn
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
 
 OPTIONS = replace(RARE_CHECKPOINTS, watch_keep_bytes=0)
 ROOMY = 100 * MIB
@@ -84,10 +87,11 @@ def house(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
     monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
     with cluster(size=getattr(request, "param", 3), options=OPTIONS) as made:
         made.elect()
-        house = House(made)
+        house = House(made, turn_count=40)
         for machine in made.machines.values():
             give_disk(machine, ROOMY)
-        house.write(40)
+        for turn in range(0, 40, 8):
+            write_turn(made, turn, 8)
         house.checkpoint()
         yield house
 
@@ -158,7 +162,11 @@ def test_other_files_that_slowly_fill_the_disk_do_not_shrink_the_store(
 
 @pytest.mark.parametrize(
     "steps",
-    [*permutations(["release", "restart", "checkpoint"]), ("release",), ("lower the limit", "restart")],
+    [
+        *sampled(permutations(["release", "restart", "checkpoint"]), every=2),
+        ("release",),
+        ("lower the limit", "restart"),
+    ],
     ids="-".join,
 )
 def test_a_partial_release_of_space_drops_nothing_of_what_the_others_took(
@@ -258,7 +266,6 @@ def test_the_log_for_a_slow_follower_costs_no_readings_and_stops_no_writes(house
 
 
 @pytest.mark.parametrize("is_leader_small", [True, False])
-@pytest.mark.slow
 def test_readings_fill_the_smallest_disk_and_then_replace_the_oldest(is_leader_small: bool) -> None:
     with cluster(options=SMALL) as made:
         leader = made.elect()
@@ -321,7 +328,9 @@ def test_a_disk_that_readings_have_filled_takes_writes_again_with_drop_oldest_an
 # members and versions ------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("steps", list(permutations(["checkpoint", "promote", "restart"])), ids="-".join)
+@pytest.mark.parametrize(
+    "steps", sampled(permutations(["checkpoint", "promote", "restart"]), every=2), ids="-".join
+)
 def test_the_history_that_a_node_gets_before_its_vote_is_no_growth(
     house: House, steps: tuple[str, ...]
 ) -> None:

@@ -61,6 +61,7 @@ async def reads(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
         assert not node.state._tables.series.stats._copies
 
 
+@pytest.mark.slow
 async def test_a_third_read_of_all_series_is_refused_and_reads_of_few_series_are_not(reads: Reads) -> None:
     held = [reads.open() for _ in range(2)]
     for read in held:
@@ -85,6 +86,7 @@ async def test_queries_and_lists_share_one_memory_limit(reads: Reads) -> None:
         await one.aclose()
 
 
+@pytest.mark.slow
 async def test_after_the_search_a_read_keeps_memory_only_for_the_series_found(reads: Reads) -> None:
     held = [reads.open("s000*") for _ in range(30)]
     for read in held:

@@ -43,6 +43,7 @@ def has_entries(frame: peer_pb2.Frame) -> bool:
 
 
 @pytest.mark.parametrize("is_told", [True, False])
+@pytest.mark.slow
 def test_lost_entries_are_sent_again(monkeypatch: pytest.MonkeyPatch, is_told: bool) -> None:
     monkeypatch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
     with cluster() as made:
@@ -63,6 +64,7 @@ def test_lost_entries_are_sent_again(monkeypatch: pytest.MonkeyPatch, is_told: b
         assert behind.core.engine.applied_index == leader.core.engine.applied_index
 
 
+@pytest.mark.slow
 def test_a_full_lane_is_not_tried_in_a_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
     with cluster() as made:
@@ -113,6 +115,7 @@ def test_a_failed_snapshot_transfer_leaves_no_follower_paused(monkeypatch: pytes
         assert behind.core.engine.applied_index == leader.core.engine.applied_index
 
 
+@pytest.mark.slow
 def test_a_read_at_the_leader_waits_for_no_timer() -> None:
     with cluster() as made:
         leader = made.elect()
@@ -124,6 +127,7 @@ def test_a_read_at_the_leader_waits_for_no_timer() -> None:
             assert answers == [None]
 
 
+@pytest.mark.slow
 def test_followers_learn_of_a_commit_within_the_hold_time() -> None:
     with cluster() as made:
         leader = made.elect()
@@ -135,6 +139,7 @@ def test_followers_learn_of_a_commit_within_the_hold_time() -> None:
             assert applied == {leader.core.engine.commit_index}
 
 
+@pytest.mark.slow
 def test_an_idle_leader_is_heard_every_heartbeat() -> None:
     with cluster() as made:
         leader = made.elect()
@@ -147,6 +152,7 @@ def test_an_idle_leader_is_heard_every_heartbeat() -> None:
 
 
 @pytest.mark.parametrize("has_broker", [False, True])
+@pytest.mark.slow
 def test_an_idle_leader_wakes_only_for_its_heartbeats(has_broker: bool) -> None:
     with cluster() as made:
         leader = made.elect()
@@ -159,6 +165,7 @@ def test_an_idle_leader_wakes_only_for_its_heartbeats(has_broker: bool) -> None:
         assert 19 <= leader.cycle_count - before <= 20
 
 
+@pytest.mark.slow
 def test_a_node_that_led_long_ago_can_lead_again() -> None:
     with cluster() as made:
         first = made.elect()
@@ -305,6 +312,7 @@ def test_a_node_that_knows_no_leader_says_so_at_once_until_it_hears_one() -> Non
         assert isinstance(outcomes[0], int)
 
 
+@pytest.mark.slow
 def test_a_node_that_was_stopped_for_long_asks_first_who_leads() -> None:
     """Its clock has advanced, and it hears from the leader in a moment."""
     with cluster() as made:
@@ -388,6 +396,7 @@ def test_a_write_wakes_each_node_only_for_what_it_can_do() -> None:
 
 
 @pytest.mark.parametrize("may_defer", [False, True])
+@pytest.mark.slow
 def test_a_write_takes_one_frame_to_each_follower_that_is_not_deferred_and_one_back(may_defer: bool) -> None:
     with cluster() as made:
         leader = made.elect()

@@ -290,6 +290,7 @@ async def test_a_query_that_fails_at_its_start_keeps_no_memory(
     await (await node.query(QuerySpec("", ""))).aclose()
 
 
+@pytest.mark.slow
 async def test_watches_and_queries_of_a_node_in_quarantine_are_refused(node: MemoryNode) -> None:
     watch = node.watches.watch(None)
     waiting = asyncio.ensure_future(anext(watch))

@@ -85,6 +85,7 @@ class LoopTurns:
         self._handle.cancel()
 
 
+@pytest.mark.slow
 async def test_reads_of_many_series_take_a_slice_per_turn_and_show_one_moment(
     node: MemoryNode,
     monkeypatch: pytest.MonkeyPatch,
@@ -213,6 +214,7 @@ def test_a_checkpoint_of_many_series_captures_a_slice_per_turn(monkeypatch: pyte
         assert max(calls.values()) <= GROUPS_PER_TURN
 
 
+@pytest.mark.slow
 def test_a_checkpoint_contains_the_state_at_its_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
     with cluster(size=1) as made:
         leader = made.elect()
@@ -268,6 +270,7 @@ def test_retention_drops_a_few_series_per_entry(by: str, monkeypatch: pytest.Mon
         assert min(firsts) > now - 2 * 3_600 * SECOND_NS  # type: ignore[type-var, operator]
 
 
+@pytest.mark.slow
 def test_a_tick_applies_a_bounded_number_of_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     with cluster() as made:
         leader = made.elect()

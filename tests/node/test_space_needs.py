@@ -42,6 +42,7 @@ def test_every_kind_of_operation_needs_space_frees_it_or_does_neither() -> None:
 
 
 @pytest.mark.parametrize("asked", [0, 1], ids=["leader", "follower"])
+@pytest.mark.slow
 async def test_a_leader_with_a_full_disk_refuses_exactly_what_needs_space(asked: int) -> None:
     refused = set()
     async with memory_cluster(2) as nodes:

@@ -22,6 +22,7 @@ from appliance.times.calendar_windows import (
     zone_names,
 )
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from tests.tiers import sampled
 
 NANO = 10**9
 MINUTE = 60 * NANO
@@ -115,7 +116,7 @@ def expected_begins(step_minutes: int, zone: str, begin: int, end: int) -> list[
         ("Asia/Kathmandu", "1985-12-30T00:00Z", "1986-01-02T00:00Z"),
     ],
 )
-@pytest.mark.parametrize("step", ["15m", "30m", "1h", "2h", "3h", "5h", "12h", "1d", "36h"])
+@pytest.mark.parametrize("step", sampled(["15m", "30m", "1h", "2h", "5h", "3h", "1d", "12h", "36h"], every=2))
 @pytest.mark.slow
 def test_windows_are_those_of_the_wall_clock(zone: str, begin: str, end: str, step: str) -> None:
     expected = expected_begins(parse_step(step).nano // MINUTE, zone, at(begin), at(end))

@@ -51,6 +51,7 @@ async def test_a_value_replaces_no_other_of_its_spool(is_apart: bool, values: tu
 
 
 @pytest.mark.parametrize("is_apart", [False, True])
+@pytest.mark.slow
 async def test_a_text_replaces_no_other(is_apart: bool) -> None:
     texts = [b"on", b"a long text", b"on", b"a long text", b"another long text"]
     async with memory_node() as node:
@@ -80,6 +81,7 @@ async def test_values_that_share_a_time_keep_their_order() -> None:
         assert await stored(node) == {T: 9, T + 1: 1, T + 2: 2, T + 3: 1}
 
 
+@pytest.mark.slow
 async def test_a_value_replaces_none_from_before_a_restart_although_answers_are_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -99,6 +101,7 @@ async def test_two_spools_that_are_merged_at_once_replace_nothing() -> None:
         assert sorted((await node.readings(*SERIES)).values()) == [1, 2]
 
 
+@pytest.mark.slow
 async def test_readings_that_fill_a_gap_cost_one_read(monkeypatch: pytest.MonkeyPatch) -> None:
     async with memory_node() as node:
         await node.store(*SERIES, {T - 1: 1.0, LATER: 2.0})

@@ -125,6 +125,7 @@ async def test_a_reading_that_the_committer_has_stored_too_is_there_once() -> No
         assert await node.readings(*SERIES) == STORED
 
 
+@pytest.mark.slow
 async def test_a_merge_whose_answers_are_lost_moves_each_reading_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

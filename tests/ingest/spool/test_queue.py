@@ -32,6 +32,7 @@ def records_in(file):
 
 
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.slow
 def test_records_leave_in_their_order_and_a_durable_one_is_in_the_file(seed, monkeypatch):
     monkeypatch.setattr(spool_frames, "SLICE_BYTES", 100)
     rng, file = random.Random(seed), MemorySpoolFile()

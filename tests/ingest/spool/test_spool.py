@@ -152,6 +152,7 @@ def test_a_frame_in_the_payload_of_a_torn_record_is_no_record() -> None:
     assert scan(file).reading_count == 0
 
 
+@pytest.mark.slow
 async def test_a_long_file_with_large_records_is_merged_once_although_it_is_found_again() -> None:
     rng = random.Random(1)
     sizes = [rng.choice((1, 1, 1, SLICE_BYTES // 3, SLICE_BYTES + 9)) for _ in range(20)]
@@ -233,6 +234,7 @@ async def test_the_monotonic_clock_of_an_earlier_process_dates_nothing() -> None
 
 
 @pytest.mark.parametrize("is_answer_lost", [False, True])
+@pytest.mark.slow
 async def test_a_merge_names_the_retained_messages_that_it_drops(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, is_answer_lost: bool
 ) -> None:

@@ -11,26 +11,16 @@ from appliance.node.access.logins import VIEWER
 from appliance.node.access.tokens import Secret, hash_token
 from appliance.state.access import AccessTable, TokenRecord, token_message
 from raftberry.internal.v1 import command_pb2
+from tests.node.harness import FakeClock
 
 SECOND = 10**9
-
-
-class Clock:
-    def __init__(self) -> None:
-        self.now = 1_800_000_000 * SECOND
-
-    def monotonic_ns(self) -> int:
-        return self.now
-
-    def wall_ns(self) -> int:
-        return self.now
 
 
 class Desk:
     """A table of tokens, and the access control that uses it."""
 
     def __init__(self, *, is_token_required: bool = True) -> None:
-        self.table, self.clock = AccessTable(), Clock()
+        self.table, self.clock = AccessTable(), FakeClock()
         self.access = Access(lambda: self.table, self.clock, is_token_required=is_token_required)
 
     def add(self, text: str, **rights: object) -> None:
@@ -88,9 +78,9 @@ def test_a_revoked_token_is_refused_even_on_an_open_stream() -> None:
 
 def test_a_token_ends_at_its_time() -> None:
     desk = Desk()
-    desk.add("t", read=("*",), expires_unix_nano=desk.clock.now + 1)
+    desk.add("t", read=("*",), expires_unix_nano=desk.clock.wall_ns() + 1)
     streaming = desk.caller("t")
-    desk.clock.now += 1
+    desk.clock.now_ns += 1
     with pytest.raises(Unauthenticated, match="ended"):
         streaming.check()
     with pytest.raises(Unauthenticated, match="ended"):
@@ -211,7 +201,7 @@ def test_a_request_above_the_rate_is_refused_with_a_retry_delay() -> None:
     with pytest.raises(RateLimited) as refusal:
         desk.caller("t")
     assert 0 < refusal.value.retry_ms <= 101
-    desk.clock.now += 100_000_001
+    desk.clock.now_ns += 100_000_001
     desk.caller("t")
     with pytest.raises(RateLimited):
         desk.caller("t")
@@ -270,11 +260,11 @@ def test_a_viewer_only_reads_series(check: str, arguments: list[str]) -> None:
 @pytest.mark.parametrize("question", ["is_operator", "is_reader"])
 def test_a_token_of_an_open_page_loses_its_rights_with_its_time(question: str) -> None:
     desk = Desk()
-    desk.add("t", read=("*/*",), is_operator=True, expires_unix_nano=desk.clock.now + 1)
+    desk.add("t", read=("*/*",), is_operator=True, expires_unix_nano=desk.clock.wall_ns() + 1)
     desk.add("plain", read=("a",))
     ask = getattr(desk.access, question)
     assert [ask("t"), ask("plain"), ask("unknown")] == [True, False, False]
-    desk.clock.now += 1
+    desk.clock.now_ns += 1
     assert not ask("t")
 
 

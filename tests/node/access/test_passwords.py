@@ -25,6 +25,7 @@ STORED = "$scrypt$ln=12,r=8,p=1$BaCnhieDt8Ob0kLHDH29vw==$/rLnmbAYoQxoJPgMIlGITNv
 
 
 @pytest.mark.parametrize("text", [*MOSQUITTO_HASHES.values(), STORED])
+@pytest.mark.slow
 def test_a_hash_matches_only_its_password(text: str) -> None:
     parsed = parse_hash(text)
     assert [parsed.matches(each) for each in (b"secret", b"Secret", b"secret ", b"")] == [

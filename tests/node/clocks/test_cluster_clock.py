@@ -18,6 +18,8 @@ from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
 from tests.node.alarms.test_node_problems import told
 from tests.node.harness import RARE_HEARTBEATS, Cluster, Machine, cluster, put
 
+pytestmark = pytest.mark.slow
+
 DAY_S = 86_400
 YEAR_S = 365 * DAY_S
 NEVER_SET_S = -1_800_000_000

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from itertools import product
 from typing import Any
 
 import pytest
@@ -25,6 +26,7 @@ from tests.mqtt.recording import serving
 from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, submit
 from tests.node.clocks.test_cluster_clock import DAY_S, YEAR_S, set_clocks
 from tests.node.harness import RARE_HEARTBEATS, cluster
+from tests.tiers import sampled
 
 
 class ManualLoop:
@@ -45,17 +47,19 @@ class ManualLoop:
             action()
 
 
-@pytest.mark.parametrize("error_s", [0, 90, YEAR_S, -YEAR_S])
-@pytest.mark.parametrize(
-    ("kind", "is_awaited"),
-    [
-        (ItemKind.AT_LEAST_ONCE, False),
-        (ItemKind.AT_LEAST_ONCE, True),
-        (ItemKind.EXACTLY_ONCE, True),
-        (ItemKind.WILL, False),
-    ],
-)
-def test_a_message_is_stored_once_at_its_arrival(kind: ItemKind, is_awaited: bool, error_s: int) -> None:
+KINDS = [
+    (ItemKind.AT_LEAST_ONCE, False),
+    (ItemKind.AT_LEAST_ONCE, True),
+    (ItemKind.EXACTLY_ONCE, True),
+    (ItemKind.WILL, False),
+]
+
+
+# The sample has each kind and each error once.
+@pytest.mark.parametrize("case", sampled(product(KINDS, [90, YEAR_S, -YEAR_S, 0]), every=5), ids=str)
+@pytest.mark.slow
+def test_a_message_is_stored_once_at_its_arrival(case: tuple[tuple[ItemKind, bool], int]) -> None:
+    (kind, is_awaited), error_s = case
     with cluster(consensus=RARE_HEARTBEATS) as home:
         home.elect(MINUTE_MS)
         submit(home, set_broker(BrokerSwitches(is_on=True)))

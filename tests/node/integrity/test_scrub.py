@@ -25,6 +25,8 @@ from tests.node.harness import Cluster, Machine, cluster, put
 from tests.state.fakes import Cluster as State
 from tests.state.fakes import write
 
+pytestmark = pytest.mark.slow
+
 FAST = NodeOptions(scrub_bytes_per_second=10_000)
 
 

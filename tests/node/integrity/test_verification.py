@@ -14,6 +14,8 @@ from appliance.state.operations import encode_columns, verify_state, write_readi
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import Cluster, Machine, cluster, put
 
+pytestmark = pytest.mark.slow
+
 
 def readings(count: int) -> command_pb2.Operation:
     times, values = np.arange(1, count + 1), np.full(count, 1.5)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from appliance.model import ClusterId, Configuration, Member, MemberId
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
@@ -10,6 +12,7 @@ from raftberry.internal.v1 import peer_pb2
 from tests.node.harness import cluster
 
 
+@pytest.mark.slow
 def test_a_node_that_stayed_introduces_two_that_moved_at_once() -> None:
     """One of the two leads, and reaches only the node that stayed. The other one has no leader that it could ask."""
     with cluster() as made:

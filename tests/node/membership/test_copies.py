@@ -20,6 +20,8 @@ from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, 
 from tests.node.alarms.test_node_problems import told
 from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster, put
 
+pytestmark = pytest.mark.slow
+
 FIRST, COPY = MemberId(1), MemberId(2)
 
 

@@ -79,6 +79,7 @@ def assert_follows(made: Cluster) -> None:
 
 @pytest.mark.parametrize("is_image_of_running_node", [False, True])
 @pytest.mark.parametrize(("boot_count", "write_count"), [(1, 0), (1, 1), (1, 30), (6, 0), (6, 5)])
+@pytest.mark.slow
 def test_an_old_image_is_noticed_whatever_it_has_done_since(
     home: Cluster, boot_count: int, write_count: int, is_image_of_running_node: bool
 ) -> None:
@@ -97,6 +98,7 @@ def test_an_old_image_is_noticed_whatever_it_has_done_since(
     assert_diverged(home)
 
 
+@pytest.mark.slow
 def test_the_memory_of_a_boot_is_stored_with_its_first_entries(home: Cluster) -> None:
     boot(home)
     home.machines[NAS].core.upkeep = lambda: None  # type: ignore[method-assign]
@@ -104,6 +106,7 @@ def test_the_memory_of_a_boot_is_stored_with_its_first_entries(home: Cluster) ->
     assert home.restart(NAS).core.acquaintances.memory_of(PI).boot_count == 2
 
 
+@pytest.mark.slow
 def test_an_image_from_before_the_upgrade_is_noticed() -> None:
     with cluster(size=2, levels={PI: features.LINK_RECORDS - 1}) as made:
         make_replica(made)
@@ -122,6 +125,7 @@ def test_an_image_from_before_the_upgrade_is_noticed() -> None:
         assert_diverged(made)
 
 
+@pytest.mark.slow
 def test_restarts_of_either_side_raise_no_alarm(home: Cluster) -> None:
     for restarted in (PI, NAS, PI, PI, NAS):
         home.restart(restarted)
@@ -132,6 +136,7 @@ def test_restarts_of_either_side_raise_no_alarm(home: Cluster) -> None:
         assert_follows(home)
 
 
+@pytest.mark.slow
 def test_a_replica_hears_nothing_before_the_link_is_recorded(home: Cluster) -> None:
     boot(home)
     home.machines[PI].workers.is_stalled = True

@@ -16,6 +16,8 @@ from appliance.state.alarms.quiet_hours import QuietHours
 from appliance.state.alarms.rules import Condition, Rule
 from tests.node.harness import Cluster, Machine, cluster, put
 
+pytestmark = pytest.mark.slow
+
 NEXT = features.LEVEL + 1
 
 

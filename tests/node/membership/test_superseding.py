@@ -67,6 +67,7 @@ def test_a_majority_that_has_long_worked_continues_and_raises_an_alarm() -> None
         assert not made.leader.core.superseding.problem()
 
 
+@pytest.mark.slow
 def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_told() -> None:
     with cluster(consensus=RARE_HEARTBEATS) as made:
         made.elect(LONG_MS)
@@ -88,6 +89,7 @@ def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_told()
         assert ended == "Node n2 no longer meets a second cluster."
 
 
+@pytest.mark.slow
 def test_the_decision_to_continue_survives_a_restart() -> None:
     with cluster() as made:
         made.connect((2, 3))

@@ -19,6 +19,7 @@ from appliance.times.clock import system_clock
 from tests.memory_node import MemoryNode
 from tests.node.harness import put
 from tests.node.test_slices import LoopTurns
+from tests.tiers import sampled
 
 WATCHERS = 100
 
@@ -197,9 +198,7 @@ async def test_a_full_watcher_continues_alone_and_comes_back(node: MemoryNode) -
     await leave(*tasks)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, 1, 2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 10))]
-)
+@pytest.mark.parametrize("seed", sampled(range(10), every=4))
 @pytest.mark.slow
 async def test_watchers_that_join_lag_and_leave_take_each_entry_once_and_in_order(
     node: MemoryNode, seed: int

@@ -149,6 +149,7 @@ async def test_a_watch_in_the_trimmed_log_is_told_the_earliest_index(
 
 @pytest.mark.parametrize("is_cold", [False, True])
 @keeps_40_kib
+@pytest.mark.slow
 async def test_a_watch_overtaken_by_the_trim_gets_an_error_and_no_false_effects(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch, is_cold: bool
 ) -> None:

@@ -253,6 +253,7 @@ def test_no_node_starts_in_a_directory_that_is_about_to_be_set_aside(tmp_path: P
 
 
 @pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.slow
 def test_a_damaged_backup_leaves_no_directory(tmp_path: Path, is_cut_off: bool) -> None:
     data = bytearray(a_backup(a_state()[1]))
     data[-1] ^= 1

@@ -92,6 +92,7 @@ def check_recovered(tmp_path: Path, removed: list[str]) -> None:
 
 
 @pytest.mark.parametrize(("has_log", "known"), [(True, ["a", "b", "c"]), (False, ["a"])])
+@pytest.mark.slow
 def test_a_run_interrupted_after_the_new_identity_is_finished_by_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_log: bool, known: list[str]
 ) -> None:
@@ -113,6 +114,7 @@ def test_a_run_interrupted_after_the_new_identity_is_finished_by_the_next(
         assert directory.identity.superseded == (OLD, HALF)
 
 
+@pytest.mark.slow
 def test_a_founder_that_heard_of_a_later_configuration_than_its_log_holds_is_recovered(
     tmp_path: Path,
 ) -> None:
@@ -146,6 +148,7 @@ def test_the_spool_survives_a_recovery_and_a_rebuild(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mark", [None, DataDirectory.quarantine, DataDirectory.mark_removed])
+@pytest.mark.slow
 def test_the_only_member_goes_on_in_another_board_unless_it_was_put_out(
     tmp_path: Path, mark: Callable[[DataDirectory, str], None] | None
 ) -> None:

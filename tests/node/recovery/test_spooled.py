@@ -126,6 +126,7 @@ def test_a_bad_spool_is_named_and_does_not_stop_a_backup(
 
 
 @pytest.mark.parametrize("count", [0, 5])
+@pytest.mark.slow
 def test_a_restore_writes_the_spool_for_the_new_cluster(tmp_path: Path, count: int) -> None:
     """The records take several writes. One is of a cluster that the node had left, and stays so."""
     header, foreign_id = a_header(), 77

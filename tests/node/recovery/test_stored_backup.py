@@ -28,6 +28,7 @@ def backup_of(disk: MemoryDisk) -> BackupReader:
 
 
 @pytest.mark.parametrize("is_tiny", [True, False], ids=["after checkpoints", "without a checkpoint"])
+@pytest.mark.slow
 def test_a_backup_holds_the_log_beyond_checkpoint_and_commit_index(is_tiny: bool) -> None:
     with calm_world(size=1, is_tiny=is_tiny) as world:
         world.run_for(SECOND_NS)

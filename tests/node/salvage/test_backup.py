@@ -26,6 +26,9 @@ from appliance.storage.store import TABLE_BYTES
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
 from tests.node.salvage.house import START_NS, House, Readings, salvage, store_state, unexplained
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
 
 STORE = "store.1/data.mdb"
 JOURNAL = "journal/data.mdb"
@@ -87,15 +90,16 @@ def offsets_in(file: Path) -> Iterator[int]:
     return iter(range(0, file.stat().st_size, PAGE_BYTES))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", [STORE, JOURNAL, RING, "identity", "CURRENT", "LOCK"])
-def test_any_zeroed_page_costs_at_most_its_own_records(original: House, data: Path, name: str) -> None:
-    content = (data / name).read_bytes()
-    for offset in offsets_in(data / name):
+@pytest.mark.parametrize("first", sampled(range(4), every=4))
+def test_any_zeroed_page_costs_at_most_its_own_records(original: House, data: Path, first: int) -> None:
+    names = (STORE, JOURNAL, RING, "identity", "CURRENT", "LOCK")
+    pages = [(name, offset) for name in names for offset in offsets_in(data / name)]
+    for name, offset in pages[first::4]:
+        content = (data / name).read_bytes()
         zero(data / name, offset)
         found, _ = check(original, data)
         # The largest record holds one round's readings.
-        assert len(original.readings) - len(found) <= ROUND_READINGS, offset
+        assert len(original.readings) - len(found) <= ROUND_READINGS, (name, offset)
         (data / name).write_bytes(content)
 
 

@@ -17,6 +17,7 @@ from appliance.storage.remains.lmdb_pages import LmdbPages
 from appliance.storage.store import TABLE_BYTES
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
 from tests.node.salvage.house import House, salvage, unexplained
+from tests.tiers import sampled
 
 STORE = "store.1/data.mdb"
 
@@ -84,11 +85,13 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> FlippedStore:
 @pytest.mark.parametrize(
     ("place", "bit"), [(0, 2), (8, 1), (10, 16), (14, 2)], ids=["table", "series", "years", "seconds"]
 )
+@pytest.mark.slow
 def test_the_key_of_a_damaged_block_is_no_evidence(store: FlippedStore, place: int, bit: int) -> None:
     for key in store.parts[f"key in table {TABLE_BYTES['blocks'][0]} of page {LEAF}"][:3]:
         store.check([(key[place], bit)])
 
 
-@pytest.mark.parametrize("seed", [*range(20), 2_155])
+@pytest.mark.parametrize("seed", [*sampled(range(20), every=4), 2_155])
+@pytest.mark.slow
 def test_each_lost_reading_is_in_a_reported_range(store: FlippedStore, seed: int) -> None:
     store.check_seed(seed)

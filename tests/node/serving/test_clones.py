@@ -31,6 +31,7 @@ def run_together(one: Machine, other: Machine, seconds: float) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 def test_a_clone_yields_to_its_original_says_so_and_takes_over_when_that_is_gone(seed: int) -> None:
     original, clone = pi(seed, has_changed_board=False), pi(seed + 100, has_changed_board=True)
     run_together(original, clone, NOTICED_WITHIN_S)
@@ -55,6 +56,7 @@ def test_a_clone_that_starts_beside_its_original_never_takes_the_address() -> No
 
 
 @pytest.mark.parametrize("seed", range(8))
+@pytest.mark.slow
 def test_of_two_cards_that_both_changed_boards_exactly_one_keeps_the_address(seed: int) -> None:
     one, other = pi(seed, has_changed_board=True), pi(seed + 100, has_changed_board=True)
     run_together(one, other, 4 * NOTICED_WITHIN_S)

@@ -14,6 +14,7 @@ from appliance.node.serving.keeper import DISK_STALL_NS, LOOK_EVERY_NS, SETTLE_N
 from appliance.state.settings.operations import delete_address, set_address, set_broker
 from appliance.state.settings.values import BrokerSwitches
 from tests.node.serving.world import ADDRESS, Machine, World
+from tests.tiers import sampled
 
 SEEDS = range(int(os.environ.get("RAFTBERRY_TEST_LEASE_SEEDS", "8")))
 """The schedules for each size of cluster. Set the variable to try more."""
@@ -88,6 +89,7 @@ def test_a_stall_counts_from_the_look_that_was_planned(excess_ns: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS[:4])
+@pytest.mark.slow
 def test_without_an_address_the_broker_and_the_name_stay_through_elections(seed: int) -> None:
     world = World(3, seed).with_broker()
     [serving] = serving_of(world)
@@ -258,6 +260,7 @@ def test_listeners_hear_of_each_change_before_the_address_is_set() -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS[:4])
+@pytest.mark.slow
 def test_elections_and_the_death_of_another_node_move_and_write_nothing(seed: int) -> None:
     world = World(3, seed).with_address()
     holder = holder_of(world)
@@ -390,6 +393,7 @@ def in_new_subnet(size: int) -> World:
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.slow
 def test_one_node_serves_while_no_node_can_hold_the_address(size: int) -> None:
     world = in_new_subnet(size)
     world.run(7)
@@ -437,6 +441,7 @@ def test_a_leader_that_cannot_hold_the_address_leaves_the_broker_to_the_holder()
 
 
 @pytest.mark.parametrize("level", [features.ORPHANED_ADDRESS - 1, features.ORPHANED_ADDRESS])
+@pytest.mark.slow
 def test_a_restored_cluster_serves_without_its_address_and_still_asks_for_it(level: int) -> None:
     world = in_new_subnet(3)
     world.feature_level = level
@@ -566,7 +571,8 @@ def disturb(world: World) -> None:
 
 
 @pytest.mark.parametrize("size", [2, 3, 5])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", sampled(SEEDS, every=4))
+@pytest.mark.slow
 def test_after_any_faults_each_segment_comes_to_rest_with_one_holder(size: int, seed: int) -> None:
     world = World(size, seed).with_address()
     for _ in range(5):
@@ -588,7 +594,8 @@ def test_after_any_faults_each_segment_comes_to_rest_with_one_holder(size: int, 
 
 
 @pytest.mark.parametrize("size", [2, 3, 5])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", sampled(SEEDS, every=4))
+@pytest.mark.slow
 def test_without_an_address_a_majority_comes_to_rest_with_one_broker(size: int, seed: int) -> None:
     world = World(size, seed).with_broker()
     for _ in range(5):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from appliance.node.status.pace import PAST_POINTS, Pace
 from appliance.times.nanoseconds import SECOND_NS
 from tests.node.harness import cluster
@@ -52,6 +54,7 @@ def test_the_readings_that_a_start_replays_are_not_new() -> None:
         assert (leader.core.writes.reading_count, leader.core.writes.new_reading_count) == (4, 1)
 
 
+@pytest.mark.slow
 def test_readings_that_replace_the_entries_of_a_start_are_new() -> None:
     with cluster() as made:
         old = made.elect()

@@ -16,9 +16,10 @@ from tests.node.harness import Cluster, FakeClock, Machine, cluster
 from tests.node.retention.test_keeper import submit, write
 from tests.node.upkeep.test_replay_cost import refusal_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("is_leader_full", [True, False])
-@pytest.mark.slow
 def test_every_node_refuses_writes_if_a_majority_has_no_space(is_leader_full: bool) -> None:
     with cluster() as made:
         leader, (one, other) = made.elect(), made.followers

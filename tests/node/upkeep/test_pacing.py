@@ -49,6 +49,7 @@ def test_the_upkeep_follows_another_operation_at_once(made: Cluster) -> None:
 
 
 @pytest.mark.parametrize(("ttl_s", "period_ns"), [(0, REST_NS), (60, PERIOD_NS)])
+@pytest.mark.slow
 def test_the_upkeep_rests_unless_a_task_waits_for_a_time(ttl_s: int, period_ns: int) -> None:
     with cluster() as made:
         core = made.elect().core
@@ -63,6 +64,7 @@ def test_the_upkeep_rests_unless_a_task_waits_for_a_time(ttl_s: int, period_ns: 
         assert core.is_upkeep_due()
 
 
+@pytest.mark.slow
 def test_the_upkeep_does_not_rest_during_a_search_for_an_alarms_series(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

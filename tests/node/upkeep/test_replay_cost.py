@@ -104,6 +104,7 @@ def test_the_changes_of_the_broker_and_readings_under_alarms_count() -> None:
     assert cost_us(0, has_alarms=True) > 5 * plain_us
 
 
+@pytest.mark.slow
 def test_a_node_is_not_ready_until_it_has_applied_the_log_that_it_found() -> None:
     with cluster() as made:
         made.elect()
@@ -115,6 +116,7 @@ def test_a_node_is_not_ready_until_it_has_applied_the_log_that_it_found() -> Non
         assert refusal_of(made, restarted) == ""
 
 
+@pytest.mark.slow
 def test_entries_that_are_truncated_do_not_keep_a_node_from_being_ready() -> None:
     with cluster() as made:
         old = made.elect()

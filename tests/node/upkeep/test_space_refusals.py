@@ -28,6 +28,7 @@ def refusal_of(machine: Machine) -> Overloaded | None:
     return None
 
 
+@pytest.mark.slow
 def test_a_second_delete_counts_soon_and_no_outdated_amount_is_named() -> None:
     with cluster(size=1, options=REFUSING) as made:
         leader = made.elect()
@@ -64,6 +65,7 @@ def test_a_refusal_is_final_at_once_if_nothing_frees_space() -> None:
 
 
 @pytest.mark.parametrize("is_leader_full", [True, False])
+@pytest.mark.slow
 def test_a_refusal_for_other_nodes_becomes_final_when_it_lasts(is_leader_full: bool) -> None:
     with cluster() as made:
         machines = [made.elect(), *made.followers]

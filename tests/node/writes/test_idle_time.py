@@ -8,6 +8,8 @@ from appliance.consensus.confirmations import TERMS_KEPT, Confirmations
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import MILLISECOND_NS, Cluster, Machine, cluster
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 30
 ELECTION_MS_MAX = 6_000
 
@@ -97,7 +99,6 @@ def lead_again(made: Cluster, old: Machine, *, for_ms: int) -> None:
 
 
 @pytest.mark.parametrize("seconds_before", [0.5, 1.2])
-@pytest.mark.slow
 def test_a_key_that_no_client_could_renew_outlives_an_outage(seconds_before: float) -> None:
     with cluster() as made:
         old = made.elect()

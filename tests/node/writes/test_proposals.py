@@ -163,6 +163,7 @@ def test_a_write_that_a_snapshot_may_hold_is_never_said_to_be_not_applied(end: s
     assert [type(outcome) for outcome in outcomes] == [OutcomeUnknown]
 
 
+@pytest.mark.slow
 def test_deadlines_of_finished_writes_do_not_pile_up() -> None:
     proposals = Proposals(ME, 99, unnamed)
     for _ in range(10_000):
@@ -181,6 +182,7 @@ def test_a_refused_write_is_queued_again_and_an_overload_is_told() -> None:
     assert [type(outcome) for outcome in outcomes] == [Overloaded]
 
 
+@pytest.mark.slow
 def test_more_than_the_bound_is_refused_at_once() -> None:
     proposals, _ = make(*[put() for _ in range(PROPOSALS_PENDING_MAX)])
     with pytest.raises(Overloaded, match=str(PROPOSALS_PENDING_MAX)):

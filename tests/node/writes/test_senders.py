@@ -60,6 +60,7 @@ def test_a_script_that_sleeps_a_second_after_each_answer_does_not_wait() -> None
 
 
 @pytest.mark.parametrize("pauses_ms", [(15, 115), (100, 150), (15, 300), (20, 60, 100, 140, 180, 220)])
+@pytest.mark.slow
 def test_scripts_in_loops_on_one_host_keep_their_rates(pauses_ms: tuple[int, ...]) -> None:
     cluster = BusyCluster()
     loops = [(SECOND_NS + pause_ms * MILLISECOND_NS, pause_ms * MILLISECOND_NS) for pause_ms in pauses_ms]
@@ -88,6 +89,7 @@ def test_sensors_behind_one_address_share_commits(count: int, node_count: int) -
 
 
 @pytest.mark.parametrize("earlier_count", [0, 1])
+@pytest.mark.slow
 def test_the_memory_of_senders_is_bounded(earlier_count: int) -> None:
     cluster = BusyCluster()
     for _ in range(earlier_count):

@@ -19,6 +19,8 @@ from raftberry.internal.v1 import command_pb2
 from tests.node.harness import Cluster, FakeClock, Machine, cluster, put
 from tests.state.fakes import write
 
+pytestmark = pytest.mark.slow
+
 WAIT_MS = REQUEST_WAIT_NS_MAX // MILLISECOND_NS
 AT_ONCE_MS = 10
 OWNERS_ACTION = delete_series("old", "*")
@@ -28,8 +30,8 @@ class House:
     def __init__(self, made: Cluster) -> None:
         self.made = made
         self.took_ms: dict[str, list[int]] = {}
-        made.elect()
-        made.run_for(10_000)
+        # The election, and the quiet time that allows a burst of commits.
+        made.elect(12_000)
 
     def submit(
         self, node: Machine, name: str, operation: command_pb2.Operation, *, deadline_ms: int = 10_000

@@ -107,6 +107,7 @@ def test_the_rest_of_a_full_batch_waits_for_no_other_writers(count: int) -> None
         assert len(done) >= count // 5 * 5
 
 
+@pytest.mark.slow
 def test_a_former_leader_forwards_without_a_pace() -> None:
     with cluster() as made:
         old = made.elect()

@@ -1,11 +1,14 @@
 """The entries that a leader forms."""
 
+import pytest
+
 from appliance.model import DEFLATED, REGULAR
 from appliance.node.writes.next_entry import BULK_BYTES
 from appliance.state.operations import put_key
 from tests.node.harness import MILLISECOND_NS, cluster
 
 
+@pytest.mark.slow
 def test_of_large_writes_in_a_flood_only_some_are_deflated():
     with cluster() as made:
         core = made.elect().core

@@ -1,0 +1,11 @@
+"""Divides the cases of a test between `script/test` and `script/check long`."""
+
+import pytest
+
+
+def sampled(cases, every):
+    """Return parameters for all cases. The first and each `every`-th after it run in `script/test`."""
+    return [
+        pytest.param(case, marks=pytest.mark.long if position % every else ())
+        for position, case in enumerate(cases)
+    ]
