@@ -39,14 +39,15 @@ def matching(connection: Connection, sensor: str, metric: str, *, is_text: bool 
     ]
 
 
-def describe_mismatch(
-    connection: Connection, sensor: str, metric: str, *, is_text: bool | None = None
-) -> str:
-    """Return a text that names two globs that match nothing, and a pattern that does match, if there is one."""
+def describe_mismatch(connection: Connection, series: str, *, is_text: bool | None = None) -> str:
+    """Return a text that says how a pattern without a match was read, and names one that matches, if there is one."""
+    sensor, metric = split_globs(series)
     text = f"it was read as sensor {sensor!r}, metric {metric!r}"
     # A ? stands for the slash in a metric, because a pattern is split at its last slash.
     slashed = [(first, second.replace("/", "?")) for first, second in other_splits(sensor, metric)]
     for other in ((f"{sensor}/{metric}", "*"), (f"{sensor}/*", metric), *slashed):
         if found := matching(connection, *other, is_text=is_text):
             return f"{text}. '{'/'.join(other)}' matches {len(found)} series, such as {found[0]}"
+    if "/" not in series:
+        return text
     return f"{text}. The last slash ends the sensor: for sensors named '{sensor}/{metric}', write '{sensor}/{metric}/*'"

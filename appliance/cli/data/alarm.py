@@ -348,8 +348,9 @@ def _globs_of(connection: Connection, series: str, *, is_text: bool) -> tuple[st
                 else "has only text, which only --is and --is-not judge"
             )
             return sensor, metric, f"it watches no series now: {found[0]} {reason}"
-        mismatch = describe_mismatch(connection, sensor, metric, is_text=is_text)
-        return sensor, metric, f"it watches no series now: {mismatch}"
+        mismatch = describe_mismatch(connection, series, is_text=is_text)
+        # Not "watches": an alarm on silence also watches a sensor that has never written.
+        return sensor, metric, f"it matches no series now: {mismatch}"
     except PermissionDenied as error:
         return sensor, metric, f"which series it watches is not known: {error}"
 

@@ -147,7 +147,7 @@ def set_policy(
             confirm_at_terminal("Set the policy, and delete the older readings?", yes=yes)
         response = connection.call(SET_POLICY, policy_pb2.SetPolicyRequest(policy=wanted), is_repeatable=True)
         emit_one(_row(wanted) | {"index": response.index, "term": response.term}, output)
-        _note_matching(connection, sensor, metric)
+        _note_matching(connection, series)
 
 
 @policy.command(name="list")
@@ -204,13 +204,13 @@ def _forecast(connection: Connection, wanted: policy_pb2.Policy) -> Row:
     }
 
 
-def _note_matching(connection: Connection, sensor: str, metric: str) -> None:
+def _note_matching(connection: Connection, series: str) -> None:
     """Say how many series the globs match. A policy that matches none looks like any other."""
     try:
-        if found := matching(connection, sensor, metric):
+        if found := matching(connection, *split_globs(series)):
             note(f"it matches {len(found)} series now")
         else:
-            note(f"it matches no series now: {describe_mismatch(connection, sensor, metric)}")
+            note(f"it matches no series now: {describe_mismatch(connection, series)}")
     except RaftberryError as error:
         note(f"the policy is set; how many series it matches is not known: {error}")
 

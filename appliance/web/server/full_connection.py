@@ -21,7 +21,7 @@ from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
-from appliance.web.server.gate import SECURITY_HEADERS, URL_BYTES_MAX, URL_TOO_LONG
+from appliance.web.server.gate import QUERY_TOO_LONG, SECURITY_HEADERS, URL_BYTES_MAX, URL_TOO_LONG
 
 HEADERS_BYTES_MAX: Final = 16 * 1024
 
@@ -70,7 +70,8 @@ class _Parser(h11.Connection):
             buffer.maybe_extract_at_most(line_ends.end())
         if len(buffer) > HEADERS_BYTES_MAX and not _HEAD_END.search(buffer._data, 0, HEADERS_BYTES_MAX):
             if buffer._data.find(b"\n", 0, URL_BYTES_MAX) < 0:
-                self.refusal = HTTPStatus.REQUEST_URI_TOO_LONG, URL_TOO_LONG
+                message = QUERY_TOO_LONG if buffer._data.startswith(b"GET /query?") else URL_TOO_LONG
+                self.refusal = HTTPStatus.REQUEST_URI_TOO_LONG, message
             else:
                 message = f"URL and headers have at most {HEADERS_BYTES_MAX} bytes here"
                 self.refusal = HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, message

@@ -47,9 +47,8 @@ SECURITY_HEADERS: Final = {
 URL_BYTES_MAX: Final = 12 * 1024
 """The greatest length of a URL. Grafana sends long ones."""
 
-URL_TOO_LONG: Final = (
-    f"a URL has at most {URL_BYTES_MAX} bytes here: send a long query by POST (in Grafana: HTTP method)"
-)
+URL_TOO_LONG: Final = f"a URL has at most {URL_BYTES_MAX} bytes here"
+QUERY_TOO_LONG: Final = f"{URL_TOO_LONG}: send a long query by POST (in Grafana: HTTP method)"
 
 
 class Gate:
@@ -103,7 +102,7 @@ class Gate:
     def _objection(self, request: Request, path: str) -> tuple[int, str] | None:
         """Return status and message for a request that no route may see, whatever its token is."""
         if len(request.scope.get("raw_path", b"")) + len(request.scope["query_string"]) > URL_BYTES_MAX:
-            return 414, URL_TOO_LONG
+            return 414, QUERY_TOO_LONG if (request.method, path) == ("GET", "/query") else URL_TOO_LONG
         if path in ("/healthz", "/readyz"):
             return None
         host = request.headers.get("host", "")
