@@ -83,25 +83,10 @@ async def test_no_method_answers_without_a_token(secured: Api) -> None:
     assert secured.node.operations == []
 
 
-OPEN_TO_ANY_TOKEN = {
-    *(f"ReadingService/{name}" for name in ("Write", "StreamWrite", "SetSeries", "GetProducer")),
-    *(f"ReadingService/{name}" for name in ("GetLatest", "Query", "Watch", "ListSeries")),
-    *(f"KeyValueService/{name}" for name in ("Put", "Set", "Delete", "Get", "List", "Watch")),
-    *("ClusterService/GetStatus", "ClusterService/ListMembers", "ClusterService/WatchEvents"),
-    *("DeviceService/ListDescriptions", "DeviceService/ListDevices", "AlarmService/ListAlarms"),
-    *("CorrectionService/ListCorrections", "ViewService/ListViews", "PriceService/ListPrices"),
-    "AddressService/GetAddress",
-}
-"""Written out, so that a method cannot be opened by a change of the product's table alone."""
-
-
 async def test_a_method_that_is_not_opened_needs_the_operators_right(secured: Api) -> None:
-    assert {one.name for one in METHODS if one.token is Token.ANY} == OPEN_TO_ANY_TOKEN
-    assert {one.name for one in METHODS if one.token is Token.NONE} == {
-        "JoinService/GetAuthority",
-        "JoinService/Join",
-    }
-    closed = [path for path in secured.server.handlers if path.rpartition(".")[2] not in OPEN_TO_ANY_TOKEN]
+    # tests/rpc/test_rights.py pins the table.
+    opened = {one.name for one in METHODS if one.token is Token.ANY}
+    closed = [path for path in secured.server.handlers if path.rpartition(".")[2] not in opened]
     assert {"/api.v1.RaftService/Remove", DELETE_SERIES.path} <= set(closed)
     for path in closed:
         for token in ("writer", "reader"):

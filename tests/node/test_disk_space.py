@@ -147,12 +147,6 @@ def write_turn(made: Cluster, turn: int, turn_count: int = 1) -> None:
     )
 
 
-def write_checkpoints(made: Cluster) -> None:
-    for machine in made.machines.values():
-        machine.core.checkpoint(lambda _: None)
-    made.run_for(6_000)
-
-
 def fill_disk(made: Cluster, size_bytes: int = DISK_BYTES) -> None:
     give_disk(made.leader, size_bytes)
     for turn in range(100):

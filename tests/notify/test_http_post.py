@@ -21,8 +21,6 @@ from appliance.state.alarms.urls import parse_url
 
 pytestmark = pytest.mark.slow
 
-pytestmark = pytest.mark.slow
-
 BODY = Body(b"content", "text/plain", {"Title": "freezer"})
 
 

@@ -26,8 +26,6 @@ from appliance.notify import smtp
 from appliance.notify.sender import trusted_authorities
 from tests.notify.delivering import HOST, Tls, alarm_message, deliver
 
-pytestmark = pytest.mark.slow
-
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:Session.login_data is deprecated"),

@@ -186,10 +186,5 @@ def test_a_value_that_may_be_right_is_not_blamed_on_the_probe(value: float, unit
     assert not should_alert(Message(PHONE, (event,)))
 
 
-def test_bytes_are_said_in_a_larger_unit() -> None:
-    said = [Wording("Disk", "B").of_value(count) for count in (999, 1_000, 4_987_654_321)]
-    assert said == ["999 B", "1 kB", "4.988 GB"]
-
-
 def test_a_state_without_a_word_is_said_as_its_number() -> None:
     assert Wording("Mode", words=("off", "")).of_value(1.0) == "1"

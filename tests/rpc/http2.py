@@ -15,7 +15,6 @@ DATA: Final = 0
 HEADERS: Final = 1
 SETTINGS: Final = 4
 PING: Final = 6
-GOAWAY: Final = 7
 ACK: Final = 1
 END_HEADERS: Final = 4
 END_STREAM: Final = 1

@@ -179,3 +179,9 @@ def test_the_record_of_an_invite_keeps_what_it_makes_of_a_machine() -> None:
     for key, value in node.state.access.records():
         loaded.load(key, value)
     assert (loaded.invites[KEY].is_copy, loaded.invites[KEY].replaces) == (True, "pi-2")
+
+
+def test_an_invite_is_not_made_twice():
+    node = Cluster()
+    node.commit(invite())
+    assert isinstance(node.refusal(invite(uses=2)), errors.ConditionFailed)

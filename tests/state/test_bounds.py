@@ -1,6 +1,7 @@
 """Each bound of an operation takes its last value, and refuses the next one without a change.
 
 The numbers are spelled out: nodes whose `apply` has other bounds would diverge, so a change needs a feature level.
+Further bounds of alarms, targets and mutes are in alarms/test_refusals.py.
 """
 
 from collections.abc import Callable
@@ -67,26 +68,16 @@ def number_words(*numbers):
 
 # The operation with a value, the last value that it takes, and the first that it refuses.
 BOUNDS = {
-    "shortest delay": (lambda n: alarm(for_nano=n), 10 * SECOND, 10 * SECOND - 1),
-    "longest delay": (lambda n: alarm(for_nano=n), 30 * DAY, 30 * DAY + 1),
-    "shortest silence": (lambda n: alarm(condition="SILENT", for_nano=n), 10 * SECOND, 0),
     "alarm's text": (lambda n: alarm(condition="IS", text="é" * 512 + "x" * n), 0, 1),
-    "alarm's condition": (lambda n: alarm(condition=n), 1, 0),
     "end above": (lambda n: alarm(limit=5, until=n), 5, 5.5),
     "end below": (lambda n: alarm(condition="BELOW", limit=5, until=n), 5, 4.5),
     "finite limit": (lambda n: alarm(limit=n), 1e308, float("inf")),
     "finite end": (lambda n: alarm(until=n), -1e308, float("-inf")),
-    "least count": (lambda n: alarm(condition="COUNTS_ABOVE", within_nano=DAY, until=n), 0, -0.5),
     "quiet from": (lambda n: alarm(quiet={"start_minute": n, "time_zone": "z"}), 1439, 1440),
     "quiet to": (lambda n: alarm(quiet={"end_minute": n, "time_zone": "z"}), 1439, 1440),
     "shortest quiet": (lambda n: alarm(quiet={"end_minute": n, "time_zone": "z"}), 1, 0),
     "quiet's zone": (lambda n: alarm(quiet={"end_minute": 1, "time_zone": n}), "z", "y"),
-    "mute": (lambda n: mute(for_nano=n), 30 * DAY, 30 * DAY + 1),
     "target's kind": (lambda n: target(kind=n), "mqtt", "fax"),
-    "shortest URL": (lambda n: target(url="x" * n), 1, 0),
-    "longest URL": (lambda n: target(url="x" * n), 2_000, 2_001),
-    "shortest heartbeat": (lambda n: target(heartbeat_nano=n), MINUTE, MINUTE - 1),
-    "longest heartbeat": (lambda n: target(heartbeat_nano=n), 30 * DAY, 30 * DAY + 1),
     "shortest keep": (lambda n: policy(keep_nano=n), MINUTE, MINUTE - 1),
     "longest keep": (lambda n: policy(keep_nano=n), 2**63 - 1, 2**63),
     "roll-up's keep": (lambda n: policy(roll_ups=[{"width_nano": DAY, "keep_nano": n}]), 0, 1),

@@ -276,3 +276,15 @@ def test_stats_with_a_number_that_cannot_be_incremented_are_corrupt(column: int)
     node.store.commit(StoreBatch(node.state.position, [stats_record(0, stats, {})]))
     with pytest.raises(CorruptData, match="a count of"):
         node.restored()
+
+
+def test_a_checkpoint_is_released_only_when_all_its_cut_series_are(monkeypatch):
+    monkeypatch.setattr("appliance.tsdb.compaction.flush.CUTS_PER_TURN", 1)
+    node = Cluster()
+    node.commit(*(write([1, 2], [1.0, 2.0], sensor) for sensor in "abc"))
+    node.checkpoint()
+    node.commit(drop_readings([(sensor, "m", 2) for sensor in "abc"]))
+    work = node.state.capture_checkpoint()
+    for batch in work.batches(node.store.snapshot):
+        node.store.commit(batch)
+    assert [node.state.release_some(work) for _ in "abc"] == [False, False, True]

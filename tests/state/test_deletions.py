@@ -8,18 +8,11 @@ from __future__ import annotations
 
 import re
 
-import numpy as np
 import pytest
 from google.protobuf import text_format
 
 from appliance import features
-from appliance.model import Verdict
-from appliance.state import StateMachine
-from appliance.state.operations import encode_command
 from appliance.storage.memory import MemoryDisk, MemoryStore
-from appliance.tsdb.encoding.batch import Batch, name_id
-from appliance.tsdb.encoding.kinds import FLOAT_KIND
-from appliance.tsdb.encoding.series_keys import key_of
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.corrections_pb2 import ChangeCorrections
@@ -27,6 +20,7 @@ from raftberry.internal.v1.descriptions_pb2 import ChangeViews
 from raftberry.internal.v1.login_pb2 import ChangeLogins
 from raftberry.internal.v1.settings_pb2 import ChangeSettings
 from tests.memory_node import NOW_NS
+from tests.state.fakes import Cluster, write
 
 SERIES = 'sensor: "meter" metric: "_series_"'
 OTHER = 'sensor: "meter" metric: "other"'
@@ -157,43 +151,27 @@ TESTED_ELSEWHERE = {"write", "write_listed", "write_one", "write_batch", "roll_u
 """The kinds with packed columns or computed fields. They delete nothing, and the models restart among them."""
 
 
-class House:
+class House(Cluster):
     """A state at the current feature level, with one reading in each of two series."""
 
     def __init__(self) -> None:
-        self.store = MemoryStore(MemoryDisk())
-        self.state = StateMachine()
-        self.apply(f"raise_feature_level {{ level: {features.LEVEL} }}")
-        ids = np.array([name_id(0, FLOAT_KIND), name_id(1, FLOAT_KIND)])
-        keys = [key_of("meter", "_series_"), key_of("meter", "other")]
-        self._commit(self.state.write_operation(Batch(ids, np.full(2, NOW_NS), np.zeros(2, np.int64), keys)))
+        super().__init__(store=MemoryStore(MemoryDisk()), level=features.FIRST)
+        self.unix_ns = NOW_NS
+        self.raise_level()
+        self.commit(*(write([NOW_NS], [0.0], "meter", metric) for metric in ("_series_", "other")))
 
-    def apply(self, text: str) -> None:
+    def change(self, text: str) -> None:
         operation = text_format.Parse(text, Operation())
         if operation.HasField("change_broker"):
             operation.change_broker.sequence = self.state.broker.sequence + 1
-        self._commit(operation)
+        self.commit(operation, elapsed_ns=10**9)
 
-    def _commit(self, operation: Operation) -> None:
-        command = encode_command([operation], time_unix_nano=NOW_NS, elapsed_nano=10**9)
-        (result,) = self.state.apply(self.state.position.index + 1, 1, command).results
-        assert result.verdict is Verdict.APPLIED, (operation, result)
-
-    def checkpoint(self) -> dict[tuple[str, bytes], bytes]:
-        """Return the records of the store, except the names that watches need of deleted series."""
-        work = self.state.capture_checkpoint()
-        for batch in work.batches(self.store.snapshot):
-            self.store.commit(batch)
-        self.state.checkpoint_done(work)
+    def stored(self) -> dict[tuple[str, bytes], bytes]:
+        """Return the records of a new checkpoint, except the names that watches need of deleted series."""
+        self.checkpoint()
         return {
             (table, key): value for table, key, value in self.store.snapshot().records() if table != "gone"
         }
-
-    def restart(self) -> None:
-        """Open the last checkpoint, and check that it has the content of the running state."""
-        running = self.state.hash(self.store.snapshot())
-        self.state = StateMachine.restore(self.store.snapshot())
-        assert self.state.hash(self.store.snapshot()) == running
 
 
 def words_in(content: bytes) -> set[str]:
@@ -207,8 +185,8 @@ def stored_words(records: dict[tuple[str, bytes], bytes]) -> set[str]:
 def test_each_change_survives_a_restart_that_follows_it() -> None:
     house = House()
     for text in HOUSE:
-        house.apply(text)
-        stored = stored_words(house.checkpoint())
+        house.change(text)
+        stored = stored_words(house.stored())
         assert words_in(text_format.Parse(text, Operation()).SerializeToString()) <= stored, text
         house.restart()
 
@@ -220,12 +198,12 @@ def test_a_deletion_takes_its_own_records_out_of_the_store_and_no_others(
 ) -> None:
     house = House()
     for text in HOUSE:
-        house.apply(text)
-    before = house.checkpoint()
+        house.change(text)
+    before = house.stored()
     if is_loaded:
         house.restart()
-    house.apply(deletion)
-    after = house.checkpoint()
+    house.change(deletion)
+    after = house.stored()
     assert before.keys() - after.keys()
     assert stored_words(before) - stored_words(after) == set(DELETIONS[deletion].split())
     house.restart()

@@ -203,3 +203,30 @@ def test_the_record_of_a_login_keeps_its_bytes() -> None:
     apply(cluster, redeem={"link_hash": b"l" * 32, "cookie_hash": b"c" * 32, "browser": "Edge"})
     value = b"\x01\x0a\x01a\x12\x20" + b"c" * 32 + b"\x1a\x04hall\x20\x01\x2a\x04Edge\x30\x05\x38\x05"
     assert cluster.state.access.records() == [(b"la", value)]
+
+
+def change(time_ns=0, **fields):
+    return command_pb2.Operation(change_logins={"time_unix_nano": time_ns, **fields})
+
+
+@pytest.mark.parametrize(
+    ("is_link", "operation", "is_changed"),
+    [
+        (False, change(DAY, use="i"), True),
+        (False, change(DAY - 1, use="i"), False),
+        (True, change(DAY, use="i"), False),
+        (False, change(set_page_key={"id": "i", "page_key_hash": b"k"}), True),
+        (True, change(set_page_key={"id": "i", "page_key_hash": b"k"}), False),
+    ],
+)
+def test_only_a_login_notes_a_use_a_day_and_its_first_page_key(is_link, operation, is_changed):
+    node = Cluster()
+    node.commit(change(create_link={"id": "i", "name": "n", "hash": bytes(32)}))
+    node.commit(*[change(redeem={"link_hash": bytes(32), "cookie_hash": b"c" * 32})] * (not is_link))
+    before = node.state.access.records()
+    node.commit(operation)
+    after = node.state.access.records()
+    assert (after != before) is is_changed
+    if is_changed and operation.change_logins.HasField("set_page_key"):
+        node.commit(change(set_page_key={"id": "i", "page_key_hash": b"other"}))
+        assert node.state.access.records() == after

@@ -477,3 +477,26 @@ def test_a_series_has_a_size_while_its_readings_are_only_in_the_log() -> None:
     node = Cluster()
     node.apply(write([1, 2], [0.5, 1.5]))
     assert next(node.state.series("", "")).size_bytes > 0
+
+
+def test_keys_that_are_put_again_and_again_expire_in_the_order_of_their_last_ttl():
+    node = Cluster()
+    node.commit(*(put_key(f"k{number % 3}", b"", ttl_seconds=200 - number) for number in range(150)))
+    node.commit(delete_key("k1"))
+    assert node.state.next_expiry_elapsed_ns() == 51 * SECOND
+    node.commit(elapsed_ns=53 * SECOND)
+    assert (node.state.due_expirations(), node.state.next_expiry_elapsed_ns()) == (
+        [("k2", 150), ("k0", 148)],
+        0,
+    )
+
+
+def test_watchers_see_roll_ups_and_nothing_of_an_empty_entry_and_an_unknown_ref_is_damage():
+    rolled = command_pb2.Operation(roll_up={"columns": [columns([1], [1.0], "s", "m@1h.min")]})
+    outcome = EntryOutcome(2)
+    assert [
+        one.metric for one in effects(command_pb2.Command(operations=[rolled]), outcome, list).columns()
+    ] == ["m@1h.min"]
+    assert not list(effects(b"", outcome, list).columns())
+    with pytest.raises(errors.CorruptData, match="log entry 2"):
+        effects(command_pb2.Command(operations=[{"write_one": {"series": 2}}]), outcome, lambda _: [None])

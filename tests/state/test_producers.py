@@ -13,7 +13,7 @@ from appliance.state import OperationResult, StateOptions, layouts, write_operat
 from appliance.state.operations import put_key, write_readings
 from appliance.state.producers import DETAILS_MAX, Producer
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import Cluster, columns
+from tests.state.fakes import Cluster, columns, write
 
 HIGHEST = (1 << 64) - 1
 
@@ -154,3 +154,10 @@ def test_a_retry_with_another_token_counts_once_after_gaps_in_the_sequences(
         boards.write("freezer", sequence)
     boards.reopen()
     assert boards.write("new", 38).verdict is Verdict.DUPLICATE
+
+
+def test_a_producer_that_is_unknown_may_be_forgotten_once_the_table_is_full():
+    node = Cluster(StateOptions(producers_max=1))
+    assert node.state.remembers_producer("q")
+    node.commit(write([1], [1.0], producer_id="p", sequence=1))
+    assert [node.state.remembers_producer(name) for name in "pq"] == [True, False]

@@ -20,6 +20,7 @@ from appliance.storage.records import encode_record
 from appliance.storage.ring_pages import blank_page
 from appliance.storage.store import StoreBatch
 from appliance.storage.wear import WRITTEN, WriteCount
+from tests.storage.open_files import open_files
 
 KIB = 1_024
 
@@ -81,8 +82,8 @@ def test_the_lock_names_its_holder_if_it_can(tmp_path, content):
 
 
 def test_opening_and_refusing_a_directory_leaves_no_file_open(tmp_path):
-    open_before = os.listdir("/proc/self/fd")
     with open_directory(tmp_path) as directory:
+        assert open_files(tmp_path)
         assert directory.journal.recover().last == directory.store.checkpoint()
         with pytest.raises(DataDirectoryRefused):
             open_directory(tmp_path)
@@ -99,7 +100,7 @@ def test_opening_and_refusing_a_directory_leaves_no_file_open(tmp_path):
     )
     with pytest.raises(DataDirectoryRefused, match="holds no node"):
         DataDirectory.open_as_found(tmp_path)
-    assert os.listdir("/proc/self/fd") == open_before
+    assert not open_files(tmp_path)
 
 
 def test_a_renewed_cluster_forgets_the_marks_of_the_old_one_and_remembers_the_last_sixteen(tmp_path):

@@ -19,6 +19,7 @@ from appliance.storage.remains.journal import JournalRemains
 from appliance.storage.remains.lmdb_pages import ALL_KEYS, LmdbPages, UnreliableFile
 from appliance.storage.remains.store import StoreRemains
 from appliance.storage.store import StoreBatch
+from tests.storage.open_files import open_files
 
 PAGE = 4_096
 MAP_BYTES = 16 << 20
@@ -97,11 +98,10 @@ def test_a_page_that_two_pointers_of_a_branch_name_is_read_once(tmp_path):
 def test_an_unreliable_file_gives_all_of_a_part_or_nothing(tmp_path):
     (tmp_path / "file").write_bytes(b"abc")
     for name, parts in (("file", [b"bc", b""]), ("missing", [b"", b""])):
-        open_before = os.listdir("/proc/self/fd")
         with closing(UnreliableFile(tmp_path / name)) as file:
             assert [file.read(1, 2), file.read(1, 3)] == parts
         file.close()
-        assert os.listdir("/proc/self/fd") == open_before
+        assert not open_files(tmp_path)
 
 
 def journal_with(directory, *commits):

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from appliance import limits
-from appliance.errors import NotApplied
+from appliance.errors import InvalidArgument
 from appliance.state.alarms.operations import (
     delete_alarm,
     delete_alarm_target,
@@ -46,7 +46,7 @@ def test_a_number_is_taken_at_its_bounds_and_refused_beyond(make, field, least, 
     home = Home()
     for taken, refused in ((least, least - 1), (most, most + 1)):
         home.commit(make(**{field: taken}))
-        with pytest.raises(NotApplied, match=said):
+        with pytest.raises(InvalidArgument, match=said):
             raise home.refusal(make(**{field: refused}))
 
 
@@ -82,4 +82,6 @@ def test_a_text_and_a_mute_may_reach_their_limits() -> None:
     ids=lambda one: one if isinstance(one, str) else "",
 )
 def test_an_operation_that_makes_no_sense_is_refused(operation, said: str) -> None:
-    assert said in str(Home(FREEZER).refusal(operation))
+    error = Home(FREEZER).refusal(operation)
+    assert said in str(error)
+    assert isinstance(error, InvalidArgument) or said.startswith("no alarm")

@@ -416,13 +416,16 @@ def test_silences_of_a_batch_are_renewed_together_and_still_stored_captured_and_
     assert states() == {(home.state.elapsed_ns, False)}
 
 
-def test_a_problem_of_a_node_is_told_once_and_outlasts_a_restart() -> None:
+def test_a_problem_of_a_node_is_told_once_to_targets_that_want_it_and_outlasts_a_restart() -> None:
     home = Home()
-    for is_ringing in (True, True, False, False):
+    home.commit(set_alarm_target(replace(PHONE, name="deaf", wants_node_problems=False)))
+    for is_ringing in (False, True, True, False, False):
         home.commit(report_node(("pi-2", DOWN), "a text", is_ringing=is_ringing, taker=LEADER))
         home.reopen()
         assert home.state.alarms.told_names("phone") == ({NODES_ALARM} if is_ringing else set())
-    assert [event.ringing for event in home.state.alarms.events.by_id.values()] == [True, False]
+    events = home.state.alarms.events.by_id.values()
+    told = [(one.ringing, *(notice.target for notice in one.notices)) for one in events]
+    assert told == [(True, "phone"), (False, "phone")]
 
 
 @pytest.mark.parametrize(
@@ -437,5 +440,5 @@ def test_a_bad_record_is_noticed(key: bytes, record: bytes | None) -> None:
     home.store.tables = {
         name: one for name, one in (home.store.tables | {("alarms", key): record}).items() if one
     }
-    with pytest.raises(CorruptData):
+    with pytest.raises(CorruptData, match=None if record else "there is no alarm freezer"):
         home.restored()

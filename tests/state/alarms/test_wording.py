@@ -101,7 +101,15 @@ def test_a_unit_has_its_digits(device_class, number, texts):
 
 @pytest.mark.parametrize(
     ("number", "text"),
-    [(999, "999 B"), (1_000, "1 kB"), (1e6, "1 MB"), (1e9, "1 GB"), (1e12, "1 TB"), (1e16, "1e+16 B")],
+    [
+        (999, "999 B"),
+        (1_000, "1 kB"),
+        (1e6, "1 MB"),
+        (1e9, "1 GB"),
+        (4_987_654_321, "4.988 GB"),
+        (1e12, "1 TB"),
+        (1e16, "1e+16 B"),
+    ],
 )
 def test_bytes_take_the_largest_unit(number, text):
     assert Wording("s", "B").of_value(number) == text

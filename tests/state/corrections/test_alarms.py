@@ -122,3 +122,15 @@ def test_a_batch_is_judged_like_the_readings_that_its_corrections_leave(seed: in
             for home in (corrected, plain)
         ]
         assert found[0] == found[1]
+
+
+@pytest.mark.parametrize(
+    "rule", [Rule("high", "s", "m", Condition.ABOVE, 5.0, 5.0), replace(TAP, limit=5.0, until=5.0)]
+)
+def test_an_alarm_recovers_when_its_only_readings_are_struck(rule):
+    home = Home(rule)
+    home.commit(write([NOW - 1, NOW], [1.0, 9.0]))
+    (instance,) = home.state.alarms.instances.values()
+    assert instance.is_bad
+    home.commit(add_correction(strike("s", NOW - 1, NOW + 1)))
+    assert instance.is_recovering

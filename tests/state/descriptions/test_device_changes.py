@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from appliance import errors, limits
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.descriptions.device_changes import delete_device_change, set_device_change
 from appliance.state.descriptions.layer import Layer
+from appliance.state.operations import delete_series
 from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
 from tests.state.alarms.home import MINUTE, Home
 from tests.state.descriptions.changes import own_device
+from tests.state.fakes import Cluster, write
 
 
 def change(change_id: int, **fields: Any) -> DeviceChangeRecord:
@@ -62,3 +66,16 @@ def test_hints_and_retired_series_survive_a_restart() -> None:
     assert not home.state.descriptions.changes.retired.take_changed()
     home.read_at(home.unix_ns, 1)
     assert (home.wait(2 * MINUTE), home.state.alarms.instances) == ([], {})
+
+
+def test_a_change_of_a_device_loses_its_deleted_series_and_goes_with_the_last():
+    node = Cluster()
+    series = [{"sensor": "s", "metric": metric} for metric in ("m0", "m1")]
+    record = DeviceChangeRecord(id=1, series=series, steps=[{}])
+    node.commit(write([1], [1.0], "s", "m0"), write([1], [1.0], "s", "m1"), set_device_change(record))
+    node.commit(delete_series("s", "m0"))
+    left = node.state.descriptions.changes.get(1)
+    assert ([one.metric for one in left.series], left.revision) == (["m1"], 2)
+    node.commit(delete_series("s", "m1"))
+    with pytest.raises(errors.NotFound):
+        node.state.descriptions.changes.get(1)

@@ -299,3 +299,37 @@ def test_a_restored_state_finds_its_policies() -> None:
     node.apply(set_policy(POLICY))
     node.checkpoint()
     assert node.restored().retention.policies.find("greenhouse", "x") == POLICY
+
+
+@pytest.mark.parametrize("level", [13, features.LEVEL])
+def test_a_series_that_a_late_reading_brings_back_knows_up_to_when_it_was_dropped(level):
+    node = Cluster(level=level)
+    node.commit(set_policy(Policy("s", "m", 400 * DAY, (RollUp(MINUTE, 0),))), write([1], [1.0]))
+    rolled = {
+        "width_nano": MINUTE,
+        "rolled_to_unix_nano": MINUTE,
+        "columns": [columns([0], [1.0], "s", "m@1m.count")],
+    }
+    mark_index = node.commit(mark_roll_ups([("s", "m")])).index
+    node.commit(
+        command_pb2.Operation(roll_up={"sensor": "s", "metric": "m"} | rolled | {"mark_index": mark_index})
+    )
+    node.checkpoint()
+    node.commit(drop_readings([("s", "m", 5 * MINUTE)]))
+    node.reopen()
+    node.commit(write([2], [1.0]), mark_roll_ups([("s", "m")]))
+    assert node.state.find_series("s", "m").dropped_before == 5 * MINUTE
+
+
+def test_a_round_of_roll_ups_that_writes_no_window_is_stored_too():
+    node = Cluster()
+    node.commit(set_policy(Policy("s", "m", 400 * DAY, (RollUp(MINUTE, 0),))), write([1], [1.0]))
+    rolled = {"width_nano": MINUTE, "mark_index": node.commit(mark_roll_ups([("s", "m")])).index}
+    node.checkpoint()
+    node.commit(
+        command_pb2.Operation(
+            roll_up={"sensor": "s", "metric": "m"} | rolled | {"rolled_to_unix_nano": MINUTE}
+        )
+    )
+    node.reopen()
+    assert node.state.retention.droppable_before(node.the_series()) > MINUTE
