@@ -2,18 +2,20 @@
 
 import pytest
 
-from tests.scenarios.runner.playing import play
+from tests.scenarios.runner.playing import FailedStep, play
 from tests.scenarios.runner.script import differences, parse, rewrite
 
 
 def pytest_collect_file(parent, file_path):
-    return ScenarioFile.from_parent(parent, path=file_path) if file_path.suffix == ".txt" else None
+    # A file with a wrong suffix must not be left out silently.
+    is_scenario = file_path.suffix not in (".py", ".md") and not file_path.name.startswith(".")
+    return ScenarioFile.from_parent(parent, path=file_path) if is_scenario else None
 
 
 class ScenarioFile(pytest.File):
     def collect(self):
         try:
-            scenarios = parse(self.path.read_text("utf-8"))
+            scenarios = parse(self.path.read_text("utf-8-sig"))
         except ValueError as error:
             raise self.CollectError(f"{self.path}: {error}") from error
         common = scenarios.pop("")
@@ -33,7 +35,10 @@ class Scenario(pytest.Item):
         return self.path, self._steps[-1].line_number - 1, self.name
 
     def runtest(self):
-        outputs, faults = play(self._steps)
+        try:
+            outputs, faults = play(self._steps)
+        except FailedStep as error:
+            raise pytest.fail.Exception(f"{self.path}\n{error}", pytrace=False) from None
         if self.config.getoption("rewrite"):
             rewrite(self.path, self.name, outputs)
         else:

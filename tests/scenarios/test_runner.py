@@ -1,13 +1,16 @@
 """The runner fails when it should, and renews only what has changed."""
 
+import asyncio
 from dataclasses import replace
+from functools import partialmethod
 
 import pytest
 
 from appliance.api.services.key_value import KeyValueService
 from appliance.storage.lmdb_store import LmdbStore
-from tests.scenarios.runner.playing import play
+from tests.scenarios.runner.playing import FailedStep, play
 from tests.scenarios.runner.script import differences, parse, rewrite
+from tests.scenarios.runner.virtual_time import VirtualLoop
 
 
 def played(text):
@@ -28,9 +31,54 @@ def test_a_bug_that_the_node_only_logs_is_noticed(monkeypatch):
     assert "ZeroDivisionError" in complaint
 
 
-def test_a_scenario_takes_the_same_course_each_time():
-    steps = """mqtt a/b 1\npass 90s\nmqtt a/b 2\n$ raftberry query '*' '*'\ncall ClusterService/ListMembers"""
-    assert played(steps) == played(steps)
+def test_a_scenario_takes_the_same_course_each_time(monkeypatch):
+    def timers_of_a_run():
+        timers = []
+        monkeypatch.setattr(VirtualLoop, "call_at", partialmethod(note_timer, timers))
+        played("mqtt a/b 1\ngiven raftberry alarm set quiet a/b --silent 1m\npass 20s")
+        return timers
+
+    def note_timer(loop, timers, when, *arguments, **options):
+        timers.append(when)
+        return asyncio.SelectorEventLoop.call_at(loop, when, *arguments, **options)
+
+    assert timers_of_a_run() == timers_of_a_run() != []
+
+
+def test_time_that_passes_is_no_outage_for_the_node():
+    steps = "given raftberry alarm set quiet a/b --silent 90s\nmqtt a/b 1\n"
+    steps += "".join(
+        f"pass {span}\n$ raftberry alarm list -o jsonl | jq -r .state\n" for span in ("47s", "41s", "4s")
+    )
+    assert played(steps)[0][3::2] == [["quiet"], ["quiet"], ["ringing"]]
+
+
+def test_a_message_that_follows_the_last_step_is_its_output():
+    steps = "given raftberry alarm target set phone https://ntfy.sh/x\ngiven raftberry alarm set warm a/b --above 1\n"
+    outputs, faults = played(steps + "client plug will='a/b 2'\nunplug plug")
+    assert (outputs[-1], faults) == (["-> POST ntfy.sh/x a B is 2, above 1"], [])
+
+
+def test_a_payload_arrives_as_it_is_written():
+    outputs, _ = played("subscribe #\nmqtt 'a b/c' {{ x | y }} \\${x}")
+    assert outputs[-1] == ["-> device gets a b/c {{ x | y }} ${x}"]
+
+
+@pytest.mark.parametrize(
+    ("step", "said"),
+    [
+        ("mqqt a/b 1", "no verb `mqqt`"),
+        ("pass 10", "not a duration"),
+        ("pass 1s\n> more", "takes no input"),
+        ("given raftberry alarm sett x", "No such command"),
+        ("$ raftbery latest", "command not found"),
+        ("$ raftberry latest && true", "one pipeline"),
+        ("mqtt a/b ${x}", "x is not set"),
+    ],
+)
+def test_a_mistake_in_a_step_is_named_and_cannot_be_recorded(step, said):
+    with pytest.raises(FailedStep, match=rf"(?s)^line 2: .*{said}.*README"):
+        played(step)
 
 
 @pytest.mark.parametrize(
@@ -58,8 +106,16 @@ def test_rewriting_keeps_comments_input_wildcards_and_other_scenarios(tmp_path):
 
 @pytest.mark.parametrize(
     "text",
-    ["$ command", "== it", "== it\n  output", "== it\n$ a\n== it\n$ b", "== it\n$ a\n  output\n> input"],
+    [
+        "$ command",
+        "== it",
+        "== it\n  output",
+        "== it\n$ a\n  $ b",
+        "==it\n$ a",
+        "== it\n$ a\n== it\n$ b",
+        "== it\n$ a\n  output\n> input",
+    ],
 )
 def test_a_file_that_would_check_less_than_it_seems_is_refused(text):
-    with pytest.raises(ValueError, match=r"scenario|follow their step"):
+    with pytest.raises(ValueError, match=r"scenario|follow their step|left margin"):
         parse(text)

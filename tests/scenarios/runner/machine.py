@@ -23,6 +23,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from pysyncobj import syncobj
+
 from appliance.config.load import load
 from appliance.daemon.assembly import end_process
 from appliance.daemon.serve import serve
@@ -46,6 +48,8 @@ BROKER_PORT = 1883
 
 STEP_NS = 5 * SECOND_NS
 """The steps in which time passes. The node takes 10 s without a turn of its loop for an outage."""
+
+LIVED_NS = 3_000_000
 
 TAIL_NS = 2 * SECOND_NS
 TAIL_STEP_NS = SECOND_NS // 4
@@ -124,8 +128,14 @@ class Machine:
         end_ns = self.clock.wall_ns + duration_ns
         while (left_ns := end_ns - self.clock.wall_ns) > 0:
             coarse_ns = left_ns - TAIL_NS
-            self.clock.advance(min(step_ns, coarse_ns) if coarse_ns > 0 else min(TAIL_STEP_NS, left_ns))
-            self.loop.sleep(0.000_001)
+            self._step(min(step_ns, coarse_ns) if coarse_ns > 0 else min(TAIL_STEP_NS, left_ns))
+
+    def _step(self, duration_ns):
+        """Jump, but live through the last moment: an overdue timer of the node may only set the next one."""
+        lived_ns = min(duration_ns, LIVED_NS)
+        self.clock.advance(duration_ns)
+        self.clock.monotonic_ns -= lived_ns
+        self.loop.sleep(lived_ns / SECOND_NS)
 
     def _post(self, url, body, *, may_send, **_):
         if not may_send():
@@ -183,6 +193,7 @@ class Machine:
             patch.multiple(socket, socket=LocalSocket, getaddrinfo=resolve_locally),
             patch.multiple(os, urandom=seeded.randbytes, statvfs=self._disk),
             patch.object(random, "_urandom", seeded.randbytes),
+            patch.multiple(syncobj, monotonicTime=stand_ins[time.monotonic], random=seeded),
             patch.object(ThreadPoolExecutor, "submit", run_at_once),
             patch.object(sender, "threading", SimpleNamespace(Thread=inline_thread)),
             patch.object(HttpPost, "send", self._post),

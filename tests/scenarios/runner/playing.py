@@ -1,10 +1,16 @@
 """Plays one scenario from the first step to the restart."""
 
 import logging
+import traceback
 
+from appliance.util import units
 from tests.scenarios.runner.machine import machine_in_memory
 from tests.scenarios.runner.restart import changes_at_restart
 from tests.scenarios.runner.steps import Steps
+
+
+class FailedStep(Exception):
+    """A step could not be taken, so the scenario has no output to compare or to record."""
 
 
 class _Tracebacks(logging.Handler):
@@ -27,7 +33,7 @@ def play(steps):
         with machine_in_memory() as machine:
             player = Steps(machine)
             outputs = [_take(player, step) for step in steps]
-            player.disconnect_all()
+            outputs[-1] += player.finish()
             changes = changes_at_restart(machine)
     finally:
         logging.root.removeHandler(tracebacks)
@@ -38,5 +44,11 @@ def _take(player, step):
     try:
         return player.take(step)
     except Exception as error:
-        error.add_note(str(step))
-        raise
+        frames = traceback.extract_tb(error.__traceback__)
+        ours = [frame for frame in frames if "/appliance/" in frame.filename]
+        # A fault of the node needs its traceback. A mistake in the step needs none.
+        is_of_node = ours and ours[-1].filename != units.__file__
+        trace = (
+            "".join(traceback.format_list(ours)) if is_of_node else "See tests/scenarios/README.md#steps.\n"
+        )
+        raise FailedStep(f"{step}\n{type(error).__name__}: {error}\n{trace}") from error

@@ -53,6 +53,8 @@ def parse(text):
             step, steps = None, scenarios.setdefault(name, [])
         elif line.startswith("#"):
             step = None
+        elif line.lstrip().startswith(("$ ", "given ", "==")) and not line.startswith(("$ ", "given ")):
+            raise ValueError(f"line {number}: a step, or `{HEADING}NAME`, begins at the left margin")
         elif line.startswith(INDENT) and step:
             step.expected += [*[""] * blank_count, line.removeprefix(INDENT)]
         elif line.startswith(INPUT) and step and not (step.expected or blank_count):
@@ -66,8 +68,10 @@ def parse(text):
             step = Step(verb, argument.strip(), number)
             steps.append(step)
         blank_count = 0
-    if len(scenarios) == 1 or not all(steps for name, steps in scenarios.items() if name):
-        raise ValueError(f"a scenario is a line `{HEADING}NAME` and at least one step")
+    if len(scenarios) == 1:
+        raise ValueError(f"it has no scenario: each begins with a line `{HEADING}NAME`")
+    if empty := [name for name, steps in scenarios.items() if name and not steps]:
+        raise ValueError(f"the scenario `{empty[0]}` has no step")
     return scenarios
 
 
@@ -91,7 +95,7 @@ def rewrite(path, name, outputs):
     with path.open("r+", encoding="utf-8") as file:
         # Another process may renew another scenario of this file.
         fcntl.flock(file, fcntl.LOCK_EX)
-        text = file.read()
+        text = file.read().removeprefix("\ufeff")
         scenarios = parse(text)
         lines = text.split("\n")
         for step, output in reversed(list(zip(scenarios[""] + scenarios[name], outputs, strict=True))):

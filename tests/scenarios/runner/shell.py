@@ -17,8 +17,11 @@ import jq
 from appliance.cli.main import run
 
 JSON_LINE_MAX = 116
+NOT_FOUND = 127
+"""The exit status of Bash for a program that it does not find."""
 
-_STAGE = re.compile(r"""(?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^|])+""")
+_QUOTED = r"""'[^']*'|"(?:\\.|[^"\\])*"|\\."""
+_STAGE = re.compile(rf"(?:{_QUOTED}|[^|])+")
 _CAPTURE = re.compile(r"(\w+)=\$\((.*)\)")
 _IN_PROCESS = re.compile(r"(?:\w+=\S* +)*(?:raftberry|jq|export)(?: |$)")
 _REDIRECTION = re.compile(r"(.*) ([<>]) ([\w./-]+)")
@@ -63,6 +66,7 @@ def format_json(value, indent=""):
 def _run_stage(stage, given, is_terminal):
     if not _IN_PROCESS.match(stage):
         ended = subprocess.run(["bash", "-c", stage], input=given, capture_output=True, check=False)
+        assert ended.returncode != NOT_FOUND, os.fsdecode(ended.stderr)
         return Outcome(ended.stdout, ended.stderr, ended.returncode)
     if stage.endswith(" 2>&1"):
         outcome = _run_stage(stage.removesuffix(" 2>&1"), given, is_terminal)
@@ -92,9 +96,12 @@ def _run_stage(stage, given, is_terminal):
 
 
 def _words(stage):
+    unquoted = re.sub(_QUOTED, "_", stage)
+    assert not re.search(r"&&|;| #", unquoted), "a line has one pipeline, and no comment"
     if "$" not in stage:
         return shlex.split(stage)
-    expanded = subprocess.run(["bash", "-ufc", f"printf '%s\\0' {stage}"], stdout=subprocess.PIPE, check=True)
+    expanded = subprocess.run(["bash", "-ufc", f"printf '%s\\0' {stage}"], capture_output=True, check=False)
+    assert not expanded.returncode, os.fsdecode(expanded.stderr)
     return os.fsdecode(expanded.stdout).split("\0")[:-1]
 
 

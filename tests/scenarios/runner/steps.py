@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 from datetime import datetime, timedelta
+from difflib import get_close_matches
 from functools import partialmethod
 from pathlib import Path
 from urllib.parse import quote, urlencode
@@ -21,6 +22,9 @@ from tests.scenarios.runner.machine import CLIENT_ADDRESS, LOCAL_SOCKET
 from tests.scenarios.runner.shell import Outcome, format_json, run_line
 
 _METHODS = {method.path[1:].removeprefix("raftberry.v1."): method for method in METHODS}
+_COMMANDS = ("$", "given", "terminal")
+_WITH_PAYLOAD = ("line", "mqtt", "retain", "client")
+_WITH_INPUT = (*_COMMANDS, "file", "line", "mqtt", "retain", "call", "http", "influxql", "preview")
 _EPOCH = datetime.fromisoformat("1970-01-01T00:00Z")
 _TIME = r"now|[+-]\d+[a-z]+|\d{4}-\d\d-\d\dT\S+"
 _UNPRINTABLE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f\x85\u2028\u2029\ufeff]")
@@ -40,16 +44,19 @@ class Steps:
         """Return the lines of a step's output, with the messages that left the node meanwhile."""
         machine = self._machine
         act = getattr(self, "do_command" if step.verb == "$" else f"do_{step.verb}", None)
-        assert act, f"there is no step `{step.verb}`: see tests/scenarios/README.md"
+        assert act, f"there is no verb `{step.verb}`"
+        assert step.verb in _WITH_INPUT or not step.inputs, f"`{step.verb}` takes no input"
         # The steps before the first that needs the node may configure it.
         is_setting = step.verb in ("clock", "disk", "file") or step.argument.startswith("export ")
         if not (machine.is_running or is_setting):
             machine.start()
-        is_command = step.verb in ("$", "given", "terminal")
+        is_command = step.verb in _COMMANDS
         if is_command:
             outcome = act(step.argument, step.text)
         else:
-            argument, _, pipeline = self._with_variables(step.argument).partition(" | ")
+            argument, pipeline = self._with_variables(step.argument), ""
+            if step.verb not in _WITH_PAYLOAD:
+                argument, _, pipeline = argument.partition(" | ")
             outcome = act(argument.strip(), self._with_variables(step.text)) or Outcome()
             if pipeline and not outcome.status:
                 outcome = run_line(pipeline, outcome.out)
@@ -65,10 +72,14 @@ class Steps:
         ]
         return [line.replace(f"{machine.folder}/", "") for line in lines]
 
-    def disconnect_all(self):
+    def finish(self):
+        """Let the node end what the steps have begun. Return the lines of the messages that it still sends."""
+        self._machine.pass_time(parse_duration("2s"))
+        lines = self._sent_lines()
         while self._mqtt_clients:
             self._mqtt_clients.popitem()[1].disconnect()
         self._machine.settle()
+        return lines
 
     def _sent_lines(self):
         messages = [(f"POST {url.host}{url.path}", body.content) for url, body in self._machine.posts]
@@ -78,8 +89,14 @@ class Steps:
         return [line for head, content in messages for line in _lines(f"-> {head} ".encode() + content)]
 
     def _with_variables(self, text):
-        text = re.sub(r"\$\{(\d{4}-[^}]+)\}", lambda time: str(self._time_ns(time[1])), text)
-        return re.sub(r"\$\{(\w+)\}", lambda name: os.environ[name[1]], text)
+        def value_of(found):
+            escape, name = found.groups()
+            if escape:
+                return found[0][1:]
+            assert name[0].isdigit() or name in os.environ, rf"{name} is not set; \${{{name}}} is plain text"
+            return str(self._time_ns(name)) if name[0].isdigit() else os.environ[name]
+
+        return re.sub(r"(\\?)\$\{(\d{4}-[^}]+|\w+)\}", value_of, text)
 
     def _time_ns(self, text):
         now_ns = self._machine.clock.wall_ns
@@ -87,7 +104,9 @@ class Steps:
             return now_ns + int(f"{text[0]}1") * parse_duration(text[1:])
         if text == "now":
             return now_ns
-        return (datetime.fromisoformat(text) - _EPOCH) // timedelta(microseconds=1) * 1_000
+        time = datetime.fromisoformat(text)
+        assert time.tzinfo, f"{text} needs a zone, such as Z"
+        return (time - _EPOCH) // timedelta(microseconds=1) * 1_000
 
     # commands and files
 
@@ -96,7 +115,8 @@ class Steps:
 
     def do_given(self, line, text):
         outcome = self.do_command(line, text)
-        return outcome if outcome.status else Outcome()
+        assert not outcome.status, f"exit status {outcome.status}: {os.fsdecode(outcome.err)}"
+        return Outcome()
 
     def do_terminal(self, line, text):
         return run_line(line, text.encode(), is_terminal=True)
@@ -109,6 +129,7 @@ class Steps:
 
     def do_call(self, argument, text):
         name, _, fields = argument.partition(" ")
+        assert name in _METHODS, f"there is no method {name}; close: {get_close_matches(name, _METHODS)}"
         method = _METHODS[name]
         return self._call(method, json_format.Parse(fields + text or "{}", method.request()))
 
@@ -201,6 +222,7 @@ class Steps:
         return self._ask(mqtt5.SubscribePacket(packet_id=1, topic_filters=[subscription]))
 
     def do_unplug(self, client_id, _text):
+        assert client_id in self._mqtt_clients, f"the clients are {list(self._mqtt_clients)}"
         self._mqtt_clients.pop(client_id).transport.abort()
 
     @property
