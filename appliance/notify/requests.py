@@ -14,7 +14,7 @@ from typing import Final
 from appliance.node.alarms.interfaces import Message
 from appliance.notify.texts import text_of, title_of
 from appliance.state.alarms.rules import Target
-from appliance.state.alarms.texts import Wording, is_probe_error
+from appliance.state.alarms.texts import is_probe_error
 from appliance.state.alarms.urls import TargetUrl, parse_url
 from raftberry.internal.v1 import command_pb2
 
@@ -121,13 +121,13 @@ def plain_json(message: Message, ringing: bool) -> Body:
             "title": title_of(message),
             "ringing": ringing,
             "text": text_of(message),
-            "alarms": [event_fields(event, message.wordings.get(event.id)) for event in message.events],
+            "alarms": [event_fields(event) for event in message.events],
         }
     )
 
 
-def event_fields(event: command_pb2.AlarmEvent, wording: Wording | None) -> dict[str, object]:
-    """Return the fields of an event for programs. Without a wording, the unit is the stored one."""
+def event_fields(event: command_pb2.AlarmEvent) -> dict[str, object]:
+    """Return the fields of an event for programs."""
     fields: dict[str, object] = {
         "id": event_id(event),
         "alarm": event.rule.name,
@@ -145,8 +145,7 @@ def event_fields(event: command_pb2.AlarmEvent, wording: Wording | None) -> dict
     elif kind == "value" and math.isfinite(event.value):
         fields["value"] = event.value
     timestamp = datetime.fromtimestamp(event.time_unix_nano // 1_000_000_000, tz=UTC)
-    unit = (wording and wording.unit) or event.unit
-    return fields | {"unit": unit, "time": timestamp.strftime("%Y-%m-%dT%H:%M:%SZ")}
+    return fields | {"unit": event.unit, "time": timestamp.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
 def json_body(content: object) -> Body:

@@ -167,7 +167,7 @@ class AlarmListing:
         if isinstance(value, str):
             message.text_value = value
         elif value is not None and (series := self._alarms.series_of(instance)) is not None:
-            message.unit = wording.unit or series.unit
+            message.unit = series.unit
             if isinstance(value, int):
                 message.int_value = value
             else:
