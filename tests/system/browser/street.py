@@ -20,7 +20,7 @@ from playwright.sync_api import Page, expect
 from appliance.limits import PERSISTENT_SESSIONS_MAX, QUEUED_BYTES_MAX, SERIES_MAX
 from appliance.state.broker.bounds import PLACE_BYTES
 from tests.process.support.mqtt import Device, answer_to_connect
-from tests.process.support.nodes import Program, wait_for
+from tests.process.support.nodes import raftberry, wait_for
 from tests.system.browser.cluster import Dev
 from tests.system.browser.settings import part, press
 from tests.system.browser.street_traffic import (
@@ -123,7 +123,7 @@ def check_new_sensor(dev: Dev, port: int) -> None:
     with Device(f"127.0.0.1:{port}", "zigbee2mqtt", is_persistent=True) as zigbee:
         zigbee.publish(LEAK, '{"water_leak": true}')
     assert get(dev, f"readings?sensor={LEAK}&metric=water_leak&format=json"), "the new sensor is not stored"
-    status = Program().run("status", "-e", dev.endpoints)
+    status = raftberry("status", "-e", dev.endpoints, status=None)
     print(status.stderr, end="")
     assert "alarm rooms does not watch" not in status.stderr, "the new sensor is not watched"
     if get(dev, "cluster")["status"]["series_count"] >= SERIES_MAX * 0.8:
