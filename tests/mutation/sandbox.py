@@ -29,17 +29,7 @@ LIBRARIES = (
     "msgspec", "numpy", "paho.mqtt.client", "prometheus_client", "pysyncobj", "rich.console", "rich.table",
     "starlette.applications", "uvicorn", "uvloop",
 )  # fmt: skip
-PYTEST_OPTIONS = (
-    "-q",
-    "--tb=no",
-    "--assert=plain",
-    "-p",
-    "no:cacheprovider",
-    "-p",
-    "no:doctest",
-    "-m",
-    "not long",
-)
+PYTEST_OPTIONS = ("-q", "--tb=no", "-p", "no:cacheprovider", "-p", "no:doctest", "-m", "not long")
 MEMORY_BYTES_MAX = 4 << 30
 COLLECTION_S_MAX = 300
 
