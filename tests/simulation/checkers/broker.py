@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -24,6 +25,15 @@ from tests.simulation.reasons import Reason
 
 def takes_part(machine: Machine) -> bool:
     return not (machine.is_shut_out or machine.is_removed or machine.is_gone)
+
+
+@dataclass(frozen=True, slots=True)
+class Dating:
+    """The time that a process gave the reading of a message, and the true time at that moment."""
+
+    time_ns: int
+    process: Process
+    true_ns: int
 
 
 class BrokerChecker(Checker):
@@ -54,7 +64,7 @@ class BrokerChecker(Checker):
         self.own_times_ns: dict[int, int] = {}
         """The times that devices have put into their messages."""
 
-        self.given_times_ns: dict[int, list[int]] = {}
+        self.datings: dict[int, list[Dating]] = {}
         """The time that each broker which took a message gave its reading."""
 
         self.counts: Counter[str] = Counter()
@@ -131,7 +141,9 @@ class BrokerChecker(Checker):
     ) -> None:
         """Note that a broker has made a reading of a message. has_waived: whether it has acknowledged alone."""
         self._takers.setdefault(number, []).append((process.machine, has_waived))
-        self.given_times_ns.setdefault(number, []).append(time_ns)
+        self.datings.setdefault(number, []).append(
+            Dating(time_ns, process, process.machine.schedule.true_ns())
+        )
         if is_stand_in:
             self._taken_by_stand_in.add(number)
         self.order.note_taken(self._sent[number], process, time_ns)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
-from tests.simulation.checkers.broker import BrokerChecker
+from tests.simulation.checkers.broker import BrokerChecker, Dating
 from tests.simulation.checkers.device_order import Sent, series_of
 from tests.simulation.failure import require
 from tests.simulation.mqtt.clients import Publisher, Surroundings
@@ -48,12 +48,24 @@ class Meters(Home):
             plug,
             *(Meter(f"meter{qos}", around, rng, qos=qos) for qos in (0, 1, 2)),
         ]
-        self._was_clock_wrong = False
+        self._wrong_ns: dict[Process, int] = {}
+        """The last true time at which the time of each process was wrong."""
+
         self._devices = []
         self._subscribers = []
 
     def stepped(self, process: Process) -> None:
-        self._was_clock_wrong |= abs(process.machine.clock.wall_offset_ns) > SECOND_NS
+        true_ns = process.machine.schedule.true_ns()
+        # `wall_ns` would make the node notice a jump of its clock.
+        error_ns = process.machine.clock.monotonic_ns() + process.core.cluster_clock.offset_ns - true_ns
+        # A correction is the difference of two errors: that of the guess, and that of the cluster's time at the merge.
+        if abs(error_ns) > CLOCK_AGREEMENT_NS // 2:
+            self._wrong_ns[process] = true_ns
+
+    def _may_correct(self, dating: Dating, time_ns: int) -> bool:
+        """Return whether a time has moved far, and the process that gave it has had a wrong time then or since."""
+        is_far = abs(time_ns - dating.time_ns) > CLOCK_AGREEMENT_NS
+        return is_far and self._wrong_ns.get(dating.process, 0) >= dating.true_ns
 
     def key_of(self, number: int) -> SeriesKey:
         return key_of(*series_of(self._checker.topic_of(number)))
@@ -64,13 +76,12 @@ class Meters(Home):
         Only a merge may change a time, and only one of arrival.
         """
         checker = self._checker
-        given_ns = checker.given_times_ns[number]
+        given_ns = [dating.time_ns for dating in checker.datings[number]]
         has_own_time = set(given_ns) == {checker.own_times_ns.get(number)}
         checker.counts["own_times_merged"] += has_own_time and is_merged
         if time_ns in given_ns:
             return
-        distance_ns = min(abs(time_ns - one) for one in given_ns)
-        is_corrected = self._was_clock_wrong and distance_ns > CLOCK_AGREEMENT_NS
+        is_corrected = any(self._may_correct(dating, time_ns) for dating in checker.datings[number])
         is_late = time_ns < max(given_ns) and checker.has_successor(number)
         require(
             is_merged
