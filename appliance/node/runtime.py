@@ -361,8 +361,7 @@ class Node:
 
     async def read_barrier(self, consistency: int, *, deadline_ns: int | None) -> Position:
         if consistency == LOCAL:
-            if self._core.quarantine_reason:
-                raise Quarantined(self._core.quarantine_reason)
+            self.check_in_service()
             return self.state.position
         future: asyncio.Future[None] = self._loop.create_future()
         self._core.read_barrier(self._deadline(deadline_ns), partial(settle, future))
@@ -394,18 +393,19 @@ class Node:
     @asynccontextmanager
     async def open_store(self) -> AsyncIterator[StoreReader]:
         with await self._scan_capacity.take():
-            if self._core.quarantine_reason:
-                raise Quarantined(self._core.quarantine_reason)
+            self.check_in_service()
             with self._core.store.snapshot() as reader, self._workers.reporting_damage():
                 yield reader
 
     async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
         is_one = sensor and metric and not is_pattern(sensor) and not is_pattern(metric)
         count = 1 if is_one else self.state.series_count + self.state.text_series_count
-        reservation = await self._list_capacity.take(count if count > ITEMS_PER_TURN else 0)
-        if self._core.quarantine_reason:
-            reservation.give_back()
-            raise Quarantined(self._core.quarantine_reason)
+        with ExitStack() as held:
+            reservation = held.enter_context(
+                await self._list_capacity.take(count if count > ITEMS_PER_TURN else 0)
+            )
+            self.check_in_service()
+            held.pop_all()
         return reservation
 
     async def serve_watch(self, *, after_index: int, watcher: Watcher) -> None:
@@ -477,6 +477,11 @@ class Node:
         """Return the time that the running commit has taken, for the watchdog. 0 if none is running."""
         return self._core.pipeline.busy_ns()
 
+    def check_in_service(self) -> None:
+        """Raise Quarantined if this node's data may not be used."""
+        if self._core.quarantine_reason:
+            raise Quarantined(self._core.quarantine_reason)
+
     def has_quorum(self) -> bool:
         confirmed = self._core.engine.confirmed_ns()
         if confirmed is None or self._core.quarantine_reason:
@@ -511,8 +516,7 @@ class Node:
 
     def _check_led(self) -> None:
         """Raise Quarantined or NoLeader if this node can't reach a leader, as before a write."""
-        if self._core.quarantine_reason:
-            raise Quarantined(self._core.quarantine_reason)
+        self.check_in_service()
         if silence := self._core.engine.silence():
             raise silence
 
@@ -521,8 +525,7 @@ class Node:
 
     async def checkpoint(self) -> Position:
         future: asyncio.Future[Position] = self._loop.create_future()
-        if self._core.quarantine_reason:
-            raise Quarantined(self._core.quarantine_reason)
+        self.check_in_service()
         self._core.checkpoint(lambda position: None if future.done() else future.set_result(position))
         return await future
 

@@ -77,6 +77,9 @@ class StandbyNode:
     def figures(self) -> NodeFigures:
         return NodeFigures()
 
+    def check_in_service(self) -> None:
+        self.refuse()
+
     def has_quorum(self) -> bool:
         return False
 

@@ -33,6 +33,9 @@ class QueryNode(ReadableNode, Protocol):
     @property
     def state(self) -> State: ...
 
+    def check_in_service(self) -> None:
+        """Raise NotApplied if the node stands by or is quarantined. It needs no majority."""
+
     def open_store(self) -> AbstractAsyncContextManager[StoreReader]:
         """Wait for a turn among the node's queries, and open a reader of the store. Raises NotApplied.
 

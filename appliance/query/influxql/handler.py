@@ -114,10 +114,8 @@ class Queries:
             if is_public and len(fields.get("db", "")) <= DATABASE_CHARACTERS_MAX:
                 return await answer(self._node, None, budget, statements, fields, now_ns)
         is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
-        if not self._node.has_quorum():
-            # A node that stands by knows no series, and would answer that nothing is stored. Its store refuses.
-            async with self._node.open_store():
-                pass
+        # A node that stands by knows no series, and would answer that nothing is stored.
+        self._node.check_in_service()
         await self._take_turn()
         try:
             statements = statements or await budget.in_thread(lambda: parse_query(query, now_ns))
