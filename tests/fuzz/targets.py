@@ -128,7 +128,7 @@ from tests.ingest.spool.memory import MemorySpoolFile
 from tests.simulation.ring_disk import RingDisk
 from tests.state.broker.changes import one_of_each
 from tests.state.descriptions import changes as description_changes
-from tests.state.fakes import Cluster, FakeReader, write
+from tests.state.fakes import RELEASED_LEVELS, Cluster, FakeReader, write
 
 MEMBERS: Final = (Member(MemberId(1), "n1", 1, "n1:7441"), Member(MemberId(2), "n2", 2, "n2:7441"))
 DAMAGED: Final = (CorruptData, DataDirectoryRefused)
@@ -330,14 +330,15 @@ def _store_record(data: bytes) -> None:
 
     The records of the first release's checkpoint are counted first, and then those of today's.
     """
-    old, new = image_records_once(3), image_records_once()
+    old, new = sample_records(RELEASED_LEVELS[0]), sample_records()
     place = int.from_bytes(data[:1]) % len(old + new)
     records, place = (old, place) if place < len(old) else (new, place - len(old))
     records[place] = (*records[place][:2], data[1:])
     _image(records)
 
 
-def image_records_once(level: int = features.LEVEL) -> list[Record]:
+def sample_records(level: int = features.LEVEL) -> list[Record]:
+    """Return the records of the sample checkpoint, in a list that the caller may change."""
     return list(_image_records(level))
 
 
@@ -346,7 +347,7 @@ def _backup(data: bytes) -> None:
 
 
 def backup_bytes() -> bytes:
-    records = image_records_once()
+    records = sample_records()
     tables = {(table, key): value for table, key, value in records}
     return b"".join(encode_backup(backup_pb2.BackupHeader(), FakeReader(Position(40, 3), tables)))
 
@@ -615,11 +616,11 @@ address = "127.0.0.1:7440"
 
 
 def _blocks() -> list[bytes]:
-    return [key + value for table, key, value in image_records_once() if table == "blocks"]
+    return [key + value for table, key, value in sample_records() if table == "blocks"]
 
 
 def _store_records() -> list[bytes]:
-    records = image_records_once(3) + image_records_once()
+    records = sample_records(RELEASED_LEVELS[0]) + sample_records()
     return [bytes([place]) + value for place, (_, _, value) in enumerate(records)]
 
 
@@ -679,7 +680,7 @@ TARGETS: Final[dict[str, Target]] = {
     "store_record": Target(
         _store_record, _store_records(), DAMAGED, 250, words=[b"\xff" * 8, b"\x7f" + b"\xff" * 7, bytes(8)]
     ),
-    "snapshot_stream": Target(_snapshot, [b"".join(encode_records(image_records_once()))], DAMAGED, 150),
+    "snapshot_stream": Target(_snapshot, [b"".join(encode_records(sample_records()))], DAMAGED, 150),
     "backup": Target(_backup, [backup_bytes()], DAMAGED, 100),
     "record": Target(_envelope, [encode_record(b"key", b"payload")], DAMAGED, 200),
     "journal_entry": Target(
@@ -928,4 +929,4 @@ TARGETS: Final[dict[str, Target]] = {
     ),
 }
 
-assert set(TABLES) >= {table for table, _, _ in image_records_once()}
+assert set(TABLES) >= {table for table, _, _ in sample_records()}

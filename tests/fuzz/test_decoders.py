@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from appliance.errors import CorruptData
 from appliance.state.layouts import STATE_KEY
 from tests.fuzz.mutation import damaged, examples, hostile
-from tests.fuzz.targets import TARGETS, Target, image_records_once
+from tests.fuzz.targets import TARGETS, Target, sample_records
+from tests.state.fakes import RELEASED_LEVELS
 
 
 @pytest.mark.parametrize("name", sorted(TARGETS))
@@ -43,8 +44,8 @@ def _inputs(target: Target) -> st.SearchStrategy[bytes]:
 
 def test_a_number_that_cannot_be_incremented_is_corrupt() -> None:
     """Check a case that atheris found: apply accepted such a number, and the next checkpoint ended the node."""
-    keys = [key for _, key, _ in image_records_once(3)]
-    tables = [table for table, _, _ in image_records_once(3)]
+    keys = [key for _, key, _ in sample_records(RELEASED_LEVELS[0])]
+    tables = [table for table, _, _ in sample_records(RELEASED_LEVELS[0])]
     for place, record in (
         (keys.index(STATE_KEY), b"\x01" + b"\xff" * 32),
         (tables.index("keys"), b"\x01" + b"\xff" * 32 + bytes(8)),

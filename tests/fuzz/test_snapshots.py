@@ -16,10 +16,10 @@ from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
 from tests.fuzz.mutation import damaged, examples
-from tests.fuzz.targets import image_records_once
+from tests.fuzz.targets import sample_records
 from tests.node.harness import Cluster, Machine, cluster
 
-STREAM = b"".join(encode_records(image_records_once()))
+STREAM = b"".join(encode_records(sample_records()))
 PIECES = 4
 
 
