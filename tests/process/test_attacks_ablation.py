@@ -38,7 +38,8 @@ class Case:
     """An attack and the defence to leave out.
 
     `seen` is a part of the statement of the attack's test that has to fail. `own_nodes` is the number of weakened
-    nodes in a cluster of their own; 0 uses the shared one.
+    nodes in a cluster of their own; 0 uses the shared one. `may_fork` saves time, but a fork has imported everything
+    before the patch, which is too late for some, such as gRPC's ciphers.
     """
 
     attack: Callable[..., None]
@@ -46,6 +47,7 @@ class Case:
     seen: str
     own_nodes: int = 0
     is_in_sample: bool = False
+    may_fork: bool = False
 
     @property
     def name(self) -> str:
@@ -103,6 +105,7 @@ PORT_CASES = (
         weakened.unpickle_messages,
         "assert not marker.exists()",
         is_in_sample=True,
+        may_fork=True,
     ),
     Case(
         attacks.test_a_stolen_token_stops_working_when_it_is_revoked,
@@ -156,6 +159,7 @@ PORT_CASES = (
         weakened.fail_on_garbage,
         'assert " ERROR " not in said',
         is_in_sample=True,
+        may_fork=True,
     ),
     Case(
         attacks.test_only_the_owner_can_read_the_keys_of_a_node,
@@ -195,6 +199,7 @@ LANE_CASES = (
         weakened.skip_the_check_of_peer_identity,
         "assert is_refused(",
         is_in_sample=True,
+        may_fork=True,
     ),
     Case(lanes.test_tls_below_1_3_opens_no_lane, weakened.take_lanes_over_tls_1_2, "assert not answers("),
     Case(
@@ -257,8 +262,7 @@ def test_a_man_in_the_middle_succeeds_if_the_client_checks_nothing(
 
 
 def without(case: Case) -> Program:
-    # A fork has imported everything before the patch, which is too late for some, such as gRPC's ciphers.
-    return replace(Program.variant("weakened", case.ablate.__name__), may_fork=case.is_in_sample)
+    return replace(Program.variant("weakened", case.ablate.__name__), may_fork=case.may_fork)
 
 
 def restart(node: Node, program: Program) -> None:
