@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.process.support.alarm_steps import (
+    FREEZER,
     IS_COMPLETE,
     keep_sensing,
     sense,
@@ -23,7 +24,6 @@ from tests.process.support.upgrading import change_program
 from tests.process.support.webhooks import OK, Receiver
 
 YEAR_S = 365 * 86_400
-FREEZER = ("alarm", "set", "freezer", "freezer/temperature", "--above", "-10")
 
 
 @pytest.mark.long

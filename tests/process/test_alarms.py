@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.process.support.alarm_steps import (
+    FREEZER,
     IS_COMPLETE,
     keep_sensing,
     sense,
@@ -19,8 +20,6 @@ from tests.process.support.alarm_steps import (
 )
 from tests.process.support.nodes import Cluster, Node, wait_for
 from tests.process.support.webhooks import OK, Receiver
-
-FREEZER = ("alarm", "set", "freezer", "freezer/temperature", "--above", "-10")
 
 
 def test_an_alarm_is_set_tested_rings_is_muted_and_deleted(cluster: Cluster, receiver: Receiver) -> None:

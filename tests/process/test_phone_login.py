@@ -18,7 +18,7 @@ from appliance.config.load import AUTO
 from tests.process.support.logins import CALL, new_link, secret_of
 from tests.process.support.network import NAME, SUBNET, in_network, make_pi, resolve
 from tests.process.support.nodes import READY_TIMEOUT_S, Node, wait_for
-from tests.system.cluster.network import run
+from tests.system.commands import run
 
 HOST: Final = f"{NAME}.local"
 PORT: Final = 7442

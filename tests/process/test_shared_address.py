@@ -21,9 +21,9 @@ import pytest
 from appliance.cli.cluster.address import PROBING_S
 from appliance.host.address_unit import SOCKET_PATH
 from raftberry.v1 import address_pb2, address_pb2_grpc
-from tests.process.support.network import HUB, SUBNET, enter, form, in_network, make_pi, resolve
+from tests.process.support.network import HUB, SUBNET, form, in_network, make_pi, resolve
 from tests.process.support.nodes import ROOT, Node, wait_for
-from tests.system.cluster.network import run
+from tests.system.commands import enter, run
 
 ADDRESS: Final = f"{SUBNET}.50"
 WITH_OWN_RUN: Final = f'mount -t tmpfs tmpfs /run && ln -s "$0" {SOCKET_PATH} && exec "$@"'

@@ -13,9 +13,8 @@ from appliance.host.shared_name import find_foreign
 from appliance.security.profile import host_names
 from tests.process.support.network import HUB, NAME, SUBNET, form, in_network, make_pi, resolve
 from tests.process.support.nodes import Node, wait_for
-from tests.system.cluster.network import run
+from tests.system.commands import run
 
-BEFORE: Final = {"pi-1": f"{SUBNET}.1", "pi-2": f"{SUBNET}.2"}
 AFTER: Final = {"pi-1": f"{SUBNET}.1", "pi-2": f"{SUBNET}.22"}
 SWAPPED: Final = {"pi-1": AFTER["pi-2"], "pi-2": AFTER["pi-1"]}
 NEW_SUBNET: Final = {"pi-1": "10.79.0.5", "pi-2": "10.79.0.6"}

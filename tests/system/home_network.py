@@ -12,7 +12,7 @@ from typing import Final
 
 from tests.process.support.network import NAME, SUBNET, form, make_network, make_pi
 from tests.process.support.nodes import Node, wait_for
-from tests.system.cluster.network import run
+from tests.system.commands import run
 
 HOSTS: Final = {f"{SUBNET}.{number}": f"pi-{number}" for number in (1, 2, 3)}
 

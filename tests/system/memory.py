@@ -11,8 +11,9 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
+from tests.system.commands import enter, run
 from tests.system.house.house import House
-from tests.system.house.machines import Machine, curl, in_network, run, wait_until
+from tests.system.house.machines import Machine, curl, wait_until
 
 MEMORY_MB_MAX: Final = 200
 HOUSE: Final = (
@@ -57,10 +58,10 @@ def main(package: str, write_house: Sequence[str]) -> None:
         machine.install(house.offer(package))
         wait_until("the service is active", machine.is_active)
         sizes = [memory_mb(machine, "as installed")]
-        print(run(*in_network("pi-1", *write_house)), end="")
+        print(run(*enter("pi-1", *write_house)), end="")
         machine.sh("raftberry", "mqtt", "broker", "on")
         wait_until("the broker listens", lambda: ":1883 " in machine.sh("ss", "-ltn"))
-        run(*in_network("pi-1", *PUBLISH))
+        run(*enter("pi-1", *PUBLISH))
         sizes.append(memory_mb(machine, "with the house and the broker"))
         machine.sh("raftberry", "login", "--yes")
         load_pages(machine)

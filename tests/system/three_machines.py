@@ -13,9 +13,10 @@ from typing import Any
 
 import pytest
 
+from tests.system.commands import run
 from tests.system.house.devices import ask_sensor
 from tests.system.house.house import PIS, House, program
-from tests.system.house.machines import Machine, curl, run, wait_until
+from tests.system.house.machines import Machine, curl, wait_until
 
 pytestmark = pytest.mark.timeout(1_800)
 

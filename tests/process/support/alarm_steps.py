@@ -15,7 +15,7 @@ from tests.process.support.webhooks import Receiver
 IS_COMPLETE = "RAFTBERRY_ALARMS_COMPLETE" in os.environ
 """Whether troubles last for minutes, as in practice, and not for seconds."""
 
-
+FREEZER = ("alarm", "set", "freezer", "freezer/temperature", "--above", "-10")
 WRONG_CLOCK = Program.variant("other_clock")
 
 

@@ -18,8 +18,8 @@ from zeroconf.asyncio import AsyncZeroconf
 
 from tests.process.support.forks import FORKS
 from tests.process.support.nodes import ROOT, Node, Program
-from tests.system.cluster.network import run
 from tests.system.cluster.sandbox import find_sandbox
+from tests.system.commands import enter, run
 
 SUBNET: Final = "10.78.0"
 HUB: Final = f"{SUBNET}.254"
@@ -40,11 +40,6 @@ def make_network() -> None:
         run("ip", "-n", name, "link", "set", "lo", "up")
         run("ip", "-n", name, "addr", "add", f"{SUBNET}.{number}/24", "dev", "eth0")
         run("ip", "-n", name, "link", "set", "eth0", "up")
-
-
-def enter(name: str) -> tuple[str, ...]:
-    """Return the words before a command that run it on a Pi."""
-    return ("nsenter", f"--net=/run/netns/{name}", "--")
 
 
 def make_pi(folder: Path, number: int, host: str = "0.0.0.0", **options: Any) -> Node:

@@ -20,9 +20,10 @@ import pytest
 from tests.process.support.nodes import ROOT
 from tests.system.address.house import BUILD, LOGIN, PASSWORDS, PROGRAMS, WAIT_S, MovingHouse
 from tests.system.address.promises import Promises
+from tests.system.commands import enter, run
 from tests.system.house.devices import Device
 from tests.system.house.house import PIS, program
-from tests.system.house.machines import NETWORK, in_network, run, wait_until
+from tests.system.house.machines import NETWORK, wait_until
 from tests.system.house.page import LEFT_OUT, Command, follow, steps_of
 
 pytestmark = pytest.mark.timeout(900)
@@ -142,7 +143,7 @@ def start_mosquitto(house: MovingHouse) -> None:
         old.sh("mosquitto_passwd", "-b", "/etc/mosquitto/passwd", user, password)
     old.write("/etc/mosquitto/conf.d/house.conf", MOSQUITTO_SETTINGS)
     old.sh("systemctl", "restart", "mosquitto")
-    publish = in_network("devices", sys.executable, "-c", PUBLISH_RETAINED, house.address, *LOGIN)
+    publish = enter("devices", sys.executable, "-c", PUBLISH_RETAINED, house.address, *LOGIN)
     run(*publish, typed=json.dumps(RETAINED))
 
 
@@ -154,7 +155,7 @@ def start_devices(house: MovingHouse) -> None:
         house.start(name, command, "acked", "got", is_once="--persistent" in options)
     options = ("--protocol", "3.1.1", "--qos", "0")
     house.start("paho-qos-0", program("devices", "paho_device", "paho-qos-0", *known, *options), "got")
-    node = in_network("devices", "env", f"NODE_PATH={BUILD}/node_modules", "node", PROGRAMS / "device.js")
+    node = enter("devices", "env", f"NODE_PATH={BUILD}/node_modules", "node", PROGRAMS / "device.js")
     for name, version in (("mqttjs-3.1.1", "4"), ("mqttjs-5", "5")):
         house.start(name, [*node, name, *known, version], "acked", "got")
     house.start(

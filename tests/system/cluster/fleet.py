@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from tests.process.support.nodes import Cluster, Node, wait_for
-from tests.system.cluster.network import Network, is_mountable, run
+from tests.system.cluster.network import Network, is_mountable
+from tests.system.commands import run
 
 PATIENCE_S: Final = 180.0
 """The timeout for everything that must happen eventually. This machine may be slow and busy."""

@@ -18,6 +18,7 @@ from pathlib import Path as FilePath
 from typing import Final
 
 from tests.system.cluster.proxy import Path, Proxy
+from tests.system.commands import enter, run
 
 SUBNET: Final = "10.77.0"
 HUB_ADDRESS: Final = f"{SUBNET}.254"
@@ -27,14 +28,6 @@ NOBODY: Final = "02:00:00:00:00:fe"
 
 PROXIED: Final = 3
 """The number of nodes, of five, that the others reach through the proxy."""
-
-
-def run(*command: str, is_checked: bool = True) -> str:
-    """Run a command and return its output."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    if is_checked and done.returncode != 0:
-        raise AssertionError(f"{' '.join(command)}: status {done.returncode}\n{done.stdout}{done.stderr}")
-    return done.stdout
 
 
 class Network(ABC):
@@ -146,7 +139,7 @@ class NamespaceNetwork(Network):
         return f"{self._host(name)}:7442"
 
     def prefix(self, name: str) -> tuple[str, ...]:
-        return ("nsenter", f"--net=/run/netns/{name}", "--")
+        return tuple(enter(name))
 
     def block(self, source: str, target: str) -> None:
         self.proxy.path(source, target).is_blocked = True

@@ -12,9 +12,10 @@ from typing import Final
 
 import pytest
 
+from tests.system.commands import run
 from tests.system.container.podman import AS_IN_COMPOSE, ON_HOST_NETWORK, Container
 from tests.system.house.house import House
-from tests.system.house.machines import NETWORK, curl, run, wait_until
+from tests.system.house.machines import NETWORK, curl, wait_until
 
 pytestmark = pytest.mark.timeout(900)
 

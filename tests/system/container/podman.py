@@ -14,8 +14,9 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from tests.process.support.nodes import ROOT
+from tests.system.commands import enter, run, status_of
 from tests.system.house.house import House
-from tests.system.house.machines import in_network, run, status_of, wait_until
+from tests.system.house.machines import wait_until
 
 IMAGE: Final = "localhost/raftberry"
 SCRIPT: Final = ROOT / "packaging/container/raftberry"
@@ -112,4 +113,4 @@ class Container:
 
     def _podman(self) -> list[str]:
         # No systemd runs the health check.
-        return in_network(self.name, "env", "DISABLE_HC_SYSTEMD=true", "podman")
+        return enter(self.name, "env", "DISABLE_HC_SYSTEMD=true", "podman")

@@ -13,9 +13,10 @@ from typing import Any, Final
 
 import pytest
 
+from tests.system.commands import run
 from tests.system.container.podman import AS_IN_COMPOSE, Container
 from tests.system.house.house import House, numbers_in, program
-from tests.system.house.machines import NETWORK, curl, run, token_in, wait_until
+from tests.system.house.machines import NETWORK, curl, token_in, wait_until
 
 pytestmark = pytest.mark.timeout(1_800)
 

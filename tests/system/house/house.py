@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.process.support.nodes import ROOT
+from tests.system.commands import enter, run
 from tests.system.house.devices import Device
-from tests.system.house.machines import WAIT_S, Machine, Network, in_network, run, wait_until
+from tests.system.house.machines import WAIT_S, Machine, Network, wait_until
 
 PIS: Final = ("pi-1", "pi-2", "pi-3")
 REPOSITORY: Final = "/srv/repository"
@@ -197,7 +198,7 @@ class House(ExitStack):
 
 def program(place: str, name: str, *arguments: str | Path) -> list[str]:
     """Return the words that run a Python program of `programs/` on this host, in the network of a place."""
-    return in_network(place, sys.executable, "-m", f"tests.system.house.programs.{name}", *arguments)
+    return enter(place, sys.executable, "-m", f"tests.system.house.programs.{name}", *arguments)
 
 
 def stored(pi: Machine) -> dict[str, list[int]]:

@@ -19,6 +19,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from tests.system.commands import enter, run, status_of
+
 NETWORK: Final = "10.213.9"
 BRIDGE_NAMESPACE: Final = "hub"
 HOSTS: Final = Path("/run/hosts")
@@ -45,37 +47,9 @@ exec systemd-nspawn --quiet --boot --directory="$2" --machine="$1" --register=no
 """
 
 
-def run(
-    *command: str | Path,
-    is_checked: bool = True,
-    with_errors: bool = False,
-    typed: str = "",
-    timeout_s: float = 900,
-    cwd: Path | None = None,
-) -> str:
-    """Run a command on this host, and return its output. `typed` is its input."""
-    done = subprocess.run(
-        command, input=typed, cwd=cwd, capture_output=True, text=True, timeout=timeout_s, check=False
-    )
-    assert done.returncode == 0 or not is_checked, (
-        f"{' '.join(map(str, command))}: status {done.returncode}\n{done.stdout}{done.stderr}"
-    )
-    return done.stdout + (done.stderr if with_errors else "")
-
-
-def status_of(*command: str) -> int:
-    return subprocess.run(command, input=b"", capture_output=True, timeout=600, check=False).returncode
-
-
-def in_network(place: str, *command: str | Path) -> list[str]:
-    """Return the words that run a program of this host in a network namespace."""
-    # `ip netns exec` would hide the program's mounts from the next one, which Podman needs.
-    return ["nsenter", f"--net=/run/netns/{place}", *map(str, command)]
-
-
 def curl(place: str, url: str, *options: str | Path, is_checked: bool = True) -> str:
     always = ("--fail", "--silent", "--show-error", "--noproxy", "*", "--max-time", "30")
-    return run(*in_network(place, "curl", *always, *options, url), is_checked=is_checked)
+    return run(*enter(place, "curl", *always, *options, url), is_checked=is_checked)
 
 
 def wait_until(what: str, is_so: Callable[[], object], timeout_s: float = WAIT_S) -> float:

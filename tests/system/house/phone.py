@@ -8,8 +8,9 @@ from typing import Final
 
 from playwright.sync_api import Locator, expect, sync_playwright
 
+from tests.system.commands import enter
 from tests.system.house.house import House, program
-from tests.system.house.machines import HOSTS, in_network, wait_until
+from tests.system.house.machines import HOSTS, wait_until
 
 NAME: Final = "raftberry-cluster.local"
 WAIT_MS: Final = 180_000
@@ -36,7 +37,7 @@ class Phone:
         self._ntfy = house.start("ntfy", program(ntfy_on, "ntfy"))
 
         launcher = house.folder / "chromium"
-        launcher.write_text(f'#!/bin/sh\nexec {shlex.join(in_network("phone", "/usr/bin/chromium"))} "$@"\n')
+        launcher.write_text(f'#!/bin/sh\nexec {shlex.join(enter("phone", "/usr/bin/chromium"))} "$@"\n')
         launcher.chmod(0o755)
         expect.set_options(timeout=WAIT_MS)
         browser = house.enter_context(sync_playwright()).chromium.launch(

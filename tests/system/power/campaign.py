@@ -24,6 +24,7 @@ import grpc
 
 from raftberry.v1 import cluster_pb2
 from tests.process.support.mqtt import set_broker
+from tests.process.support.nodes import wait_for
 from tests.system.power.cluster import (
     CLIENT_PORT,
     CUT,
@@ -36,7 +37,7 @@ from tests.system.power.cluster import (
     members,
     write_ballast,
 )
-from tests.system.power.machine import Machine, copy_disk, wait_until
+from tests.system.power.machine import Machine, copy_disk
 
 ALONE = ("append", "drain", "checkpoint", "trim")
 """Phases of a cluster of one; the others need one of three."""
@@ -188,7 +189,7 @@ class Campaign:
             status = node.status()
             return status is not None and status.applied_index >= goal
 
-        wait_until(has_applied, BACK_S, f"did not apply up to {goal}: {node.status()}")
+        wait_for(f"entry {goal} to be applied, after {node.status()}", has_applied, timeout_s=BACK_S)
 
     def cut_one(self, machine: Machine, node: Node, aim: str) -> None:
         time.sleep(self.rng.uniform(0.2, 0.8))

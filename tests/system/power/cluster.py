@@ -26,10 +26,10 @@ from raftberry.v1 import (
     reading_pb2_grpc,
 )
 from tests.process.support.client import readings_of, write_request
-from tests.process.support.mqtt import Device, answer_to_connect
-from tests.process.support.nodes import CHANNEL_OPTIONS
+from tests.process.support.mqtt import ACCEPTED, Device, answer_to_connect
+from tests.process.support.nodes import CHANNEL_OPTIONS, wait_for
 from tests.process.support.writers import FIRST_TIME, TimedWriter, UntimedWriter, Writer
-from tests.system.power.machine import BROKER_PORT, wait_until
+from tests.system.power.machine import BROKER_PORT
 
 CUT: Final = "cut"
 CLIENT_PORT: Final = 18_460
@@ -41,8 +41,6 @@ OTHERS: Final = {"a": (18_440, 18_441, 18_442), "b": (18_450, 18_451, 18_452)}
 
 CALL_S: Final = 300.0
 """The machine is emulated, and the host may be busy."""
-
-CONNACK: Final = b"\x20\x02\x00\x00"
 
 DOWN_S: Final = 1_800.0
 """How long a writer goes on trying while the machine is without power or starts."""
@@ -245,7 +243,7 @@ class Publisher:
 
     def connect(self) -> Device:
         address = f"127.0.0.1:{BROKER_PORT}"
-        wait_until(lambda: answer_to_connect(address) == CONNACK, CALL_S, "the broker does not serve")
+        wait_for("the broker to serve", lambda: answer_to_connect(address) == ACCEPTED, timeout_s=CALL_S)
         return Device(address)
 
     def send(self, device: Device, count: int) -> None:
@@ -254,7 +252,7 @@ class Publisher:
 
     def send_acknowledged(self, device: Device, count: int) -> None:
         self.send(device, count)
-        wait_until(self._sent[-1].is_published, CALL_S, "the broker does not acknowledge alone")
+        wait_for("the broker to acknowledge alone", self._sent[-1].is_published, timeout_s=CALL_S)
 
     def acknowledged(self) -> list[int]:
         return [number for number, message in enumerate(self._sent) if message.is_published()]
@@ -267,7 +265,7 @@ class Publisher:
                 value for _, value in readings_of(node.channel, "faults", "spooled", is_local=True)
             )
 
-        wait_until(lambda: stored()[len(self._sent) - 1], CALL_S, "the spool is not merged")
+        wait_for("the merge of the spool", lambda: stored()[len(self._sent) - 1], timeout_s=CALL_S)
         counts = stored()
         return [
             *(f"spooled {number}" for number in self.acknowledged() if not counts[number]),

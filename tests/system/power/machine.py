@@ -11,9 +11,11 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
+
+from tests.process.support.nodes import wait_for
 
 HERE: Final = Path(__file__).resolve().parent
 CLIENT_PORT: Final = 7_440
@@ -78,7 +80,7 @@ class Machine:
                  f"socket={self._command}", f"lie={int(self._is_lying)}"]
             )
         )  # fmt: skip
-        wait_until(lambda: nbd.exists() and self._command.exists(), BOOT_S, "the disk does not start")
+        wait_for("the disk to start", lambda: nbd.exists() and self._command.exists(), timeout_s=BOOT_S)
         forward = (
             f"hostfwd=tcp:127.0.0.1:{self._client_port}-:{CLIENT_PORT},"
             f"hostfwd=tcp:127.0.0.1:{BROKER_PORT}-:{BROKER_PORT},"
@@ -149,13 +151,6 @@ class Machine:
         for process in self._processes:
             process.wait()
         self._processes.clear()
-
-
-def wait_until(is_so: Callable[[], object], timeout_s: float, complaint: str) -> None:
-    end = time.monotonic() + timeout_s
-    while not is_so():
-        assert time.monotonic() < end, complaint
-        time.sleep(0.05)
 
 
 def copy_disk(source: Path, target: Path) -> None:

@@ -7,8 +7,9 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from tests.system.commands import run
 from tests.system.house.house import PIS, House
-from tests.system.house.machines import Machine, run, wait_until
+from tests.system.house.machines import Machine, wait_until
 
 SPARE: Final = "pi-4"
 INTERNET_HOST: Final = "10.213.0.1"
