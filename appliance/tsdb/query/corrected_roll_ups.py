@@ -220,9 +220,9 @@ class CorrectedRollUp:
         return Columns(means.times, np.where(is_outside[own] | is_outside[earlier], math.nan, means.values))
 
     def _computed_windows(self, read_stored: ReadStored, first: int, last: int) -> Iterator[Columns]:
-        if not self._readings.stored.found:
+        if not self._readings.stored.found or first > last:
             return
-        if self._name.figure == TIME_MEAN_FIGURE and first <= last:
+        if self._name.figure == TIME_MEAN_FIGURE:
             held = self._readings.read(read_stored, max(first - DAY_NS, TIME_MIN), last)
             steps = time_mean_steps(held, self._windows.grid(), first, last + 1)
             yield from [steps] if steps and len(steps.times) else []

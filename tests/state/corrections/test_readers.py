@@ -334,3 +334,14 @@ async def test_every_reader_agrees_with_the_model(seed: int, tmp_path: Path) -> 
         for number in range(len(model.corrections)):
             await api.call(DELETE_CORRECTION, id=number + 1)
         await check(api, replace(model, corrections=[]), rng)
+
+
+async def test_a_strike_before_the_first_time_mean_leaves_the_time_means_readable() -> None:
+    async with started(MemoryDisk()) as api:
+        await api.node.store("a", "m", {tick * TICK: float(tick) for tick in (50, 51, 58, 75, 76, 119)})
+        await roll_up(api)
+        before = await grpc(api, metric="m@10s-Weighted.mean")
+        await api.node.store("a", "m", {11 * TICK: 1.0, 15 * TICK: 900.0})
+        await api.call(ADD_CORRECTION, correction=strike("a", 15 * TICK, 16 * TICK).message_fields())
+        assert before
+        assert await grpc(api, metric="m@10s-Weighted.mean") == before
