@@ -26,6 +26,9 @@ settings.load_profile("checks")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--rewrite", action="store_true", help="write the output of scenarios into their files")
+    parser.addoption(
+        "--no-replay", action="store_true", help="do not replay the logs of the tests below state/"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -1,7 +1,7 @@
 """Replays the log of a test's state machine, with a restart after every entry and a hash that is open during it.
 
 So whatever the tests of the tables, in the folders below, make `apply` do is also checked for a forgotten record, dirty
-mark or capture. That takes as long as the tests do, so it runs only together with the slow ones.
+mark or capture. That takes as long as the tests do, so `--no-replay` leaves it out.
 """
 
 from itertools import takewhile
@@ -28,7 +28,7 @@ def _replay_with_restarts(request, monkeypatch):
 
     monkeypatch.setattr(Cluster, "__init__", begin_and_note)
     yield
-    if made and request.path.parent != Path(__file__).parent and "slow" not in request.config.option.markexpr:
+    if made and request.path.parent != Path(__file__).parent and not request.config.option.no_replay:
         commands = takewhile(lambda command: len(command) <= ENTRY_BYTES_MAX, made[0].commands.values())
         replay(made[0].options, list(commands)[:ENTRIES_MAX])
 
