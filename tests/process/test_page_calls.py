@@ -153,19 +153,19 @@ def test_the_client_port_has_no_logins_for_any_token(house: House) -> None:
 
 
 def test_an_operator_may_mute_a_series_and_only_an_owner_a_whole_alarm(house: House) -> None:
-    def allowed(**fields: str) -> set[str]:
+    def allowed(status: int = 404, **fields: str) -> set[str]:
         pages = {"the owner": house.owner, **house.others}
         answers = {
             who: page.post(CALL + MUTE, json={"name": "none", **fields}) for who, page in pages.items()
         }
-        assert {answer.status_code for answer in answers.values()} <= {401, 403, 404}
-        return {who for who, answer in answers.items() if answer.status_code == 404}
+        assert {answer.status_code for answer in answers.values()} <= {401, 403, status}
+        return {who for who, answer in answers.items() if answer.status_code == status}
 
     operators = (
         {"a token", "a token's session"} if house.has_tokens else set(house.others) - {"a read-only login"}
     )
     assert allowed(sensor="a") == {"the owner", *operators}
-    assert allowed() == allowed(sensor="", metric="a") == {"the owner"}
+    assert allowed() == allowed(400, sensor="", metric="a") == {"the owner"}
 
 
 def test_a_token_keeps_its_scope(house: House) -> None:
