@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.scenarios.runner.playing import FailedStep, play
-from tests.scenarios.runner.script import differences, parse, rewrite
+from tests.scenarios.runner.playing import play
+from tests.scenarios.runner.script import StepError, differences, parse, rewrite
+from tests.scenarios.runner.steps import VERBS
 
 
 def pytest_collect_file(parent, file_path):
@@ -37,11 +38,11 @@ class Scenario(pytest.Item):
     def runtest(self):
         try:
             outputs, faults = play(self._steps)
-        except FailedStep as error:
-            raise pytest.fail.Exception(f"{self.path}\n{error}", pytrace=False) from None
-        if self.config.getoption("rewrite"):
-            rewrite(self.path, self.name, outputs)
-        else:
-            faults = [*differences(self._steps, outputs), *faults]
+            if self.config.getoption("rewrite"):
+                rewrite(self.path, self.name, outputs, VERBS)
+            else:
+                faults = [*differences(self._steps, outputs), *faults]
+        except StepError as error:
+            faults = [str(error)]
         if faults:
             pytest.fail("\n".join([str(self.path), *faults]), pytrace=False)

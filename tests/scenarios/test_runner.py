@@ -8,8 +8,9 @@ import pytest
 
 from appliance.api.services.key_value import KeyValueService
 from appliance.storage.lmdb_store import LmdbStore
-from tests.scenarios.runner.playing import FailedStep, play
-from tests.scenarios.runner.script import differences, parse, rewrite
+from tests.scenarios.runner.playing import play
+from tests.scenarios.runner.script import StepError, differences, parse, rewrite
+from tests.scenarios.runner.steps import VERBS
 from tests.scenarios.runner.virtual_time import VirtualLoop
 
 
@@ -59,6 +60,12 @@ def test_a_message_that_follows_the_last_step_is_its_output():
     assert (outputs[-1], faults) == (["-> POST ntfy.sh/x a B is 2, above 1"], [])
 
 
+def test_a_will_is_stored_when_its_step_ends_and_a_kept_session_passes_the_restart():
+    steps = "client plug keep=1h will='tele/plug/LWT Offline'\nretain tele/plug/LWT Online\nunplug plug\n"
+    outputs, faults = played(steps + "$ raftberry latest -o jsonl | jq .value")
+    assert (outputs[-1], faults) == (["0"], [])
+
+
 def test_a_payload_arrives_as_it_is_written():
     outputs, _ = played("subscribe #\nmqtt 'a b/c' {{ x | y }} \\${x}")
     assert outputs[-1] == ["-> device gets a b/c {{ x | y }} ${x}"]
@@ -74,10 +81,13 @@ def test_a_payload_arrives_as_it_is_written():
         ("$ raftbery latest", "command not found"),
         ("$ raftberry latest && true", "one pipeline"),
         ("mqtt a/b ${x}", "x is not set"),
+        ("mqtt 'a b 1", "closing quote"),
+        ("mqtt a/b 1\n> 2", "either"),
+        ("receiver ok", "receiver 503"),
     ],
 )
 def test_a_mistake_in_a_step_is_named_and_cannot_be_recorded(step, said):
-    with pytest.raises(FailedStep, match=rf"(?s)^line 2: .*{said}.*README"):
+    with pytest.raises(StepError, match=rf"(?s)^line 2: .*{said}.*README"):
         played(step)
 
 
@@ -110,12 +120,19 @@ def test_rewriting_keeps_comments_input_wildcards_and_other_scenarios(tmp_path):
         "$ command",
         "== it",
         "== it\n  output",
-        "== it\n$ a\n  $ b",
         "==it\n$ a",
         "== it\n$ a\n== it\n$ b",
         "== it\n$ a\n  output\n> input",
     ],
 )
 def test_a_file_that_would_check_less_than_it_seems_is_refused(text):
-    with pytest.raises(ValueError, match=r"scenario|follow their step|left margin"):
+    with pytest.raises(ValueError, match=r"scenario|follow their step"):
         parse(text)
+
+
+def test_rewriting_does_not_delete_a_step_that_was_indented(tmp_path):
+    path = tmp_path / "some.txt"
+    path.write_text(text := "== it\nmqtt a/b 1\n  pass 10m\n")
+    with pytest.raises(StepError, match="`pass 10m` is no output"):
+        rewrite(path, "it", [[]], VERBS)
+    assert path.read_text() == text

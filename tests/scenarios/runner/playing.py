@@ -1,16 +1,17 @@
 """Plays one scenario from the first step to the restart."""
 
 import logging
+import re
 import traceback
+from pathlib import Path
 
 from appliance.util import units
 from tests.scenarios.runner.machine import machine_in_memory
 from tests.scenarios.runner.restart import changes_at_restart
+from tests.scenarios.runner.script import StepError
 from tests.scenarios.runner.steps import Steps
 
-
-class FailedStep(Exception):
-    """A step could not be taken, so the scenario has no output to compare or to record."""
+_README = Path(__file__).parents[1] / "README.md"
 
 
 class _Tracebacks(logging.Handler):
@@ -48,7 +49,10 @@ def _take(player, step):
         ours = [frame for frame in frames if "/appliance/" in frame.filename]
         # A fault of the node needs its traceback. A mistake in the step needs none.
         is_of_node = ours and ours[-1].filename != units.__file__
-        trace = (
-            "".join(traceback.format_list(ours)) if is_of_node else "See tests/scenarios/README.md#steps.\n"
-        )
-        raise FailedStep(f"{step}\n{type(error).__name__}: {error}\n{trace}") from error
+        details = "".join(traceback.format_list(ours)) if is_of_node else _usage_of(step.verb)
+        raise StepError(f"{step}\n{type(error).__name__}: {error}\n{details}") from error
+
+
+def _usage_of(verb):
+    rows = re.findall(rf"(?m)^\| (?:`[^|]*, )?`{re.escape(verb)}[ `].*\n", _README.read_text("utf-8"))
+    return f"{''.join(rows)}See tests/scenarios/README.md#steps."

@@ -13,8 +13,14 @@ from tests.scenarios.runner.shell import format_json
 _OF_THE_PROCESS = (methods.GET_STATUS, methods.LIST_ARRIVALS, methods.LIST_MEMBERS)
 """The reads that describe the running process, and not what it stores."""
 
-_CHANGING_FIELDS = {"index", "term", "problems"}
-"""Each start writes to the log, and the broker keeps its problems in memory."""
+_LOG_POSITION = {"index", "term"}
+"""Each start writes to the log."""
+
+_IN_MEMORY = {
+    methods.GET_BROKER: {"problems"},
+    methods.LIST_MQTT_CLIENTS: {"address", "away_since_unix_nano"},
+}
+"""The fields that the broker does not store, or computes by the monotonic clock."""
 
 _QUESTIONS = [
     *(
@@ -43,16 +49,15 @@ def _answers():
     calls = [(method, clients.call(LOCAL_SOCKET, method, request)) for method, request in _QUESTIONS]
     for method, responses in calls:
         try:
-            answer = [
-                _stable(json_format.MessageToDict(one, preserving_proto_field_name=True)) for one in responses
-            ]
+            answer = [json_format.MessageToDict(one, preserving_proto_field_name=True) for one in responses]
+            answer = _without(_LOG_POSITION | _IN_MEMORY.get(method, set()), answer)
         except grpc.RpcError as error:
             answer = clients.describe_failure(error)
         lines += (f"{method.name}: {line}" for line in format_json(answer).split("\n"))
     return lines
 
 
-def _stable(value):
+def _without(fields, value):
     if isinstance(value, dict):
-        return {name: _stable(one) for name, one in sorted(value.items()) if name not in _CHANGING_FIELDS}
-    return list(map(_stable, value)) if isinstance(value, list) else value
+        return {name: _without(fields, one) for name, one in sorted(value.items()) if name not in fields}
+    return [_without(fields, one) for one in value] if isinstance(value, list) else value

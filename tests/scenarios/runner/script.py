@@ -14,6 +14,10 @@ _LOG_POSITION = re.compile(r'((?:^|")(?:index|term)"?: "?)\d+')
 """The place of an entry in the log. It shifts whenever the node writes one more entry of its own."""
 
 
+class StepError(Exception):
+    """A step cannot be taken, or its output cannot be recorded."""
+
+
 @dataclass
 class Step:
     verb: str
@@ -53,8 +57,8 @@ def parse(text):
             step, steps = None, scenarios.setdefault(name, [])
         elif line.startswith("#"):
             step = None
-        elif line.lstrip().startswith(("$ ", "given ", "==")) and not line.startswith(("$ ", "given ")):
-            raise ValueError(f"line {number}: a step, or `{HEADING}NAME`, begins at the left margin")
+        elif line.lstrip().startswith(HEADING.strip()):
+            raise ValueError(f"line {number}: a scenario begins with `{HEADING}NAME` at the left margin")
         elif line.startswith(INDENT) and step:
             step.expected += [*[""] * blank_count, line.removeprefix(INDENT)]
         elif line.startswith(INPUT) and step and not (step.expected or blank_count):
@@ -90,8 +94,11 @@ def _pattern_for(line, expected):
     return next(fitting, _LOG_POSITION.sub(rf"\1{WILDCARD}", line))
 
 
-def rewrite(path, name, outputs):
-    """Make `outputs` the expected output of a scenario's steps. A line with wildcards stays if it still fits."""
+def rewrite(path, name, outputs, verbs=()):
+    """Make `outputs` the expected output of a scenario's steps. A line with wildcards stays if it still fits.
+
+    Raises StepError rather than delete a line that begins with one of `verbs`: it may be a step that was indented.
+    """
     with path.open("r+", encoding="utf-8") as file:
         # Another process may renew another scenario of this file.
         fcntl.flock(file, fcntl.LOCK_EX)
@@ -101,6 +108,9 @@ def rewrite(path, name, outputs):
         for step, output in reversed(list(zip(scenarios[""] + scenarios[name], outputs, strict=True))):
             if not step.accepts(output):
                 kept = [_pattern_for(line, step.expected) for line in output]
+                for line in set(step.expected) - set(kept):
+                    if line.strip().partition(" ")[0] in verbs:
+                        raise StepError(f"{step}\n`{line}` is no output: move it to the margin, or delete it")
                 start = step.line_number + len(step.inputs)
                 lines[start : start + len(step.expected)] = [line and INDENT + line for line in kept]
         file.seek(0)

@@ -43,8 +43,8 @@ class Steps:
     def take(self, step):
         """Return the lines of a step's output, with the messages that left the node meanwhile."""
         machine = self._machine
-        act = getattr(self, "do_command" if step.verb == "$" else f"do_{step.verb}", None)
-        assert act, f"there is no verb `{step.verb}`"
+        assert step.verb in VERBS, f"there is no verb `{step.verb}`"
+        act = self.do_command if step.verb == "$" else getattr(self, f"do_{step.verb}")
         assert step.verb in _WITH_INPUT or not step.inputs, f"`{step.verb}` takes no input"
         # The steps before the first that needs the node may configure it.
         is_setting = step.verb in ("clock", "disk", "file") or step.argument.startswith("export ")
@@ -209,7 +209,10 @@ class Steps:
         return self._connect(**options) if options or self._mqtt_client is None else None
 
     def do_mqtt(self, argument, text, *, is_retained=False):
-        topic, payload = re.fullmatch(r"('[^']*'|\S+) *(.*)", argument).groups()
+        found = re.fullmatch(r"('[^']*'|[^'\s]\S*) *(.*)", argument)
+        assert found, "the topic, or its closing quote, is missing"
+        topic, payload = found.groups()
+        assert not (payload and text), "the payload is either on this line or in the input"
         content = (payload + text).rstrip("\n").encode()
         fields = {"payload": content, "retain": is_retained, "qos": mqtt5.QoS.AT_LEAST_ONCE, "packet_id": 1}
         return self._ask(mqtt5.PublishPacket(topic=topic.strip("'"), **fields))
@@ -222,8 +225,10 @@ class Steps:
         return self._ask(mqtt5.SubscribePacket(packet_id=1, topic_filters=[subscription]))
 
     def do_unplug(self, client_id, _text):
-        assert client_id in self._mqtt_clients, f"the clients are {list(self._mqtt_clients)}"
+        assert client_id in self._mqtt_clients, f"no client `{client_id}` is connected"
         self._mqtt_clients.pop(client_id).transport.abort()
+        # Nobody waits for the will's acknowledgement, so the broker takes up to a second to store it.
+        self._machine.loop.sleep(1)
 
     @property
     def _mqtt_client(self):
@@ -286,6 +291,9 @@ class Steps:
 
     def do_receiver(self, status, _text):
         self._machine.receiver_status = int(status)
+
+
+VERBS = {"$", *(name.removeprefix("do_") for name in vars(Steps) if name.startswith("do_"))} - {"command"}
 
 
 def _lines(output):
