@@ -6,6 +6,7 @@ This is the one module of the scenarios that knows how a node is put together.
 
 import asyncio
 import faulthandler
+import gc
 import os
 import random
 import shutil
@@ -182,6 +183,7 @@ class Machine:
             # These would change the process of the tests.
             journald.configure_logging: nothing,
             faulthandler.enable: nothing,
+            gc.freeze: nothing,
             sys.setswitchinterval: nothing,
             memory.bound_memory: nothing,
             memory.settle: nothing,
