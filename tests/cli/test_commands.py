@@ -1,4 +1,4 @@
-"""What no scenario can show of the commands: several nodes, a trimmed log, and the start of the program."""
+"""The commands with several nodes or a trimmed log, and the start of the program. The scenarios have the rest."""
 
 from __future__ import annotations
 

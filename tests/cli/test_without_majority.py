@@ -1,4 +1,4 @@
-"""What a command advises when its node has no majority."""
+"""The advice of a command when its node has no majority."""
 
 from __future__ import annotations
 

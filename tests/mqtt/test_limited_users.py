@@ -1,4 +1,4 @@
-"""Which series a user with filters may write across an upgrade, and while the table of feeds is full."""
+"""The series that a user with filters may write across an upgrade, and while the table of feeds is full."""
 
 from __future__ import annotations
 

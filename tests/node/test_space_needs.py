@@ -1,4 +1,4 @@
-"""What each kind of operation does to the disk's space, and so whether a node with a full disk takes it."""
+"""The disk space that each kind of operation needs or frees, which decides whether a full disk refuses it."""
 
 from __future__ import annotations
 

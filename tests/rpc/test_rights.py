@@ -1,4 +1,4 @@
-"""Who may call each method. The tests of the ports take the rights from the product's table, so this one pins that."""
+"""The rights of each method. The tests of the ports take them from the product's table, so this one pins that."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the readers of a damaged directory find, page by page. tests/node/salvage tests the backup made of it."""
+"""The readers of a damaged directory, page by page. tests/node/salvage tests the backup of what they find."""
 
 import os
 from contextlib import closing

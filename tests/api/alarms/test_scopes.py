@@ -1,4 +1,4 @@
-"""What names one series, one alarm or one target affects no other."""
+"""A request that names one series, one alarm or one target affects no other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the scenarios of alarms cannot ask of AlarmService: lowered limits, huge fields and a receiver that hangs."""
+"""AlarmService with lowered limits, huge fields and a receiver that hangs. The scenarios have the rest."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""Which series only say that a device is online, and which are its heartbeat."""
+"""The series that only say that a device is online, and those that are its heartbeat."""
 
 import pytest
 

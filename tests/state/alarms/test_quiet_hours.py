@@ -1,4 +1,4 @@
-"""Which moments lie in the quiet hours of an alarm."""
+"""The moments that lie in the quiet hours of an alarm."""
 
 from datetime import datetime
 

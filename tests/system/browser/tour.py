@@ -1,4 +1,4 @@
-"""What all tours of the dashboard share: Chromium in front of real nodes, and the ways to find things on a page.
+"""The shared parts of all tours: Chromium in front of real nodes, and the ways to find things on a page.
 
 A wait fails after WAIT_MS and names its condition.
 """

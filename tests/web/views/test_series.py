@@ -1,4 +1,4 @@
-"""What bounds a chart, and odd values in the list of series. Examples: tests/scenarios/views/."""
+"""The bounds of a chart, and odd values in the list of series. Examples: tests/scenarios/views/."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may use the broker, and whose connections end after a change of the users."""
+"""The broker's logins, and the connections that end after a change of the users."""
 
 import asyncio
 from unittest.mock import Mock
