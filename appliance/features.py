@@ -193,6 +193,9 @@ TERM_ENDS: Final = 14
 ORDERED_MERGES: Final = 14
 """A spool's merge is refused if it has not seen the one before it: see ingest/spool/DESIGN.md."""
 
+METER_KINDS: Final = 14
+"""A meter may have a declared kind, and alarms count as readers do: see state/alarms/meter_window.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

@@ -6,7 +6,7 @@ They are values only: nothing here does I/O, reads a clock or guards state.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, StrEnum
 from typing import Final, NewType
 
 from msgspec import Struct
@@ -81,6 +81,25 @@ FLOAT_TYPE: Final = ValueType.FLOAT
 INTEGER_TYPE: Final = ValueType.INTEGER
 TEXT_TYPE: Final = ValueType.TEXT
 """The members for code that runs for each series or chunk. Python 3.11 is slow to look one up in its class."""
+
+
+class MeterKind(StrEnum):
+    """The way in which the readings of a meter tell what it counted."""
+
+    METER = "meter"
+    """Not declared: a total that only rises, or restarts at 0."""
+
+    LIFETIME = "lifetime"
+    """A total that never restarts by itself, such as a utility's meter."""
+
+    RESTARTING = "restarting"
+    """A counter that returns to 0, such as today's energy."""
+
+    NET = "net"
+    """A total that may fall, and whose falls are subtracted."""
+
+    AMOUNT = "amount"
+    """The quantity of one interval in each reading. The total is their sum."""
 
 
 class Position(Struct, frozen=True):

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from appliance.model import MeterKind
 from appliance.state.descriptions.layer import Kind, Layer, NumberWords, words_by_number
 
 __all__ = ["RANK_DEFAULT", "Description", "Kind", "Layer"]
@@ -31,6 +32,9 @@ class Description(Struct, frozen=True, kw_only=True, gc=False):
 
     unit: str = ""
     kind: Kind = Kind.MEASUREMENT
+    meter_kind: MeterKind = MeterKind.METER
+    """The declared kind of a meter. It is METER for every series that is no meter."""
+
     device_class: str = ""
     """Home Assistant's word for what is measured, such as `temperature` or `door`, or empty."""
 

@@ -7,6 +7,7 @@ from msgspec import structs
 from appliance.devices.description import RANK_DEFAULT, Description
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
+from appliance.model import MeterKind
 from appliance.names.roll_ups import figure_of
 from appliance.state.descriptions.layer import EMPTY, Kind, Layer, fields_of
 from appliance.state.descriptions.table import DescriptionTable
@@ -29,6 +30,9 @@ def series_layer(table: DescriptionTable, facts: SeriesFacts, *, without_owner: 
     owned = table.owner.of_series(names)
     if owned.words:
         layer = structs.replace(layer, kind=Kind.STATE)
+    if owned.kind:
+        # The owner's plain `meter` overrules a declared kind. That of a discovery message merely says less.
+        layer = structs.replace(layer, meter_kind=None)
     return _over(layer, owned, facts.sensor)
 
 
@@ -37,6 +41,7 @@ def merged(table: DescriptionTable, facts: SeriesFacts, *, without_owner: bool =
     layer = series_layer(table, facts, without_owner=without_owner)
     device = layer.device or facts.sensor
     owned = EMPTY if without_owner else table.owner.of_device(device)
+    kind = Kind.STATE if facts.is_text else layer.kind or Kind.MEASUREMENT
     may_have_words = layer.kind in (None, Kind.STATE)
     return Description(
         sensor=facts.sensor,
@@ -46,7 +51,8 @@ def merged(table: DescriptionTable, facts: SeriesFacts, *, without_owner: bool =
         room=owned.room if owned.room is not None else table.discovery.room(device) or layer.room or "",
         name=layer.name or facts.metric,
         unit=layer.unit or "",
-        kind=Kind.STATE if facts.is_text else layer.kind or Kind.MEASUREMENT,
+        kind=kind,
+        meter_kind=layer.meter_kind if layer.meter_kind and kind is Kind.METER else MeterKind.METER,
         device_class=layer.device_class or "",
         words=layer.words if any(layer.words or ()) and may_have_words else None,
         number_words=(may_have_words and layer.number_words) or (),
@@ -67,7 +73,9 @@ def of_roll_up(source: Description, metric: str, stored_unit: str) -> Descriptio
     if figure == "count":
         rolled = structs.replace(rolled, unit=stored_unit, device_class="")
     if figure == "count" or (figure.endswith("mean") and source.kind is Kind.STATE):
-        return structs.replace(rolled, kind=Kind.MEASUREMENT, words=None, number_words=())
+        return structs.replace(
+            rolled, kind=Kind.MEASUREMENT, meter_kind=MeterKind.METER, words=None, number_words=()
+        )
     return rolled
 
 

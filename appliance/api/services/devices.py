@@ -24,6 +24,7 @@ from appliance.devices.description import Description
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument, NotApplied, NotFound, OutcomeUnknown
 from appliance.limits import DISPLAY_NAME_BYTES_MAX
+from appliance.model import MeterKind
 from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
 from appliance.node.budget import Budget
@@ -54,6 +55,14 @@ KINDS: Final = {
     Kind.MEASUREMENT: device_pb2.KIND_MEASUREMENT,
     Kind.METER: device_pb2.KIND_METER,
     Kind.STATE: device_pb2.KIND_STATE,
+}
+
+METER_KINDS: Final = {
+    MeterKind.METER: device_pb2.METER_KIND_UNSPECIFIED,
+    MeterKind.LIFETIME: device_pb2.METER_KIND_LIFETIME,
+    MeterKind.RESTARTING: device_pb2.METER_KIND_RESTARTING,
+    MeterKind.NET: device_pb2.METER_KIND_NET,
+    MeterKind.AMOUNT: device_pb2.METER_KIND_AMOUNT,
 }
 
 SERIES_FIELDS: Final = {
@@ -148,6 +157,9 @@ class DeviceService(Service):
             labels=SetOwnerFields.Labels(labels=request.labels) if request.labels else None,
             replace=request.replace,
         )
+        if request.meter_kind:
+            change.series_edit.layer.kind = Kind.METER
+            change.series_edit.layer.meter_kind = _meter_kind_of(request)
         if request.number_words:
             change.series_edit.layer.ClearField("words")
             change.series_edit.layer.MergeFrom(message_of(with_words(EMPTY, _all_words_of(request))))
@@ -274,6 +286,7 @@ class DeviceService(Service):
             name=one.name,
             unit=one.unit,
             kind=KINDS[one.kind],
+            meter_kind=METER_KINDS[one.meter_kind],
             device_class=one.device_class,
             words=one.words or (),
             number_words=[
@@ -366,6 +379,19 @@ def _all_words_of(request: device_pb2.SetDescriptionRequest) -> dict[float, str]
         word = check_text("number_words", each.word).strip()
         words[each.number] = composed(word, DISPLAY_NAME_BYTES_MAX)
     return words
+
+
+def _meter_kind_of(request: device_pb2.SetDescriptionRequest) -> MeterKind:
+    """Return the kind of meter that a request declares. Raises InvalidArgument."""
+    if "kind" in request.reset:
+        raise InvalidArgument("meter_kind", "the kind is both set and reset")
+    if request.kind not in (device_pb2.KIND_UNSPECIFIED, device_pb2.KIND_METER):
+        raise InvalidArgument("meter_kind", "only a meter has it; leave out kind, or use KIND_METER")
+    for kind, known in METER_KINDS.items():
+        if known == request.meter_kind:
+            return kind
+    known_names = ", ".join(device_pb2.MeterKind.keys()[1:])
+    raise InvalidArgument("meter_kind", f"{request.meter_kind} is not known; use one of {known_names}")
 
 
 def _kind_of(number: int) -> Kind:

@@ -106,6 +106,9 @@ class Levels:
             needed = features.SPOOL
         elif kind == "change_settings":
             kind = "a setting of the cluster"
+        elif declared := operation.set_owner_fields.series_edit.layer.meter_kind:
+            kind = f"the kind {declared}"
+            needed = features.METER_KINDS
         elif kind == "set_owner_fields" and operation.set_owner_fields.series_edit.layer.number_words:
             kind = "a word for another number than 0 and 1"
             needed = features.NUMBER_WORDS

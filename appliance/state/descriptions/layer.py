@@ -12,6 +12,7 @@ from msgspec import Struct, structs
 
 from appliance import limits
 from appliance.errors import InvalidArgument
+from appliance.model import MeterKind
 from raftberry.internal.v1.descriptions_pb2 import DescriptionLayer
 
 RANK_MAX: Final = 100
@@ -38,10 +39,14 @@ class Kind(StrEnum):
     """A value of the moment, such as a temperature."""
 
     METER = "meter"
-    """A total that only rises, or restarts at 0."""
+    """A series that counts, such as energy or water. `MeterKind` says how."""
 
     STATE = "state"
     """One of a few values, such as open or closed. Text is always a state."""
+
+
+DECLARED_KINDS: Final = tuple(kind for kind in MeterKind if kind is not MeterKind.METER)
+"""The kinds of meters that a layer may hold."""
 
 
 class Layer(Struct, frozen=True, kw_only=True, gc=False):
@@ -56,6 +61,9 @@ class Layer(Struct, frozen=True, kw_only=True, gc=False):
     name: str | None = None
     unit: str | None = None
     kind: Kind | None = None
+    meter_kind: MeterKind | None = None
+    """One of DECLARED_KINDS, set only beside the kind METER. It is set and reset together with `kind`."""
+
     device_class: str | None = None
     words: tuple[str, str] | None = None
     number_words: NumberWords | None = None
@@ -108,6 +116,10 @@ def layer_of(message: DescriptionLayer) -> Layer:
             fields["kind"] = Kind(message.kind)
         except ValueError:
             raise InvalidArgument("kind", f"it is one of {', '.join(Kind)}") from None
+    if "meter_kind" in fields:
+        if message.meter_kind not in DECLARED_KINDS or message.kind != Kind.METER:
+            raise InvalidArgument("meter_kind", f"only a meter has it, as one of {', '.join(DECLARED_KINDS)}")
+        fields["meter_kind"] = MeterKind(message.meter_kind)
     if "words" in fields:
         if len(message.words) != 2:
             raise InvalidArgument("words", "give one word for 0 and one for 1")

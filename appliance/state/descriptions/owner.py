@@ -125,6 +125,8 @@ class _Edit:
         reset = {*message.reset, *(["number_words"] if "words" in message.reset else [])}
         if "words" in self.fields:
             self.fields.setdefault("number_words", None)
+        if "kind" in reset or "kind" in self.fields:
+            reset.add("meter_kind")
         self._changes = dict.fromkeys(reset) | self.fields
         self._guarded = {} if replace else {key: self.fields[key] for key in self.fields if key not in reset}
 
@@ -134,6 +136,9 @@ class _Edit:
             before = getattr(layer, field)
             if before is None and field == "unit":
                 before = stored_unit or None
+            if field == "kind":
+                # To the owner, both fields are one.
+                before, value = layer.meter_kind or before, self.fields.get("meter_kind", value)
             if before is not None and before != value:
                 raise set_already(field.replace("_", " "), subject, before)
         return structs.replace(layer, **self._changes)
@@ -249,7 +254,7 @@ def set_already(field: str, subject: str, value: object) -> ConditionFailed:
 
 def _for_roll_ups(layer: Layer) -> Layer:
     """Return the fields without which the roll-ups of a series would be misread."""
-    return Layer(unit=layer.unit, kind=layer.kind)
+    return Layer(unit=layer.unit, kind=layer.kind, meter_kind=layer.meter_kind)
 
 
 def _series_record(names: Names, layer: Layer) -> tuple[bytes, bytes]:

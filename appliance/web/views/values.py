@@ -9,6 +9,7 @@ from typing import Any, Final, Literal
 from msgspec import UNSET, Struct, UnsetType, field
 
 from appliance.devices.description import Description, Kind
+from appliance.model import MeterKind
 from appliance.node.reads.newest import is_corrected, newest
 from appliance.node.standby import AnyNode
 from appliance.state.results import SeriesLatest
@@ -33,6 +34,7 @@ class DescribedSeries(Struct, kw_only=True):
     room: str
     unit: str
     kind: Kind
+    meter_kind: MeterKind
     device_class: str = field(name="class")
     words: tuple[str, str] | None
     """The words for 0 and for 1."""
@@ -102,6 +104,7 @@ def described(description: Description) -> dict[str, Any]:
         "room": description.room,
         "unit": description.unit,
         "kind": description.kind,
+        "meter_kind": description.meter_kind,
         "device_class": description.device_class,
         "words": description.words,
         "number_words": description.number_words,
