@@ -24,6 +24,7 @@ from numpy.typing import NDArray
 
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
+from appliance.devices.quantities import counted_unit
 from appliance.names.roll_ups import rolled_from
 from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
@@ -46,6 +47,7 @@ VARIED_MAX: Final = 500
 """The most values of a card among which one of each kind is looked for."""
 
 _SEPARATORS: Final = re.compile("[\t\n]")
+_FED_IN: Final = re.compile("export|return|feed.?in|sold", re.IGNORECASE)
 
 
 class Shelf(IntEnum):
@@ -279,9 +281,11 @@ def _is_status(description: Description, state: StateMachine) -> bool:
 
 def _grade(description: Description, state: StateMachine) -> int:
     quantity = zlib.crc32((description.device_class or description.unit).encode()) & 0xFFFF
+    # What a house feeds into the grid comes after what it uses, also where no table ranks the two.
+    is_fed_in = bool(_FED_IN.search(description.name)) and counted_unit(description) is not None
     return (
         shelf_of(description) << _SHELF_SHIFT
-        | description.rank << _RANK_SHIFT
+        | (description.rank + is_fed_in) << _RANK_SHIFT
         | _KINDS[description.kind] << _KIND_SHIFT
         | quantity << _QUANTITY_SHIFT
         | _STATUS * _is_status(description, state)

@@ -22,7 +22,7 @@ from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.quantities import KILOWATTS, counted_unit, in_base_unit
 from appliance.errors import InvalidArgument
-from appliance.names.roll_ups import usual_ns
+from appliance.names.roll_ups import rolled_from, usual_ns
 from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, TIME_MAX, TIME_MIN, WEEK_NS
@@ -200,6 +200,9 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     exists: bool
     """Whether the name has numbers."""
 
+    has_kind: bool
+    """Whether the owner, discovery or a known name gave it its kind. Otherwise it is a measurement by default."""
+
     limits: list[AlarmJson]
     """The alarms that watch its numbers."""
 
@@ -283,6 +286,8 @@ async def get_chart(request: Request) -> ChartAnswer:
             base_unit=base_unit,
             unit_size=unit_size,
             exists=exists or bool(history.parts),
+            has_kind=Descriptions(node.state).layer(asked.sensor, rolled_from(asked.metric)[0]).kind
+            is not None,
             limits=alarms.limits_of(name),
             rolled_ms=[usual_ns(part.width) / MILLISECOND_NS for part in parts],
             rolled_from_ms=history.parts[0].start / MILLISECOND_NS if history.parts else None,

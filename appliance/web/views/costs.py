@@ -35,6 +35,9 @@ class MeterCosts(Struct):
     charges: list[tuple[float, float]]
     """The midnight from which each charge per day holds, and that charge. The oldest is first."""
 
+    is_sold: bool = False
+    """Whether the house sells this: the price at the end of the span, or else the first one, is negative."""
+
 
 class _Price(NamedTuple):
     """The price of one unit of the bars, if there is one, and the charge per day."""
@@ -100,6 +103,9 @@ async def costs_of(
     ]
     connection = meters[0][1].connection
     costs = MeterCosts(prices.currency, connection, [None] * len(counted), [0.0] * len(counted), charges)
+    paid = {time: price.rate for time, price in steps.items() if price.rate}
+    latest = max((time for time in paid if time < edges_ms[-1]), default=min(paid, default=0))
+    costs.is_sold = paid.get(latest, 0) < 0
     for place, whole in enumerate(counted):
         if whole is None:
             continue
