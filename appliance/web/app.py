@@ -43,7 +43,7 @@ from appliance.web.views.backup import get_backup
 from appliance.web.views.calls import post_call
 from appliance.web.views.catalog import Catalogs
 from appliance.web.views.chart import get_chart
-from appliance.web.views.correcting.routes import get_mark, get_preview, get_struck, get_suspects
+from appliance.web.views.correcting.routes import get_mark, get_preview, get_struck
 from appliance.web.views.curves import Curves, get_curves
 from appliance.web.views.folding import Folding
 from appliance.web.views.health import healthz, readyz
@@ -58,7 +58,7 @@ from appliance.web.views.store_reads import ReadSlots
 
 CALL_PATH: Final = "/api/v1/call/"
 
-QUEUES: Final = {"searches": 4, "alarms": 1, "metrics": 1, "suspects": 1}
+QUEUES: Final = {"searches": 4, "alarms": 1, "metrics": 1}
 """The number of requests of each queue that run at once. A search needs a few bytes for each series."""
 
 
@@ -83,7 +83,6 @@ VIEWS: Final = {
     "/api/v1/series": ViewRoute(list_series, "searches"),
     "/api/v1/curves": ViewRoute(get_curves),
     "/api/v1/chart": ViewRoute(get_chart),
-    "/api/v1/suspects": ViewRoute(get_suspects, "suspects"),
     "/api/v1/mark": ViewRoute(get_mark),
     "/api/v1/preview": ViewRoute(get_preview),
     "/api/v1/struck": ViewRoute(get_struck),

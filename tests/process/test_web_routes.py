@@ -43,7 +43,6 @@ REQUESTS: dict[str, list[tuple[str, str, int]]] = {
         ("GET", "/api/v1/series?s=kitchen%0Aenergy_total", 200),
     ],
     "/api/v1/chart": [("GET", f"/api/v1/chart?{ONE}&{SPAN}&points=10&timezone=Europe/Rome", 200)],
-    "/api/v1/suspects": [("GET", f"/api/v1/suspects?{ONE}&{SPAN}", 200)],
     "/api/v1/mark": [("GET", f"/api/v1/mark?{ONE}", 200)],
     "/api/v1/preview": [("GET", f"/api/v1/preview?{ONE}&correction=none", 400)],
     "/api/v1/struck": [("GET", f"/api/v1/struck?{ONE}", 200)],

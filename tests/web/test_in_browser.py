@@ -183,7 +183,6 @@ def test_chart_strikes_a_spike_and_undoes_it(tour):
         f"{tour.dev.web(1)}/write?precision=s", content="\n".join(lines), trust_env=False, verify=False
     ).raise_for_status()
     with tour.owner_page(route("tank\nlevel", span=360_000_000, end=480_100 * 3_600_000), "phone") as page:
-        expect(page.locator(".suspects")).to_contain_text("A spike of 9,999")
         thumb = Thumb(page)
         thumb.tap("Correct")
         thumb.mark(0.3 * YEAR_DAYS)

@@ -3,12 +3,11 @@
 import { get } from "../call.js";
 import { live } from "../live.js";
 import { chartLink, keyOf } from "../series.js";
-import { useAnswer } from "../ui/hooks.js";
+import { useAnswer, useListener } from "../ui/hooks.js";
 import { breakable, Dot, ErrorLine, toast } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 import { ownName, SeriesPicker, seriesLine } from "../ui/series-picker.js";
 import { caption, spanText } from "./caption.js";
-import { Suspects } from "./correcting/suspects.js";
 import { ask, COLOURS, load, namesIn } from "./load.js";
 import { Panels } from "./panels.js";
 import { listViews, parametersOf, SavedViews, saveView, viewLink } from "./saved.js";
@@ -118,6 +117,7 @@ function Charts({ parameters, first }) {
   /** @param {Chart | null} [found] */
   const every_ms = (found) => (isReady && view.isGrowing ? (found?.pause_ms ?? RETRY_MS) : 0);
   const { answer: chart, error, reload } = useAnswer(refresh, [address, changeCount, withStruck], { every_ms });
+  useListener(document, "corrections", reload);
 
   async function showAll() {
     const rows = await findRows(names);
@@ -174,7 +174,6 @@ function Charts({ parameters, first }) {
     <${SpanBar} view=${view} change=${change} onAll=${showAll} />
     <${ErrorLine} error=${error && `The chart could not be had: ${error.message}`} />
     <${PlotCard} chart=${chart} view=${view} change=${change} onAll=${showAll} touch=${touch}>
-      <${Suspects} chart=${chart} onChange=${reload} />
       ${chart && html`<${Tools} chart=${chart} view=${view} change=${change} name=${saved?.name} onSave=${save} />`}
     <//>
     <div class="series-cards">${cards}</div>

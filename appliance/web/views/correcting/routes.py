@@ -11,32 +11,19 @@ from msgspec import Struct
 from starlette.requests import Request
 
 from appliance.api.services.correction import previewed
-from appliance.devices.description import Kind
-from appliance.devices.descriptions import Descriptions
-from appliance.errors import InvalidArgument, PermissionDenied
+from appliance.errors import InvalidArgument
 from appliance.node.alarms.blind_spots import range_warning
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS, Correction, CorrectionKind, SeriesCorrections
-from appliance.util.probe_errors import PROBES
-from appliance.web.logins.sessions import Sessions
 from appliance.web.views.chart import ChartAnswer, get_chart
-from appliance.web.views.correcting.error_values import error_values
-from appliance.web.views.correcting.meter_steps import meter_steps
 from appliance.web.views.correcting.placing import placed
-from appliance.web.views.correcting.spikes import spikes
-from appliance.web.views.correcting.survey import Survey, marked_reading
-from appliance.web.views.correcting.suspect import Reason, Suspect
-from appliance.web.views.correcting.unit_steps import unit_steps
-from appliance.web.views.correcting.wrong_unit import THOUSAND, TO_FAHRENHEIT
-from appliance.web.views.history import TimedValue
+from appliance.web.views.correcting.survey import Survey, TimedValue, marked_reading
 from appliance.web.views.parameters import milliseconds, series_part
 from appliance.web.views.store_reads import reading_with
 from raftberry.v1 import reading_pb2
 
 NEIGHBOURS: Final = 20
-USUAL_UNITS: Final = {"temp": "°C", "power": "W", "rain": "mm"}
-"""The unit by which a series without one is judged, by a word of its name."""
 
 CorrectionJson = Annotated[dict[str, Any], reading_pb2.Correction]
 
@@ -51,20 +38,6 @@ class MarkAnswer(Struct):
 
     readings: list[ExactReading]
     place: int
-
-
-class SuspectJson(Struct):
-    """The first reading that looks wrong, the value before it, and the correction that fits."""
-
-    reason: Reason
-    reading: ExactReading
-    before: float
-    correction: CorrectionJson
-
-
-class SuspectsAnswer(Struct):
-    suspects: list[SuspectJson]
-    unit: str
 
 
 class PreviewAnswer(Struct):
@@ -91,46 +64,6 @@ async def get_mark(request: Request) -> MarkAnswer:
     earlier = await survey.before(reading.time, NEIGHBOURS)
     readings = [*earlier, reading, *await survey.after(reading.time, NEIGHBOURS)]
     return MarkAnswer(list(map(_exact, readings)), len(earlier))
-
-
-async def get_suspects(request: Request) -> SuspectsAnswer:
-    """Answer GET /api/v1/suspects?sensor&metric&start&end&per. It may read a series' whole history."""
-    sessions: Sessions = request.app.state.sessions
-    if not sessions.is_operator(request):
-        raise PermissionDenied("only a login that may correct readings is shown suspects")
-    survey, start, end = _asked(request)
-    description = Descriptions(survey.node.state).describe(*survey.name)
-    words = f"{description.device_class} {description.metric.lower()}"
-    unit = description.unit or next((usual for word, usual in USUAL_UNITS.items() if word in words), "")
-    is_roll_up = survey.node.state.retention.policies.rolled_from(description.metric)[1] is not None
-    if description.kind is Kind.STATE or is_roll_up:
-        return SuspectsAnswer([], description.unit)
-    is_meter = description.kind is Kind.METER
-    windows = await survey.windows(start, end, counts=is_meter)
-    found: list[Suspect] = []
-    if is_meter:
-        found += await meter_steps(survey, windows, unit)
-    else:
-        if unit in PROBES:
-            found += await error_values(survey, windows, PROBES[unit])
-            found += await unit_steps(survey, windows, unit, TO_FAHRENHEIT)
-        found += await unit_steps(survey, windows, unit, THOUSAND)
-    # A spike changes no bar of a meter.
-    if not (is_meter and request.query_params.get("per")):
-        some = await spikes(survey, windows, "" if is_meter else unit)
-        found += [each for each in some if not any(_covers(other, each.reading) for other in found)]
-    return SuspectsAnswer(
-        [
-            SuspectJson(each.reason, _exact(each.reading), each.before, _json(each.correction))
-            for each in found
-        ],
-        description.unit,
-    )
-
-
-def _covers(suspect: Suspect, reading: TimedValue) -> bool:
-    own = SeriesCorrections(suspect.correction.names, (suspect.correction,))
-    return suspect.reading == reading or own.shown(*reading) != reading.value
 
 
 async def get_preview(request: Request) -> PreviewAnswer:

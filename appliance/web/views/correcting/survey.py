@@ -6,7 +6,6 @@ one query at most.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -14,23 +13,24 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.node.standby import AnyNode
-from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Corrections
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
-from appliance.web.views.history import TimedValue
 from appliance.web.views.names import Name
 from appliance.web.views.store_reads import ReadSlots, read_chunks
 
 WINDOWS: Final = 400
-CONTEXT_NS: Final = 30 * DAY_NS
-"""What is usual is judged by so much time before and after a reading, whatever span the chart shows."""
-
 RETURN_WINDOWS: Final = 3
 
 VALUE_MAX: Final = 1e100
 """The figures of windows are cut off here, so that no calculation with them overflows."""
 
 Floats = NDArray[np.float64]
+
+
+class TimedValue(NamedTuple):
+    time: int
+    value: float
 
 
 class Windows(NamedTuple):
@@ -46,21 +46,6 @@ class Windows(NamedTuple):
 
     readings: Floats
     """The number of readings."""
-
-    counted: Floats
-    """The increase, if it was asked for."""
-
-
-Choice = Callable[[Windows], int | None]
-"""Returns the place of the window that holds the wanted reading."""
-
-
-def first_of(mask: NDArray[np.bool_]) -> int | None:
-    return int(mask.argmax()) if mask.any() else None
-
-
-def last_of(mask: NDArray[np.bool_]) -> int | None:
-    return int(np.flatnonzero(mask)[-1]) if mask.any() else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,44 +76,34 @@ class Survey:
     async def after(self, time: int, limit: int = 1) -> list[TimedValue]:
         return await self.readings(time + 1, TIME_MAX, limit)
 
-    async def windows(self, start: int, end: int, *, counts: bool = False) -> Windows:
-        """Return the windows between the first and the last reading of a span. counts: with their increase."""
+    async def windows(self, start: int, end: int) -> Windows:
+        """Return the windows between the first and the last reading of a span."""
         start, end = max(start, TIME_MIN), min(end, TIME_MAX)
         first = await self.readings(start, end, 1)
         last = await self.readings(start, end, 1, newest=True)
         start = first[0].time if first else start
         opening = await self.before(start) or first
         return await self._windows(
-            start, last[0].time + 1 if last else end, opening[0].value if opening else 0, counts
+            start, last[0].time + 1 if last else end, opening[0].value if opening else 0
         )
 
-    async def around(self, time: int, *, counts: bool = False) -> Windows:
-        return await self.windows(time - CONTEXT_NS, time + CONTEXT_NS, counts=counts)
+    async def sharpest_in(self, windows: Windows, place: int) -> TimedValue | None:
+        """Return the reading of one window that differs most from the reading before it."""
+        while windows.readings[place] > 1 and windows.ends[place] - windows.starts[place] > 1:
+            windows = await self._windows(windows.starts[place], windows.ends[place], windows.before[place])
+            if not windows.starts:
+                return None
+            place = _sharpest(windows)
+        return next(iter(await self.readings(windows.starts[place], windows.ends[place], 1)), None)
 
-    async def within(self, windows: Windows, place: int, *, counts: bool = False) -> Windows:
-        """Return narrower windows of one window, by a single query."""
-        return await self._windows(windows.starts[place], windows.ends[place], windows.before[place], counts)
-
-    async def find(
-        self, windows: Windows, place: int | None, choose: Choice, *, counts: bool = False
-    ) -> TimedValue | None:
-        """Return the reading within one of the windows to which `choose` leads."""
-        while place is not None:
-            start, end = windows.starts[place], windows.ends[place]
-            if windows.readings[place] <= 1 or end - start <= 1:
-                return next(iter(await self.readings(start, end, 1)), None)
-            windows = await self.within(windows, place, counts=counts)
-            place = choose(windows) if windows.starts else None
-        return None
-
-    async def _windows(self, start: int, end: int, opening: float, counts: bool) -> Windows:
+    async def _windows(self, start: int, end: int, opening: float) -> Windows:
         step_ns = max(-((start - end) // WINDOWS), 1)
-        wanted = (Aggregation.MIN, Aggregation.MAX, Aggregation.LAST, Aggregation.COUNT, Aggregation.INCREASE)
+        wanted = (Aggregation.MIN, Aggregation.MAX, Aggregation.LAST, Aggregation.COUNT)
         spec = QuerySpec(
             *self.name,
             start,
             end,
-            aggregations=wanted if counts else wanted[:-1],
+            aggregations=wanted,
             step_ns=step_ns,
             corrections=self.corrections,
         )
@@ -140,11 +115,11 @@ class Survey:
         is_finite = np.isfinite(table[0]) & np.isfinite(table[1])
         times = [time for time, is_kept in zip(times, is_finite, strict=True) if is_kept]
         table[2] = np.where(np.isfinite(table[2]), table[2], table[1])
-        low, high, last, readings, counted = np.nan_to_num(table[:, is_finite]).clip(-VALUE_MAX, VALUE_MAX)
+        low, high, last, readings = np.nan_to_num(table[:, is_finite]).clip(-VALUE_MAX, VALUE_MAX)
         opening = min(max(opening, -VALUE_MAX), VALUE_MAX)
         starts = [max(time, start) for time in times]
         ends = [min(time + step_ns, end) for time in times]
-        return Windows(starts, ends, low, high, last, np.append(opening, last)[:-1], readings, counted)
+        return Windows(starts, ends, low, high, last, np.append(opening, last)[:-1], readings)
 
     async def _read(self, spec: QuerySpec) -> list[QueryChunk]:
         async with self.slots.taken():
@@ -160,7 +135,7 @@ async def marked_reading(survey: Survey, start: int, end: int) -> TimedValue | N
     if not windows.starts:
         return None
     distances = np.array([abs(2 * (time - start) / (end - start) - 1) for time in windows.starts])
-    return await survey.find(windows, _sharpest(windows, 1 - 0.8 * distances), _sharpest)
+    return await survey.sharpest_in(windows, _sharpest(windows, 1 - 0.8 * distances))
 
 
 def _sharpest(windows: Windows, weights: Floats | float = 1.0) -> int:
