@@ -12,10 +12,13 @@ from tests.web.page_scripts import as_script, run_script
 pytestmark = pytest.mark.slow
 
 PRELUDE = """
+  import { partsAt, stacksOf } from "./chart/bars.js";
   import { billOf, billText, money } from "./chart/costs.js";
   import { alignedBars, earlierOf } from "./chart/earlier.js";
+  import { earlierPart } from "./chart/load.js";
   import { periodAt } from "./chart/spans.js";
   import { localTime, spreadsheetOf } from "./chart/spreadsheet.js";
+  import { totalsOf } from "./chart/totals.js";
   import { inCommonUnits } from "./chart/units.js";
   import { View } from "./chart/view.js";
   const at = (text) => new Date(text.length > 10 ? text : `${text}T00:00`).getTime();
@@ -143,11 +146,52 @@ def test_a_spreadsheet_has_local_times_and_names_that_stay_text(
     assert computed(tmp_path, script, language).splitlines() == [row[10].join(header), row]
 
 
-def test_a_spreadsheet_marks_estimates(tmp_path: Path) -> None:
+def test_a_total_and_the_rows_of_a_spreadsheet_tell_their_caveats(tmp_path: Path) -> None:
     script = """{
-      const edges = ["2026-10-25", "2026-10-26"];
-      const answers = [meter(edges, [1], { has_plain_means: true }), meter(edges, [2])];
-      const drawn = answers.map((answer) => ({ answer, look: "bars" }));
-      return spreadsheetOf({ drawn, isStacked: true, now: at("2026-10-27") });
+      const edges = ["2026-10-20", "2026-10-21", "2026-10-22", "2026-10-23"];
+      const caveats = [
+        { reason: "restart", start: at("2026-10-20T08:00"), end: at("2026-10-21") },
+        { reason: "silence", start: at("2026-10-22"), end: at("2026-10-22T13:00"), hours: 13 },
+      ];
+      const chart = { drawn: [{ answer: meter(edges, [1, 2, 3], { caveats }), look: "bars" }], now: Infinity };
+      return [totalsOf(chart)[0].warning, ...spreadsheetOf(chart).trim().split("\\r\\n").slice(1)];
     }"""
-    assert '"M, estimated (kWh)","M (kWh)","Sum, estimated (kWh)"' in computed(tmp_path, script)
+    assert computed(tmp_path, script) == [
+        "⚠\u00a0Uncertain, incomplete: 13\u00a0h left out",
+        '2026-10-20,1,"M: uncertain"',
+        "2026-10-21,2,",
+        '2026-10-22,3,"M: incomplete"',
+    ]
+
+
+def test_the_spreadsheet_of_february_has_all_of_january(tmp_path: Path) -> None:
+    script = """{
+      const month = (name, count, next) => {
+        const days = Array.from({ length: count }, (_, day) => `2026-${name}-${`${day + 1}`.padStart(2, "0")}`);
+        return meter([...days, next], days.map((_, day) => day + 1), { gaps_ms: [], times_ms: [] });
+      };
+      const [january, answer] = [month("01", 31, "2026-02-01"), month("02", 28, "2026-03-01")];
+      const now = at("2026-06-01");
+      const earlier = earlierOf("previous", "month", "day", periodAt("month", at("2026-02-01")), now);
+      const drawn = [{ answer, look: "bars", earlier: earlierPart(answer, january, january, earlier.later, now) }];
+      return spreadsheetOf({ drawn, earlier, now });
+    }"""
+    rows = computed(tmp_path, script).splitlines()[1:]
+    assert rows[2:4] == ["2026-01-31,,31", "2026-02-01,1,1"]
+    assert sum(int(row.split(",")[2]) for row in rows) == sum(range(1, 32))
+
+
+def test_what_is_sold_has_its_own_total_and_hangs_below_a_negative_bar(tmp_path: Path) -> None:
+    script = """{
+      const one = (increase, is_sold) => meter(["2026-10-20", "2026-10-21"], [increase], {
+        increase, costs: { currency: "EUR", priced: [], unpriced: [], charges: [], is_sold },
+      });
+      const drawn = [one(4, true), one(12, false), one(5, true), one(-1, false)].map((answer) => ({ answer }));
+      return [
+        totalsOf({ drawn, isStacked: true, now: Infinity }).map(({ name, value }) => [name, parseFloat(value)]),
+        partsAt(stacksOf(drawn, true), 0).own.map(({ from, to }) => [from, to]),
+      ];
+    }"""
+    totals, parts = computed(tmp_path, script)
+    assert totals == [["Bought", 11], ["Sold", 9]]
+    assert parts == [[0, 12], [0, -1], [-1, -5], [-5, -10]]

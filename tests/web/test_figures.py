@@ -83,6 +83,11 @@ def test_a_value_is_shown_by_its_description(tmp_path: Path) -> None:
         ({"value": 47.71, "unit": "%", "class": "humidity"}, "48 %"),
         ({"value": 0.004, "unit": "kWh"}, "0.004 kWh"),
         ({"value": 8431.267, "unit": "kWh"}, "8,431.27 kWh"),
+        ({"value": 999, "unit": "Wh"}, "999 Wh"),
+        ({"value": -6_757_278, "unit": "Wh"}, "-6,757.28 kWh"),
+        ({"value": 90_000, "unit": "Wmin"}, "1.5 kWh"),
+        ({"value": 3_546_387_670, "unit": "Wh"}, "3,546 MWh"),
+        ({"value": 12_340, "unit": "L"}, "12.34 m³"),
         ({"value": 1_411_062_647, "unit": "B"}, "1.41 GB"),
         ({"value": "9007199254740993", "unit": "B"}, "9,007 TB"),
         ({"value": 2_500, "unit": "B/s"}, "2.5 kB/s"),
@@ -105,11 +110,18 @@ def test_a_value_is_shown_by_its_description(tmp_path: Path) -> None:
     assert said(tmp_path, f"{rows}.map(format.newest).join('|')") == "|".join(text for _, text in cases)
 
 
+def test_an_axis_has_one_unit_and_a_limit_keeps_its_own(tmp_path: Path) -> None:
+    ticks = '[0, 500, 1000].map((tick) => format.scaled(tick, { unit: "Wh" }, 4, 1000))'
+    script = f'[...{ticks}, format.described(2500, {{ unit: "Wh" }}, 15)].join("|")'
+    assert said(tmp_path, script) == "0 kWh|0.5 kWh|1 kWh|2,500 Wh"
+
+
 def test_a_meter_adds_only_a_small_rise_to_what_the_node_counted_today(tmp_path: Path) -> None:
     script = f"""[102, 100, 3, 9000, "nan"].map((value) =>
       countedToday({{ kind: "meter", value }},
         {{ begin_ms: midnight({NOON_MS}), increase: 5, last: 100 }}, {NOON_MS}))"""
     assert said(tmp_path, script) == [7, 5, 5, 5, 5]
+    assert said(tmp_path, script.replace('kind: "meter"', 'kind: "meter", meter_kind: "amount"')) == [5] * 5
     assert said(tmp_path, f"midnight({NOON_MS})", **GERMAN) == NOON_MS - 13 * 60 * MINUTE_MS
     yesterday = as_script({"begin_ms": NOON_MS - DAY_MS, "increase": 5, "last": 100})
     assert said(tmp_path, f"countedToday({{ kind: 'meter', value: 100 }}, {yesterday}, {NOON_MS})") is None

@@ -14,7 +14,7 @@ from playwright.sync_api import expect
 from appliance.web.views.static_files import load_static
 from tests.process.support.forks import FORKS
 from tests.system.browser.alarms import card, receiving, submit
-from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, figure, route, swipe
+from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, choose_span, figure, open_menu, route, swipe
 from tests.system.browser.connect import row, run, shown
 from tests.system.browser.home import save
 from tests.system.browser.house import write_house
@@ -29,6 +29,9 @@ from tests.system.browser.tour import (
 )
 
 pytestmark = pytest.mark.process
+
+HUNDRED_HOURS = {"span": 360_000_000, "end": 480_100 * 3_600_000}
+"""The span that `write_hourly` fills."""
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +146,8 @@ def test_chart_draws_each_kind_of_series_and_sets_an_alarm(tour):
         field(page, "Limit").fill("-10")
         submit(page)
         expect(page.locator(".chart-note")).to_contain_text("rings above -10")
-        press(page, "Remove Freezer Temperature")
+        open_menu(page, "Freezer")
+        press(page, "Remove from the chart: Freezer Temperature")
         expect(page.locator(".u-over")).to_have_count(2)
         expect(page.locator(".plot")).to_be_focused()
 
@@ -182,7 +186,7 @@ def test_chart_strikes_a_spike_and_undoes_it(tour):
     httpx.post(
         f"{tour.dev.web(1)}/write?precision=s", content="\n".join(lines), trust_env=False, verify=False
     ).raise_for_status()
-    with tour.owner_page(route("tank\nlevel", span=360_000_000, end=480_100 * 3_600_000), "phone") as page:
+    with tour.owner_page(route("tank\nlevel", **HUNDRED_HOURS), "phone") as page:
         thumb = Thumb(page)
         thumb.tap("Correct")
         thumb.mark(0.3 * YEAR_DAYS)
@@ -209,24 +213,38 @@ def write_hourly(tour, sensor: str, metric: str, values: dict[int, float]) -> No
 
 
 @pytest.mark.long
-def test_chart_converts_an_excursion_that_began_before_its_span(tour):
-    write_hourly(
-        tour,
-        "mains",
-        "voltage_V",
-        {at: (230 + at % 3) * (1_000 if 40 <= at < 60 else 1) for at in range(100)},
-    )
-    with tour.owner_page(
-        route("mains\nvoltage_V", span=180_000_000, end=480_100 * 3_600_000), "phone"
-    ) as page:
+def test_chart_hides_the_error_values_of_a_probe_without_typing(tour):
+    write_hourly(tour, "coop", "temperature_celsius", dict.fromkeys(range(100), 5) | {20: -127, 70: 85})
+    with tour.owner_page(route("coop\ntemperature_celsius", **HUNDRED_HOURS), "phone") as page:
         thumb = Thumb(page)
-        thumb.tap("Convert this span")
-        thumb.see("230")
+        thumb.tap("Hide these")
         thumb.save()
-        page.locator(".plot").press("a")
-        expect(page).not_to_have_url(re.compile("span=180000000&"))
-        expect(figure(page, "Minimum")).to_have_text(re.compile(r"^230\b(?!,)"))
-        expect(figure(page, "Maximum")).to_have_text(re.compile(r"^232\b(?!,)"))
+        expect(figure(page, "Minimum")).to_have_text(re.compile(r"^5\s°C"))
+        expect(page.locator(".findings")).to_be_empty()
+        thumb.tap("Correct")
+        thumb.mark(0.3 * YEAR_DAYS)
+        expect(thumb.sheet.locator(".marked strong")).to_contain_text("85")
+        thumb.tap("Values outside a range")
+        thumb.save()
+        expect(figure(page, "Maximum")).to_have_text(re.compile(r"^5\s°C"))
+
+
+@pytest.mark.long
+def test_the_plot_of_a_bill_begins_in_the_upper_half_of_a_phone(tour):
+    prices = {"in1": "0.2", "in2": "0.3", "out1": "-0.1", "out2": "-0.1"}
+    for name, price in prices.items():
+        rise = 500 if name.startswith("in") else 200
+        write_hourly(
+            tour, "grid", f"{name}_wh_total", {at: rise * min(max(at - 9, 0), 50) for at in range(100)}
+        )
+        tour.command(
+            *("price", "set", "grid", f"{name}_wh_total", "--from=2020-01-01"),
+            *(f"--price={price}", "--per-day=1", "--currency=EUR"),
+        )
+    names = (f"grid\n{name}_wh_total" for name in prices)
+    with tour.owner_page(route(*names, **HUNDRED_HOURS, vs="previous"), "phone") as page:
+        expect(page.locator(".totals")).to_contain_text(re.compile(r"Bought50\skWh.*Sold20\skWh.*Cost"))
+        assert page.locator(".u-over").bounding_box()["y"] < page.viewport_size["height"] / 2
 
 
 @pytest.mark.long
@@ -234,7 +252,7 @@ def test_a_finger_marks_a_span_across_a_continue_and_a_second_save_adds_only_the
     write_hourly(tour, "oldwell", "level", dict.fromkeys(range(50), 5))
     write_hourly(tour, "well", "level", dict.fromkeys(range(50, 100), 6))
     tour.command("correction", "continue", "well", "level", "--from", "oldwell", "level")
-    address = route("well\nlevel", span=360_000_000, end=480_100 * 3_600_000)
+    address = route("well\nlevel", **HUNDRED_HOURS)
     with tour.owner_page(address, "phone", troubles_allowed=True) as page:
         thumb = Thumb(page)
         thumb.tap("Correct")
@@ -263,6 +281,7 @@ def test_a_delete_takes_the_roll_ups_and_leaves_a_name_that_only_looks_like_one(
     for metric in ("depth", "depth@1h.mean", "depth@2x.mean"):
         write_hourly(tour, "pond", metric, {0: 1})
     with tour.owner_page(route("pond\ndepth")) as page:
+        open_menu(page)
         page.get_by_role("button", name=re.compile("^Edit")).click()
         press(page, "Delete series")
         expect(page.get_by_role("dialog").last).to_contain_text("and all roll-ups")
@@ -304,7 +323,7 @@ def test_chart_asks_again_at_a_press_after_a_failure(tour):
         press(page, "Earlier")
         expect(page.locator(".chart .error")).to_contain_text("could not be had")
         page.unroute("**/api/v1/chart?*")
-        press(page, "Day")
+        choose_span(page, "Week")
         expect(page.locator(".chart .error")).to_be_empty()
 
 
@@ -417,7 +436,7 @@ def test_every_script_loads_and_every_page_has_a_test_here(tour):
 @pytest.mark.long
 def test_save_does_not_repeat_the_refusal_of_a_preview(tour):
     write_hourly(tour, "cistern", "level", dict.fromkeys(range(100), 6))
-    address = route("cistern\nlevel", span=360_000_000, end=480_100 * 3_600_000)
+    address = route("cistern\nlevel", **HUNDRED_HOURS)
     with tour.owner_page(address, "phone", troubles_allowed=True) as page:
         thumb = Thumb(page)
         thumb.tap("Correct")

@@ -200,6 +200,21 @@ const DECIMALS = { "%": 1, hPa: 0, W: 1, V: 2, A: 2, kWh: 2, "m³": 2, lx: 0, pp
 /** @type {Record<string, number>} */
 const DECIMALS_OF_CLASS = { humidity: 0, battery: 0 };
 
+/**
+ * The next larger unit, its size, and the amount from which it is used. Bills and dials count in kWh up to five digits.
+ * @type {Map<string, [unit: string, size: number, from: number]>}
+ */
+const LARGER_UNITS = new Map([
+  ["mWh", ["Wh", 1e3, 1e3]],
+  ["Ws", ["Wh", 3600, 3600]],
+  ["Wmin", ["Wh", 60, 60]],
+  ["Wh", ["kWh", 1e3, 1e3]],
+  ["kWh", ["MWh", 1e3, 1e5]],
+  ["mL", ["L", 1e3, 1e3]],
+  ["L", ["m³", 1e3, 1e3]],
+  ["l", ["m³", 1e3, 1e3]],
+]);
+
 const byDecimals = new Map();
 
 /** @type {(number: number, decimals: number, isPadded: boolean) => string} `isPadded`: with zeros at the end */
@@ -222,7 +237,7 @@ function size(byteCount, digits) {
  * @param {Value} number @param {Description} description
  * @param {number} [digits] so many significant ones, in place of the usual rounding
  */
-export function parts(number, { unit: given, class: type = "", words, number_words } = {}, digits) {
+function parts(number, { unit: given, class: type = "", words, number_words } = {}, digits) {
   const unit = withMicroSign(given ?? "");
   const word = number === 0 || number === 1 ? words?.[number] : number_words?.find(([each]) => each === number)?.[1];
   if (word) return [sentenceCase(word), ""];
@@ -241,11 +256,24 @@ export function parts(number, { unit: given, class: type = "", words, number_wor
   return [Math.abs(amount) < 1 ? value(amount, 2) : rounded(amount, decimals, false), unit];
 }
 
-/** @type {(number: Value, description?: Description, digits?: number) => string} */
+/**
+ * Return a value with its unit. Energy and volume get a larger unit, unless digits are asked for, as a limit has them.
+ * @type {(number: Value, description?: Description, digits?: number) => string}
+ */
 export const described = (number, description, digits) =>
-  parts(number, description, digits).filter(Boolean).join("\u00a0");
+  scaled(number, description, digits, digits ? 0 : Number(number));
 
-const sentenceCase = (/** @type {string} */ words) => words.charAt(0).toUpperCase() + words.slice(1);
+/**
+ * Return a value in the unit that suits `most`, such as the end of an axis.
+ * @param {Value} number @param {Description} description @param {number} [digits] @returns {string}
+ */
+export function scaled(number, description = {}, digits, most = Number(number)) {
+  const [unit, size = 1, from = Infinity] = LARGER_UNITS.get(description.unit ?? "") ?? [];
+  if (isNumber(number) && Math.abs(most) >= from) return scaled(number / size, { unit }, digits, most / size);
+  return parts(number, description, digits).filter(Boolean).join("\u00a0");
+}
+
+export const sentenceCase = (/** @type {string} */ words) => words.charAt(0).toUpperCase() + words.slice(1);
 
 // The usual states of thermostats, covers, locks, players and people.
 const STATES = new Set(

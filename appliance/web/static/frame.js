@@ -5,7 +5,8 @@ import { useLive } from "./live.js";
 import { logOut } from "./login.js";
 import { isLocked, isOwner, session } from "./session.js";
 import { useListener } from "./ui/hooks.js";
-import { html, useRef, useState } from "./ui/preact.js";
+import { Menu } from "./ui/menu.js";
+import { html, useState } from "./ui/preact.js";
 
 /** @type {Record<string, string>} */
 const THEMES = { auto: "◐ Auto", light: "☀ Light", dark: "☾ Dark" };
@@ -32,7 +33,7 @@ function ThemeButton() {
     applyTheme();
   }
   const label = `Colours: ${theme}. Press to change.`;
-  return html`<button id="theme" type="button" class="quiet" aria-label=${label}
+  return html`<button id="theme" type="button" class="quiet" aria-label=${label} data-stays
     onClick=${next}>${THEMES[theme]}</button>`;
 }
 
@@ -51,18 +52,9 @@ function Connection() {
 
 /** @param {{ current: string, onRepeat: () => void }} props `onRepeat`: the reader has chosen the page that is shown */
 export function Header({ current, onRepeat }) {
-  const menu = useRef(/** @type {HTMLDetailsElement | null} */ (null));
-  const closeMenu = () => menu.current?.removeAttribute("open");
   useListener(document, "click", (/** @type {Event & { target: Element }} */ { target }) => {
     if (target.closest(".top a")?.getAttribute("href") === location.hash) onRepeat();
-    if (!menu.current?.contains(target) || target.closest("a, #logout")) closeMenu();
   });
-  /** @param {KeyboardEvent} event */
-  function onKey({ key }) {
-    if (key !== "Escape") return;
-    closeMenu();
-    menu.current?.querySelector("summary")?.focus();
-  }
   const to = (/** @type {string} */ name) => ({ href: `#/${name}`, "aria-current": name === current ? "page" : null });
   return html`<header class="top">
     <a class="brand" href="#/home"><img src="icon.svg" alt="" width="26" height="26" /><span>Raftberry</span></a>
@@ -74,20 +66,17 @@ export function Header({ current, onRepeat }) {
     </nav>
     <div class="top-end">
       <${Connection} />
-      <details id="menu" class="menu" ref=${menu} onKeyDown=${onKey}>
-        <summary><${Icon} name="more" />More</summary>
-        <div>
-          <nav aria-label="More pages">
-            <a ...${to("connect")}>Connect</a>
-            <a ...${to("sensors")}>Sensors</a>
-            <a ...${to("cluster")}>Cluster</a>
-            <a ...${to("raft")}>Raft</a>
-            <a id="login" ...${to("login")} hidden=${isOwner()}>Log in</a>
-          </nav>
-          <${ThemeButton} />
-          <button id="logout" type="button" class="quiet" hidden=${!session.name} onClick=${logOut}>Log out</button>
-        </div>
-      </details>
+      <${Menu} id="menu">
+        <nav aria-label="More pages">
+          <a ...${to("connect")}>Connect</a>
+          <a ...${to("sensors")}>Sensors</a>
+          <a ...${to("cluster")}>Cluster</a>
+          <a ...${to("raft")}>Raft</a>
+          <a id="login" ...${to("login")} hidden=${isOwner()}>Log in</a>
+        </nav>
+        <${ThemeButton} />
+        <button id="logout" type="button" class="quiet" hidden=${!session.name} onClick=${logOut}>Log out</button>
+      <//>
     </div>
   </header>`;
 }

@@ -18,7 +18,7 @@ export const plainColour = (reference) => cssColour(reference.slice(4, -1));
 // series: [{label, colour}]; data: uPlot's columns; colours are references such as var(--n1).
 // gutter: {width} of the widest value axis, which plots above each other share; limits: [{limit, colour}], dashed.
 // paint(plot): draws in place of lines. overlay(plot): draws over them.
-// Without `format` there is no value axis. ticks(width): [[time_s, label]].
+// format(value, digits, most): a label. Without it there is no value axis. ticks(width): [[time_s, label]].
 export class Plot {
   /** @param {any} [options] */
   constructor(box, series, options = {}) {
@@ -78,8 +78,12 @@ export class Plot {
             ...(!format && { grid: { show: false } }),
             size: (plot, values, axis, cycle) => this.axisSize(plot, values, axis, cycle),
             ...(isBytes && { incrs: BYTE_STEPS }),
-            values: (_, values, axis, space, step) =>
-              values.map((value) => (value === null || !format ? "" : format(value, digitsFor(values, step)))),
+            values: (_, values, axis, space, step) => {
+              const most = Math.max(...values.map((value) => Math.abs(value ?? 0)));
+              return values.map((value) =>
+                value === null || !format ? "" : format(value, digitsFor(most, step), most),
+              );
+            },
           },
         ],
         series: [
@@ -181,8 +185,7 @@ export class Plot {
 }
 
 // So many that neighbouring labels differ.
-function digitsFor(values, step) {
-  const most = Math.max(...values.map((value) => Math.abs(value ?? 0)));
+function digitsFor(most, step) {
   return Math.min(Math.max(Math.floor(Math.log10(most / step)) + 3, 4), 15) || 4;
 }
 

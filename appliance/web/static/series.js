@@ -66,9 +66,9 @@ export const midnight = (now_ms) => new Date(now_ms).setHours(0, 0, 0, 0);
  * since then is added. Anything else may be a restart or a glitch, which only the node can tell.
  * @param {SeriesRow} row @param {MeterToday | null | undefined} today @param {number} now_ms
  */
-export function countedToday({ kind, value, text }, today, now_ms) {
+export function countedToday({ kind, meter_kind, value, text }, today, now_ms) {
   if (kind !== "meter" || text !== undefined || today?.begin_ms !== midnight(now_ms)) return null;
-  if (today.last === null) return today.increase;
+  if (today.last === null || meter_kind === "amount") return today.increase;
   const rise = Number(value) - today.last;
   return today.increase + (rise > 0 && rise <= today.last / 10 ? rise : 0);
 }

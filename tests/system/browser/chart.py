@@ -38,6 +38,15 @@ def figure(page: Page, name: str) -> Locator:
     return page.locator(".series-card dl > div", has=page.get_by_text(name, exact=True)).locator("dd")
 
 
+def choose_span(page: Page, name: str) -> None:
+    page.get_by_role("combobox", name="Span").select_option(label=name)
+
+
+def open_menu(page: Page, title: str = "") -> None:
+    """Unfold the menu of the first series whose title begins so."""
+    page.get_by_label(f"More of {title}").first.click()
+
+
 def shown_span(page: Page) -> tuple[float, float]:
     """Return the length and the end of the span, as the page's address has them. The end is 0 while it is live."""
     found = dict(re.findall(r"(span|end)=(\d+)", page.evaluate("location.hash")))
@@ -52,10 +61,12 @@ def all_kinds(tour: Tour, look: str) -> None:
         expect(page.locator(".series-card .own-name").first).to_have_text("zigbee2mqtt/Freezer temperature")
         assert len({(box.bounding_box() or {})["x"] for box in page.locator(".u-over").all()}) == 1
         tour.inspect(page, f"chart-{look}", full=True)
+        open_menu(page, "Freezer")
         with page.expect_download() as download:
             page.get_by_role("link", name="Readings as CSV: Freezer Temperature").click()
         assert "zigbee2mqtt/Freezer" in download.value.path().read_text("utf-8")
-        page.get_by_role("button", name="Remove Freezer Temperature").click()
+        open_menu(page, "Freezer")
+        page.get_by_role("button", name="Remove from the chart").click()
         expect(page.locator(".u-over")).to_have_count(3)
 
 
@@ -64,22 +75,23 @@ def meter(tour: Tour) -> None:
     with tour.owner_page(route(ENERGY)) as page:
         shown_as = page.get_by_label("Show as")
         expect(shown_as).to_have_value("day")
+        open_menu(page)
         page.get_by_text("Each day as a table").click()
-        rows = page.locator(".series-card details tr")
+        rows = page.locator(".bar-table tr")
         expect(rows).to_have_count(7)
         expect(figure(page, "Mean per day")).to_have_text(re.compile(r"9\.[56]\d?\skWh"))
         page.locator(".u-over").hover()
         expect(page.locator(".tip")).to_contain_text(re.compile(r"\d\skWh"))
         tour.shoot(page, "chart-meter", full=True)
-        page.get_by_role("button", name="Day", exact=True).click()
+        choose_span(page, "Day")
         page.get_by_role("button", name="Earlier").click()
         expect(shown_as).to_have_value("hour")
         expect(figure(page, "Mean per hour")).to_have_text(re.compile(r"0\.[34]\d*\skWh"))
         shown_as.select_option("month")
-        expect(page.get_by_role("button", name="Year")).to_have_attribute("aria-pressed", "true")
+        expect(page.get_by_role("combobox", name="Span")).to_have_value("year")
         expect(figure(page, "Total")).to_have_text(re.compile(r"[\d.]+\skWh"))
         shown_as.select_option("line")
-        expect(page.locator(".chart-note")).to_contain_text("A line shows")
+        expect(figure(page, "Highest month")).to_have_count(0)
         page.reload()
         expect(shown_as).to_have_value("line")
 
@@ -93,7 +105,7 @@ def state(tour: Tour) -> None:
         expect(page.locator(".tip")).to_contain_text(re.compile("(Open|Closed) for"))
         tour.shoot(page, "chart-state", full=True)
         page.get_by_label("Show as").select_option("Line")
-        expect(page.locator(".chart-note")).to_contain_text("A line shows")
+        page.wait_for_function("() => document.querySelector('.u-over')?.clientHeight > 200")
 
 
 def mouse_and_keys(tour: Tour) -> None:
@@ -109,11 +121,12 @@ def mouse_and_keys(tour: Tour) -> None:
         assert 0.49 < span / DAY_MS < 0.51
         page.locator(".plot").press("-")
         assert 0.98 < shown_span(page)[0] / DAY_MS < 1.02
-        page.get_by_role("button", name="All", exact=True).click()
-        expect(page.locator(".chart-note")).to_contain_text("windows of")
-        assert shown_span(page)[0] > 14 * DAY_MS
+        choose_span(page, "All")
+        page.wait_for_function(f"() => location.hash.match(/span=(\\d+)/)[1] > {14 * DAY_MS}")
+        open_menu(page)
         expect(page.get_by_role("button", name="Edit")).to_have_count(0)
         page.get_by_role("button", name="Pin to Home").click()
+        open_menu(page)
         expect(page.get_by_role("button", name="Unpin from Home")).to_be_visible()
         page.get_by_role("button", name="Alarm on this").click()
         expect(page.get_by_role("dialog")).to_contain_text("sudo raftberry login")
@@ -185,7 +198,7 @@ def picker(tour: Tour) -> None:
         tour.check_accessibility(page, "the picker")
         search.fill("SENSOR ENERGY.Voltage")
         search.press("Enter")
-        expect(page.locator(".chips li").last).to_contain_text("Voltage")
+        expect(page.locator(".series-card h2").last).to_contain_text("Voltage")
         search.fill("no such thing")
         expect(page.get_by_text("No series has such a name.")).to_be_visible()
 
@@ -194,6 +207,7 @@ def renaming(tour: Tour) -> None:
     name = "<script>alert(1)</script> =1+1"
     with tour.owner_page(route("zigbee2mqtt/Cellar\nhumidity"), "phone") as page:
         page.on("dialog", lambda dialog: tour.troubles.append(f"a name was run: {dialog.message}"))
+        open_menu(page)
         page.get_by_role("button", name="Edit").click()
         page.get_by_role("dialog").get_by_label("Name", exact=True).fill(name)
         page.get_by_role("button", name="Save", exact=True).click()
@@ -205,7 +219,7 @@ def renaming(tour: Tour) -> None:
 def following(tour: Tour) -> None:
     tour.command("write", "pump", "flow", "11.25")
     with tour.owner_page(route("pump\nflow")) as page:
-        page.get_by_role("button", name="15 min").click()
+        choose_span(page, "15 min")
         expect(figure(page, "Last")).to_have_text("11.25")
         tour.command("write", "pump", "flow", "22.75")
         expect(figure(page, "Last")).to_have_text("22.75")
@@ -218,7 +232,7 @@ def nothing_there(tour: Tour) -> None:
         tour.check_accessibility(page, "chart of nothing")
     with tour.owner_page(route(FREEZER), "phone") as page:
         expect(page.locator(".u-over")).to_be_visible()
-        page.get_by_role("combobox", name="Span").select_option("Month")
+        choose_span(page, "Month")
         page.get_by_label("Date shown").fill("2014-03-05")
         expect(page.locator(".chart-note")).to_contain_text("no readings in this span")
         tour.shoot(page, "chart-empty")

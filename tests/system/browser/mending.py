@@ -35,9 +35,6 @@ class Thumb:
         (within or self.page).get_by_role("button", name=re.compile(f"^{name}")).last.tap()
         self.taps.append(name)
 
-    def suspect(self, text: str) -> Locator:
-        return self.page.locator(".suspects li", has_text=text)
-
     def at(self, days_ago: float) -> tuple[float, float]:
         """Return the place of a time in the sheet's chart."""
         area = self.sheet.locator(".u-over").first
@@ -90,14 +87,12 @@ def check_mended(tour: Tour, house: OldHouse, name: Name) -> None:
     else:
         assert abs(min(chart["min"]) - min(true)) < 0.5
         assert abs(max(chart["max"]) - max(true)) < 0.5
-    assert ask(tour, house, "suspects", name)["suspects"] == []
 
 
 def visit_all(tour: Tour) -> None:
     house = OldHouse(int(time.time()))
     house.write(tour.dev.web(1))
     tour.attempt(
-        healthy,
         blinded_alarm,
         probe,
         spikes,
@@ -110,21 +105,28 @@ def visit_all(tour: Tour) -> None:
     )
 
 
-def healthy(tour: Tour, house: OldHouse) -> None:
-    for name in (old.GAS, old.KETTLE, old.CHARGER, old.CHARGED, old.RAIN):
-        assert ask(tour, house, "suspects", name)["suspects"] == []
-
-
-def follow_suspect(tour: Tour, house: OldHouse, name: Name, suspect: str, offer: str, result: str) -> None:
+def mend(
+    tour: Tour,
+    house: OldHouse,
+    name: Name,
+    days_ago: int,
+    choice: str,
+    result: str,
+    *options: tuple[str, str],
+) -> None:
+    """Mark the step of that day, say what is wrong, choose from the labelled lists, and save."""
     picture = f"mending-{name[0].split('/')[-1].lower().replace(' ', '-')}"
-    with chart_of(tour, house, name) as thumb:
-        expect(thumb.suspect(suspect)).to_be_visible()
-        tour.inspect(thumb.page, f"{picture}-suspect")
-        thumb.tap(offer, thumb.suspect(suspect))
+    with chart_of(tour, house, name, as_line=True) as thumb:
+        thumb.tap("Correct")
+        thumb.mark(days_ago)
+        expect(thumb.sheet.locator(".marked strong")).to_be_visible()
+        thumb.tap(choice)
+        for label, option in options:
+            thumb.sheet.get_by_label(label).select_option(label=option)
+            thumb.taps.append(option)
         thumb.see(result)
         tour.inspect(thumb.page, f"{picture}-preview")
         thumb.save()
-        expect(thumb.suspect(suspect)).to_have_count(0)
         expect(thumb.page.get_by_text("1 correction applies")).to_be_visible()
     check_mended(tour, house, name)
 
@@ -133,7 +135,8 @@ def blinded_alarm(tour: Tour, house: OldHouse) -> None:
     """The warning stands above the bar with Save, without scrolling."""
     tour.command("alarm", "set", "fire", "/".join(old.FREEZER), "--above", "90")
     with chart_of(tour, house, old.FREEZER) as thumb:
-        thumb.tap("Set a range", thumb.suspect("-127"))
+        thumb.tap("Hide these")
+        thumb.sheet.get_by_label("Wrong above").fill("84")
         warning = thumb.sheet.get_by_role("alert").filter(has_text="Alarm fire cannot ring")
         box, save = warning.bounding_box(), thumb.sheet.get_by_role("button", name="Save").bounding_box()
         tour.shoot(thumb.page, "mending-blinded-alarm")
@@ -144,15 +147,31 @@ def blinded_alarm(tour: Tour, house: OldHouse) -> None:
 
 
 def probe(tour: Tour, house: OldHouse) -> None:
-    follow_suspect(tour, house, old.FREEZER, "-127", "Set a range", "below -55 or above 84")
+    """Hide -127 by its offer, and 85 by marking one."""
+    with chart_of(tour, house, old.FREEZER) as thumb:
+        expect(thumb.page.locator(".findings")).to_contain_text("-127")
+        tour.inspect(thumb.page, "mending-freezer-offer")
+        thumb.tap("Hide these")
+        thumb.see("below -126")
+        thumb.save()
+        expect(thumb.page.locator(".findings")).to_be_empty()
+    reset_s = max(at_s for at_s, value in house.faulty[old.FREEZER].items() if value == 85)
+    with chart_of(tour, house, old.FREEZER) as thumb:
+        thumb.tap("Correct")
+        thumb.mark((house.now_s - reset_s) / DAY_S, off_px=0)
+        expect(thumb.sheet.locator(".marked strong")).to_contain_text("85")
+        thumb.tap("Values outside a range")
+        thumb.see("above 84")
+        thumb.save()
+    check_mended(tour, house, old.FREEZER)
 
 
 def spikes(tour: Tour, house: OldHouse) -> None:
-    """Strike one spike by its suspect, and the other by a thumb that misses it by a week."""
+    """Strike two spikes, each by a thumb that misses it by a week."""
     with chart_of(tour, house, old.GARDEN) as thumb:
-        expect(thumb.page.locator(".u-over .flag")).to_have_count(2)
-        tour.shoot(thumb.page, "mending-garden-suspects")
-        thumb.tap("Strike it", thumb.suspect("-999"))
+        thumb.tap("Correct")
+        thumb.mark(250)
+        thumb.tap("This reading is wrong")
         thumb.see("struck")
         thumb.save()
     with chart_of(tour, house, old.GARDEN) as thumb:
@@ -171,22 +190,22 @@ def spikes(tour: Tour, house: OldHouse) -> None:
 
 
 def new_meters(tour: Tour, house: OldHouse) -> None:
-    follow_suspect(tour, house, old.DAY_TARIFF, "jumps", "New meter", "counts 0")
-    with chart_of(tour, house, old.NIGHT_TARIFF, as_line=True) as thumb:
-        expect(thumb.suspect("begins anew")).to_be_visible()
-        thumb.tap("Correct")
-        thumb.mark(old.NEW_METER_DAYS_AGO)
-        expect(thumb.sheet.locator(".marked strong")).to_have_text(re.compile(r"12\skWh"))
-        thumb.tap("A new meter began here")
-        thumb.see("counts 0")
-        tour.shoot(thumb.page, "mending-night-tariff-preview")
-        thumb.save()
-    check_mended(tour, house, old.NIGHT_TARIFF)
+    for name in (old.DAY_TARIFF, old.NIGHT_TARIFF):
+        mend(tour, house, name, old.NEW_METER_DAYS_AGO, "A new meter began here", "counts 0")
 
 
 def units(tour: Tour, house: OldHouse) -> None:
-    follow_suspect(tour, house, old.HEAT_PUMP, "factor of 1,000", "Convert", "1,000 times too large")
-    follow_suspect(tour, house, old.LOFT, "°C and °F", "Convert", "in °F, not °C")
+    days_ago, choice = old.NEW_UNIT_DAYS_AGO, "The unit or the scale"
+    mend(tour, house, old.HEAT_PUMP, days_ago, choice, "1,000 times too large")
+    mend(
+        tour,
+        house,
+        old.LOFT,
+        days_ago,
+        choice,
+        "on were in °F, not °C",
+        ("Which readings", "From the mark on"),
+    )
 
 
 def new_sensor(tour: Tour, house: OldHouse) -> None:
@@ -235,7 +254,7 @@ def read_only(tour: Tour, house: OldHouse) -> None:
     with tour.page(login(tour, "--read-only"), "phone") as page:
         expect_role(page, "read-only")
         page.evaluate("(hash) => location.hash = hash", route("\n".join(old.FREEZER), span=30 * DAY_MS))
-        page.get_by_text("1 correction applies").tap()
+        page.get_by_text("2 corrections apply").tap()
         show_struck(page)
         expect(page.get_by_role("button", name=re.compile("^(Undo|Correct)"))).to_have_count(0)
         tour.shoot(page, "mending-read-only", full=True)

@@ -15,6 +15,7 @@ from typing import Final
 
 from playwright.sync_api import Error, Locator, Page, expect
 
+from tests.system.browser.chart import choose_span
 from tests.system.browser.tour import Tour, card_of
 
 CLICKS_MAX: Final = 3
@@ -43,6 +44,10 @@ class Owner:
         self.clicks += 1
         target.fill(text)
 
+    def choose_span(self, name: str) -> None:
+        self.clicks += 1
+        choose_span(self.page, name)
+
     def row(self, sensor: str, metric: str) -> Locator:
         """Return the link to a series."""
         return card_of(self.page, sensor).get_by_role("link", name=metric).first
@@ -69,14 +74,14 @@ def is_my_data_safe(owner: Owner) -> None:
 
 def was_the_door_open_last_night(owner: Owner) -> None:
     owner.click(owner.row("door", "open"))
-    owner.click(owner.button("1 d"))
+    owner.choose_span("1 d")
     expect(owner.page.locator(".chart-title")).to_contain_text("door open")
     expect(owner.page.locator(".u-over")).to_be_visible()
 
 
 def how_much_power_did_we_use_in_march(owner: Owner) -> None:
     owner.click(owner.row("meter", "energy"))
-    owner.click(owner.button("Month"))
+    owner.choose_span("Month")
     year = time.gmtime().tm_year - (time.gmtime().tm_mon <= 3)
     owner.enter(owner.page.get_by_label("Date shown"), f"{year}-03-01")
     expect(owner.figures).to_contain_text(MARCH_KWH)
@@ -84,7 +89,7 @@ def how_much_power_did_we_use_in_march(owner: Owner) -> None:
 
 def how_cold_did_the_greenhouse_get_this_year(owner: Owner) -> None:
     owner.click(owner.row("greenhouse", "temperature"))
-    owner.click(owner.button("1 y"))
+    owner.choose_span("1 y")
     expect(owner.figures).to_contain_text(re.compile(r"(?<![\d.])2\s°C"))
 
 

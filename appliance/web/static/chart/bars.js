@@ -3,7 +3,7 @@
 import * as format from "../format.js";
 import { cssColour, plainColour } from "../plot.js";
 import { billOf, billText, sumOf } from "./costs.js";
-import { grouped, ofBars, quantityOf } from "./units.js";
+import { grouped, isSold, ofBars, quantityOf } from "./units.js";
 
 /**
  * @import { Drawn, Panel } from "./lines.js"
@@ -51,12 +51,20 @@ export function barText({ answer }, place) {
 }
 
 /**
- * Return the stacks that have something to draw. Meters without a unit may count anything, so they do not stack.
+ * Return a key that the meters of one column share. Those without a unit may count anything, so they share none.
+ * @param {Drawn} drawn @param {boolean} isStacked
+ */
+const columnOf = ({ answer }, isStacked) => (isStacked && quantityOf(answer)) || answer;
+
+/**
+ * Return the stacks that have something to draw. What is sold stacks apart from the rest, and comes after it.
  * @param {Drawn[]} drawn @param {boolean} isStacked
  */
 export function stacksOf(drawn, isStacked) {
   const meters = /** @type {Stack} */ (drawn.filter(({ answer }) => answer.bars));
-  const stacks = grouped(meters, ({ answer }) => (isStacked && quantityOf(answer)) || answer);
+  const stacks = grouped(meters, (each) => columnOf(each, isStacked)).flatMap((some) =>
+    [false, true].map((sells) => some.filter(({ answer }) => isSold(answer) === sells)),
+  );
   return stacks.filter((stack) => stack.some((each) => sumOf(each.earlier?.counted ?? []) || hasBars(each)));
 }
 
@@ -65,26 +73,48 @@ export const sumAt = (stack, place) => sumOf(stack.map(({ answer }) => answer.ba
 /** @param {Stack} stack @param {number} place */
 export const earlierAt = (stack, place) => sumOf(stack.map(({ earlier }) => earlier?.counted[place]));
 
+/** Return the name of the sum of a stack. @param {Stack} stack */
+export const sumName = ([{ answer }]) => (isSold(answer) ? "Sold" : "Sum");
+
+/**
+ * Return the parts of a column's bar, and those of the earlier bar behind it. What is sold hangs below the axis.
+ * @param {Stack[]} column @param {number} place
+ */
+export function partsAt(column, place) {
+  /** @param {{ drawn: Drawn<"bars">, amount?: number | null }[]} parts */
+  function piled(parts) {
+    const ends = { up: 0, down: 0 };
+    return parts.flatMap(({ drawn, amount }) => {
+      if (!amount) return [];
+      const height = isSold(drawn.answer) ? -amount : amount;
+      const side = height > 0 ? "up" : "down";
+      const from = ends[side];
+      ends[side] += height;
+      return { drawn, from, to: ends[side] };
+    });
+  }
+  return {
+    own: piled(column.flat().map((drawn) => ({ drawn, amount: drawn.answer.bars.counted[place] }))),
+    earlier: piled(column.map((stack) => ({ drawn: stack[0], amount: earlierAt(stack, place) }))),
+  };
+}
+
 /** @param {Stack[]} stacks of one quantity @param {Omit<Chart, "panels">} chart @returns {Panel} */
-export function barPanel(stacks, { per, now, earlier }) {
+export function barPanel(stacks, { per, now, earlier, isStacked }) {
+  const columns = grouped(stacks, ([first]) => columnOf(first, isStacked));
   const drawn = stacks.flat();
   const { unit } = ofBars(drawn[0].answer);
   const edges = drawn[0].answer.bars.edges_ms;
   const middles = edges.slice(1).map((end, place) => (edges[place] + end) / 2000);
   // The plot needs only the highest and the lowest end of each bar, for its axis.
   const limits = [Math.max, Math.min];
-  const ends = limits.map((limit) =>
-    middles.map((_, place) => {
-      const endOf = (/** @type {Stack} */ stack) =>
-        sumOf(stack.map(({ answer }) => limit(answer.bars.counted[place] ?? 0, 0)));
-      return limit(...stacks.flatMap((stack) => [endOf(stack) ?? 0, earlierAt(stack, place) ?? 0]));
-    }),
-  );
+  const parts = middles.map((_, place) => columns.flatMap((column) => Object.values(partsAt(column, place)).flat()));
+  const ends = limits.map((limit) => parts.map((some) => limit(0, ...some.map(({ to }) => to))));
   /** @param {Stack} stack @param {number} place */
   function rowsOf(stack, place) {
     const rows = stack.map((each) => ({ title: each.answer.title, colour: each.colour, text: barText(each, place) }));
     if (stack.length > 1)
-      rows.push({ title: "Sum", colour: "", text: format.described(sumAt(stack, place), { unit }) });
+      rows.push({ title: sumName(stack), colour: "", text: format.described(sumAt(stack, place), { unit }) });
     if (earlier)
       rows.push({ title: "Earlier", colour: EARLIER, text: format.described(earlierAt(stack, place), { unit }) });
     return rows;
@@ -95,8 +125,8 @@ export function barPanel(stacks, { per, now, earlier }) {
     series: limits.map(() => ({ colour: EARLIER, points: false })),
     options: {
       fromZero: true,
-      format: (/** @type {number} */ value, /** @type {number} */ digits) => format.described(value, { unit }, digits),
-      paint: (plot) => stacks.map((stack, column) => paint(plot, stack, column, stacks.length, now)),
+      format: (/** @type {number[]} */ ...[value, digits, most]) => format.scaled(value, { unit }, digits, most),
+      paint: (plot) => columns.map((column, number) => paint(plot, column, number, columns.length, now)),
       ticks: per === "hour" ? undefined : (width) => ticksOf(middles, per, width),
     },
     data: [middles, ...ends],
@@ -121,37 +151,33 @@ export function barPanel(stacks, { per, now, earlier }) {
 }
 
 /**
- * Paint a stack beside the others, with the earlier period behind it. The running bar is striped.
- * @param {import("uplot")} plot @param {Stack} stack @param {number} column @param {number} columnCount
+ * Paint a column beside the others, with the earlier period behind it. The running bar is striped.
+ * @param {import("uplot")} plot @param {Stack[]} column @param {number} number @param {number} columnCount
  * @param {number} now
  */
-function paint({ ctx, valToPos }, stack, column, columnCount, now) {
-  const edges = stack[0].answer.bars.edges_ms;
+function paint({ ctx, valToPos }, column, number, columnCount, now) {
+  const [[first]] = column;
+  const edges = first.answer.bars.edges_ms;
   for (let place = 0; place < edges.length - 1; place += 1) {
     const [left, right] = [edges[place], edges[place + 1]].map((edge) => valToPos(edge / 1000, "x", true));
     const whole = ((right - left) * BAR_SHARE) / columnCount;
-    const width = Math.max(stack[0].earlier ? whole * FRONT_SHARE : whole, 1);
-    const behind = left + ((right - left) * (1 - BAR_SHARE)) / 2 + column * whole;
-    /** @param {number} x @param {number} from @param {number} amount @param {string} colour */
-    function fill(x, from, amount, colour) {
-      const [foot, head] = [from, from + amount].map((value) => valToPos(value, "y", true));
+    const width = Math.max(first.earlier ? whole * FRONT_SHARE : whole, 1);
+    const behind = left + ((right - left) * (1 - BAR_SHARE)) / 2 + number * whole;
+    /** @param {number} x @param {{ from: number, to: number }} part @param {string} colour */
+    function fill(x, { from, to }, colour) {
+      const [foot, head] = [from, to].map((value) => valToPos(value, "y", true));
       const height = Math.max(Math.abs(foot - head), devicePixelRatio);
-      const top = amount > 0 ? foot - height : foot;
+      const top = to > from ? foot - height : foot;
       ctx.fillStyle = plainColour(colour);
       ctx.fillRect(x, top, width, height);
       if (edges[place] <= now && now < edges[place + 1]) stripe(ctx, x, top, width, height);
     }
     ctx.globalAlpha = 1;
-    const before = earlierAt(stack, place);
-    if (before) fill(behind, 0, before, EARLIER);
-    const ends = { up: 0, down: 0 };
-    for (const { answer, colour } of stack) {
-      const amount = answer.bars.counted[place];
-      if (!amount) continue;
-      const side = amount > 0 ? "up" : "down";
-      ctx.globalAlpha = answer.bars.after_gap.includes(place) ? PALE : 1;
-      fill(behind + whole - width, ends[side], amount, colour);
-      ends[side] += amount;
+    const { own, earlier } = partsAt(column, place);
+    for (const part of earlier) fill(behind, part, EARLIER);
+    for (const part of own) {
+      ctx.globalAlpha = part.drawn.answer.bars.after_gap.includes(place) ? PALE : 1;
+      fill(behind + whole - width, part, part.drawn.colour);
     }
   }
 }

@@ -1,8 +1,7 @@
-// The words around a chart: its span, what the drawing means, and the limits of alarms.
+// The words around a chart: its span, what it leaves out, and the limits of alarms.
 
 import * as format from "../format.js";
 import { struckCaption } from "./correcting/struck.js";
-import { isPower } from "./units.js";
 import { remarksOn } from "./remarks.js";
 
 /** @import { ChartAnswer } from "#api" */
@@ -25,29 +24,14 @@ export function spanText([begin, end]) {
 }
 
 /** @param {import("./load.js").Chart} chart @param {boolean} isEmpty nothing is drawn */
-export function caption({ drawn, per, isRunning }, isEmpty) {
+export function caption({ drawn }, isEmpty) {
   const remarks = remarksOn(drawn.map(({ answer }) => answer));
   if (isEmpty) {
     const isStored = drawn.some(({ answer }) => answer.exists || answer.timeline);
     return [...remarks, isStored ? "Choose All to see where there are some." : ""].join(" ").trim();
   }
   const lines = drawn.filter(({ look }) => look === "line").map(({ answer }) => answer);
-  const hints = matchMedia("(pointer: coarse)").matches
-    ? "Touch to read values. Two fingers zoom and move."
-    : "Drag to zoom in, double-click to zoom out.";
-  const bars = drawn.filter(({ look }) => look === "bars");
-  const amount = bars.some(({ answer }) => isPower(answer)) ? "the energy of" : "what the meter counted in";
-  const sentences = [
-    ...remarks,
-    ...lines.flatMap(limitsOf),
-    lines.length && kindOfPoints(lines),
-    bars.length && `A bar is ${amount} one ${per}.`,
-    bars.length && isRunning && "A striped one is still running.",
-    struckCaption(drawn),
-    hints,
-    ZONE && `Time zone: ${ZONE}.`,
-  ];
-  return sentences.filter(Boolean).join(" ");
+  return [...remarks, ...lines.flatMap(limitsOf), struckCaption(drawn)].filter(Boolean).join(" ");
 }
 
 const limitsOf = (/** @type {ChartAnswer} */ answer) =>
@@ -55,11 +39,3 @@ const limitsOf = (/** @type {ChartAnswer} */ answer) =>
     ({ name, above, below }) =>
       `The alarm “${name}” rings ${above === undefined ? "below" : "above"} ${format.described(above ?? below, { unit: answer.unit }, 15)} (dashed where in sight).`,
   );
-
-/** @param {ChartAnswer[]} answers */
-function kindOfPoints(answers) {
-  const steps = [...new Set(answers.map((each) => each.step_ms))].filter(Boolean);
-  if (!steps.length) return "A line shows every reading.";
-  const widths = steps.map((step) => (step < 1000 ? `${step} ms` : format.duration(step / 1000))).join(" and ");
-  return `A line shows the mean of windows of ${widths}, its band their minimum and maximum.`;
-}

@@ -1,6 +1,7 @@
 // The figures of a series in a span: what its readings come to.
 
 import { barName, hasBars } from "./bars.js";
+import { warningOf } from "./caveats.js";
 import { ENERGY, ofBars } from "./units.js";
 import * as format from "../format.js";
 import { durationsOf, hasTimeline } from "./timeline.js";
@@ -52,26 +53,22 @@ export function figuresToShow(drawn, per, now) {
   const durations = hasTimeline(drawn) ? durationsOf(drawn) : [];
   if (answer.kind === "state" || last === null) return durations;
   if (answer.kind !== "meter") {
-    const figures = Object.entries({ Minimum: low, Mean: mean, Maximum: high, Last: last, Increase: increase });
-    const known = figures.filter(([, value]) => value !== null);
+    const figures = Object.entries({ Minimum: low, Mean: mean, Maximum: high, Last: last });
+    const energy = { name: "Energy", value: format.described(answer.energy_kwh, ENERGY), note: warningOf([answer]) };
     return [
-      ...known.map(([name, value]) => ({ name, value: format.described(value, answer, DIGITS) })),
-      ...(typeof answer.energy_kwh === "number"
-        ? [
-            {
-              name: answer.has_plain_means ? "Estimated energy" : "Energy",
-              value: format.described(answer.energy_kwh, ENERGY),
-            },
-          ]
-        : []),
+      ...figures.map(([name, value]) => ({ name, value: format.scaled(value, answer, DIGITS) })),
+      ...(typeof answer.energy_kwh === "number" ? [energy] : []),
       ...(hasBars(drawn) ? figuresOfBars(drawn, per, now) : []),
       ...durations,
     ];
   }
   return [
-    { name: "Total", value: format.described(increase, answer) },
+    { name: "Total", value: format.described(increase, answer), note: warningOf([answer]) },
     ...(hasBars(drawn) ? figuresOfBars(drawn, per, now) : []),
-    { name: "Meter reading", value: format.described(last, answer, METER_DIGITS) },
+    {
+      name: answer.meter_kind === "amount" ? "Last" : "Meter reading",
+      value: format.scaled(last, answer, METER_DIGITS),
+    },
     ...durations,
   ];
 }

@@ -4,10 +4,12 @@ import { get } from "../call.js";
 import { live } from "../live.js";
 import { chartLink, keyOf } from "../series.js";
 import { useAnswer, useListener } from "../ui/hooks.js";
-import { breakable, Dot, ErrorLine, toast } from "../ui/parts.js";
+import { breakable, ErrorLine, toast } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 import { ownName, SeriesPicker, seriesLine } from "../ui/series-picker.js";
 import { caption, spanText } from "./caption.js";
+import { Findings } from "./findings.js";
+import { KindQuestion } from "./kind-question.js";
 import { ask, COLOURS, load, namesIn } from "./load.js";
 import { Panels } from "./panels.js";
 import { listViews, parametersOf, SavedViews, saveView, viewLink } from "./saved.js";
@@ -157,23 +159,16 @@ function Charts({ parameters, first }) {
 
   const drawn = chart?.drawn ?? [];
   const alone = drawn.length === 1 ? drawn[0].answer : null;
-  const stored = drawn.filter(({ answer }) => answer.exists || answer.timeline);
-  const chips = drawn.map(
-    ({ answer, colour }) => html`<li key=${keyOf(answer)}>
-      <${Dot} colour=${colour} />
-      <span>${breakable(answer.title)}</span>
-      <button type="button" aria-label=${`Remove ${answer.title}`} onClick=${() => remove(answer)}>×</button>
-    </li>`,
-  );
-  const cards = stored.map(
+  const cards = drawn.map(
     (each) => html`<${SeriesCard} key=${keyOf(each.answer)} drawn=${each} chart=${chart} onChange=${reload}
-      showsStruck=${withStruck.includes(keyOf(each.answer))}
+      onRemove=${() => remove(each.answer)} showsStruck=${withStruck.includes(keyOf(each.answer))}
       onShowStruck=${(/** @type {boolean} */ isWanted) => showStruck(each.answer, isWanted)} />`,
   );
   const shown = html`<div>
     <${SpanBar} view=${view} change=${change} onAll=${showAll} />
     <${ErrorLine} error=${error && `The chart could not be had: ${error.message}`} />
     <${PlotCard} chart=${chart} view=${view} change=${change} onAll=${showAll} touch=${touch}>
+      ${chart && html`<${KindQuestion} chart=${chart} onChange=${reload} />`}
       ${chart && html`<${Tools} chart=${chart} view=${view} change=${change} name=${saved?.name} onSave=${save} />`}
     <//>
     <div class="series-cards">${cards}</div>
@@ -183,7 +178,6 @@ function Charts({ parameters, first }) {
       <div class="chart-title"><h1>${breakable(saved?.name ?? alone?.title ?? "Chart")}</h1>${alone && ownName(alone)}</div>
       <${SeriesPicker} label="Add a series" isLabelHidden placeholder="Add a series" onPick=${add} />
     </div>
-    <ul class="chips" aria-label="Series shown">${chips.length > 1 && chips}</ul>
     ${names.length ? shown : html`<${SavedViews} /><${NewestSeries} />`}
   </div>`;
 }
@@ -193,6 +187,7 @@ function Charts({ parameters, first }) {
  *   children: unknown }} props
  */
 function PlotCard({ chart, view, change, onAll, touch, children }) {
+  const [tapped, setTapped] = useState(/** @type {[number, number] | undefined} */ (undefined));
   /** @param {KeyboardEvent} event */
   function onKey(event) {
     const act = {
@@ -216,11 +211,12 @@ function PlotCard({ chart, view, change, onAll, touch, children }) {
       ${chart && html`<${LookList} drawn=${chart.drawn} view=${view} change=${change} />`}
     </div>
     ${chart && html`<${Totals} chart=${chart} />`}
-    <${Panels} chart=${chart} touch=${touch} aria-label=${label} onKeyDown=${onKey}
+    <${Panels} chart=${chart} touch=${touch} aria-label=${label} onKeyDown=${onKey} onTap=${setTapped}
       onDblClick=${() => change(() => view.zoom(2))}
       onSelect=${(/** @type {number[]} */ [begin, end]) => change(() => view.show(begin, end))}
       onMoved=${(/** @type {number[]} */ [low, high]) => change(() => view.move(low, high))} />
     <p class="hint chart-note" role="status">${chart && caption(chart, !chart.panels.length)}</p>
+    ${chart && html`<${Findings} chart=${chart} tapped=${tapped} />`}
     ${children}
   </section>`;
 }

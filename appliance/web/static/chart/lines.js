@@ -36,10 +36,10 @@ export function linePanel(drawn) {
   );
   const { unit } = drawn[0].answer;
   const { words = null, number_words = [] } = drawn.length === 1 ? drawn[0].answer : {};
-  /** @param {number} value @param {number} digits */
-  function write(value, digits) {
+  /** @param {number} value @param {number} digits @param {number} most */
+  function write(value, digits, most) {
     if (words && !number_words.length && value !== 0 && value !== 1) return "";
-    return format.described(value, { unit, words, number_words }, digits);
+    return format.scaled(value, { unit, words, number_words }, digits, most);
   }
   return {
     drawn,
@@ -61,8 +61,8 @@ function pointAt({ answer, colour }, time, reach) {
   const isOver = time > (answer.held_until_ms ?? (times.at(-1) ?? 0) + step_ms);
   if (at < 0 || (distance(at) > reach && (isOver || answer.gaps_ms.some((gap) => times[at] < gap && gap <= time))))
     return [];
-  const [usual, low, high] = [mean, min, max].map((column) => format.described(column[at], answer, 4));
-  const text = step_ms ? `${usual} (${low} to ${high})` : format.described(values[at], answer, READING_DIGITS);
+  const [usual, low, high] = [mean, min, max].map((column) => format.scaled(column[at], answer, 4));
+  const text = step_ms ? `${usual} (${low} to ${high})` : format.scaled(values[at], answer, READING_DIGITS);
   return [{ when: format.when(times[at]), title: answer.title, colour, text }];
 }
 
@@ -71,7 +71,7 @@ function earlierAt({ answer, earlier }, time) {
   const [at = 0, value = null] = [...(earlier?.points ?? [])].findLast(([each]) => each <= time) ?? [];
   return value === null
     ? []
-    : [{ when: format.when(at), title: "Earlier", colour: EARLIER, text: format.described(value, answer, 4) }];
+    : [{ when: format.when(at), title: "Earlier", colour: EARLIER, text: format.scaled(value, answer, 4) }];
 }
 
 /** Return the series as uPlot wants them: holes where one has no point at another's time. @param {Drawn[]} drawn */

@@ -5,7 +5,9 @@ import { Plot } from "../plot.js";
 import { useLatest, useListener } from "../ui/hooks.js";
 import { classes, Dot } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
-import { barPanel, stacksOf } from "./bars.js";
+import { barPanel, EARLIER, stacksOf } from "./bars.js";
+import { spanText } from "./caption.js";
+import { withCaveats } from "./caveats.js";
 import { withStruck } from "./correcting/struck.js";
 import { linePanel } from "./lines.js";
 import { hasTimeline, timelinePanel } from "./timeline.js";
@@ -50,15 +52,16 @@ export function panelsOf(chart) {
     barPanel(some, chart),
   );
   const plots = [...grouped(lines, ({ answer }) => answer.unit).map(linePanel), ...bars];
-  return [...plots.map(withStruck), ...timelines.map(timelinePanel)];
+  return [...plots.map(withStruck).map(withCaveats), ...timelines.map(timelinePanel)];
 }
 
 /**
  * @param {{ chart?: Chart, touch: { current: Touch | null }, onSelect: (range: number[]) => void,
- *   onMoved: (shares: number[]) => void, height?: number }} props
- *   `onSelect`: the mouse chose a range. `onMoved`: fingers did; see touch.js. `height`: that of all plots together.
+ *   onMoved: (shares: number[]) => void, onTap?: (place: [time: number, reach: number]) => void, height?: number }} props
+ *   `onSelect`: the mouse chose a range. `onMoved`: fingers did; see touch.js. `onTap`: a click or a finger chose a time.
+ *   `height`: that of all plots together.
  */
-export function Panels({ chart, touch, onSelect, onMoved, height, ...attributes }) {
+export function Panels({ chart, touch, onSelect, onMoved, onTap, height, ...attributes }) {
   const { panels = [], range = [0, 1] } = chart ?? {};
   const box = useRef(/** @type {HTMLElement} */ ({}));
   const plots = useRef(/** @type {Plot[]} */ ([]));
@@ -68,11 +71,14 @@ export function Panels({ chart, touch, onSelect, onMoved, height, ...attributes 
     plots.current.findIndex(({ box }) => box.parentElement.contains(target));
   const areaOf = (/** @type {Node} */ target) => plots.current[placeOf(target)]?.plot?.over.getBoundingClientRect();
 
-  /** @param {number} x @param {Node} target @param {boolean} isFinger */
-  function point(x, target, isFinger) {
+  /** @param {number} x @param {Node} target @param {"move" | "click" | "finger"} how */
+  function point(x, target, how) {
     const area = areaOf(target);
     if (!area) return setPointer(null);
-    setPointer({ place: placeOf(target), area, left: Math.min(Math.max(x - area.left, 0), area.width - 1), isFinger });
+    const left = Math.min(Math.max(x - area.left, 0), area.width - 1);
+    const pointed = { place: placeOf(target), area, left, isFinger: how === "finger" };
+    setPointer(pointed);
+    if (how !== "move") onTap?.(timeAt(pointed, latest.current.range));
   }
   /**
    * Move what is drawn already. The readings of the new range come when the fingers are lifted.
@@ -87,7 +93,7 @@ export function Panels({ chart, touch, onSelect, onMoved, height, ...attributes 
   useLayoutEffect(() => {
     touch.current = new Touch(box.current, {
       area: areaOf,
-      onPoint: (/** @type {number} */ x, /** @type {Node} */ target) => point(x, target, true),
+      onPoint: (/** @type {number} */ x, /** @type {Node} */ target) => point(x, target, "finger"),
       onMove: preview,
       onMoved: (/** @type {number[]} */ ...shares) => onMoved(shares),
     });
@@ -136,12 +142,26 @@ export function Panels({ chart, touch, onSelect, onMoved, height, ...attributes 
     };
   }, [pointer]);
 
-  const onMouse = (/** @type {MouseEvent & { target: Node }} */ event) => point(event.clientX, event.target, false);
-  return html`<div class=${classes("plot", chart && !panels.length && "empty")} tabindex="0" role="img" ref=${box}
-    onMouseMove=${onMouse} onMouseLeave=${() => setPointer(null)} ...${attributes}>
+  const onMouse = (/** @type {MouseEvent & { target: Node }} */ { clientX, target, type }) =>
+    point(clientX, target, type === "click" ? "click" : "move");
+  return html`<div class=${classes("plot", chart && !panels.length && "empty", panels.length === 1 && "single")}
+    tabindex="0" role="img" ref=${box} onMouseMove=${onMouse} onClick=${onMouse} onMouseLeave=${() => setPointer(null)}
+    ...${attributes}>
     ${panels.map(({ drawn }) => html`<div class="panel">${chart?.drawn.length !== 1 && legendOf(drawn)}<div /></div>`)}
     ${pointer && panels[pointer.place] && html`<${Tip} pointer=${pointer} panels=${panels} range=${range} />`}
-  </div>`;
+  </div>
+  ${chart?.earlier && panels.length > 0 && comparedLine(chart.earlier)}`;
+}
+
+/** @param {NonNullable<Chart["earlier"]>} earlier */
+const comparedLine = ({ range, sameEnd }) => html`<p class="hint compared">
+  <${Dot} colour=${EARLIER} />Compared with ${sameEnd < range[1] && "the same part of "}${spanText(range)}
+</p>`;
+
+/** Return the time under a pointer, and how far it reaches. @param {Pointer} pointer @param {number[]} range @returns {[number, number]} */
+function timeAt({ area, left }, [begin, end]) {
+  const perPixel = (end - begin) / area.width;
+  return [begin + left * perPixel, REACH_PX * perPixel];
 }
 
 /** @param {Drawn[]} drawn */
@@ -150,11 +170,11 @@ const legendOf = (drawn) => html`<div class="legend">
 </div>`;
 
 /** @param {{ pointer: Pointer, panels: Panel[], range: number[] }} props */
-function Tip({ pointer: { place, area, left }, panels, range: [begin, end] }) {
-  const perPixel = (end - begin) / area.width;
+function Tip({ pointer, panels, range }) {
+  const { place, area, left } = pointer;
   // The panel under the pointer comes first, because the tip begins with its time.
   const ordered = [panels[place], ...panels.filter((each) => each !== panels[place])];
-  const found = ordered.flatMap((panel) => panel.readAt(begin + left * perPixel, REACH_PX * perPixel));
+  const found = ordered.flatMap((panel) => panel.readAt(...timeAt(pointer, range)));
   const isAlone = (/** @type {string} */ title) =>
     panels.length === 1 && panels[0].drawn.every(({ answer }) => answer.title === title);
   const element = useRef(/** @type {HTMLElement | null} */ (null));

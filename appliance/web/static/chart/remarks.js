@@ -4,7 +4,7 @@
 
 /** @param {ChartAnswer[]} answers */
 export function remarksOn(answers) {
-  return answers.flatMap((answer) => [remarkOn(answer), sourceOf(answer), estimateOf(answer)]).filter(Boolean);
+  return answers.flatMap((answer) => [remarkOn(answer), sourceOf(answer)]).filter(Boolean);
 }
 
 const moments = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
@@ -19,14 +19,6 @@ function sourceOf({ title: name, rolled_ms, kept_from_ms, bars, kind }) {
   const rhythms = rolled_ms.map((width) => RHYTHMS[width] ?? `${width / 60e3}-minute`).join(" and ");
   const figures = `its ${rhythms} ${bars && kind === "meter" ? "maxima" : "averages"}`;
   return kept ? `${kept} Before that, the chart uses ${figures}.` : `${name} has only ${figures} left.`;
-}
-
-/** Return why the total of a series is an estimate, or "". @param {ChartAnswer} answer */
-export function estimateOf({ title: name, has_plain_means, new_meters_ms }) {
-  if (has_plain_means) return `These averages are of uneven readings, so the energy of ${name} may be far off.`;
-  if (!new_meters_ms?.length) return "";
-  const times = new_meters_ms.slice(0, 3).map((time) => moments.format(time));
-  return `Use of ${name} may be missing around its new meter (${times.join("; ")}).`;
 }
 
 /** @param {ChartAnswer} answer */

@@ -1,10 +1,10 @@
 // The card of a series below the chart: its names, its figures in the span, and what can be done with it.
 
 import * as format from "../format.js";
-import { Icon } from "../icons.js";
 import { live } from "../live.js";
 import { isPinned, mayPin, togglePin } from "../pins.js";
 import { isOwner } from "../session.js";
+import { Menu } from "../ui/menu.js";
 import { breakable, Button, Dot } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { ownName } from "../ui/series-picker.js";
@@ -20,21 +20,22 @@ const FIGURES_MAX = 12;
 const CHANGES_SHOWN = 10;
 
 /**
- * @param {{ drawn: Drawn, chart: import("./load.js").Chart, onChange: () => unknown }
+ * @param {{ drawn: Drawn, chart: import("./load.js").Chart, onChange: () => unknown, onRemove: () => void }
  *   & import("./correcting/list.js").StruckSwitch} props
  *   `onChange`: the series was renamed, pinned, or given an alarm or prices
  */
-export function SeriesCard({ drawn, chart, onChange, showsStruck, onShowStruck }) {
+export function SeriesCard({ drawn, chart, onChange, onRemove, showsStruck, onShowStruck }) {
   const { answer } = drawn;
   const { sensor, metric, title } = answer;
+  const [hasTable, setHasTable] = useState(false);
   const figures = figuresToShow(drawn, chart.per, live.now());
   // The charges per day belong to the chart, because meters may share them.
   const cost = answer.costs ? sumOf(answer.costs.priced) : null;
   if (answer.costs && cost !== null) {
     const note = unpricedText(billOf([answer], chart.now));
     figures.splice(1, 0, {
-      name: "Cost of the use",
-      value: money(cost, answer.costs.currency),
+      name: answer.costs.is_sold ? "Earned" : "Cost of the use",
+      value: money(answer.costs.is_sold ? -cost : cost, answer.costs.currency),
       note: note && `+ ${note}`,
     });
   }
@@ -47,6 +48,30 @@ export function SeriesCard({ drawn, chart, onChange, showsStruck, onShowStruck }
   const [begin, end] = chart.range;
   const asked = new URLSearchParams({ sensor, metric, start: `${Math.floor(begin)}`, end: `${Math.ceil(end)}` });
   if (answer.timeline) asked.set("text", "true");
+  const alarmButton = html`<${Button} aria-label=${`Alarm on this: ${title}`} onPress=${() => alarm().then(onChange)}>
+    Alarm on this
+  <//>`;
+  const pricesButton = html`<${Button} aria-label=${`Prices of ${title}`} hidden=${!isOwner() || !answer.bars}
+    onPress=${() => prices().then(onChange)}>Prices<//>`;
+  const removeButton = html`<button type="button" aria-label=${`Remove from the chart: ${title}`} hidden=${chart.drawn.length === 1}
+    onClick=${onRemove}>Remove from the chart</button>`;
+  // The likely next step stands outside the menu: an alarm for a line or a state, and the first prices for bars.
+  const actions = html`${answer.bars ? !answer.costs && pricesButton : alarmButton}
+    <${CorrectButton} drawn=${drawn} chart=${chart} />
+    <${Menu} label=${`More of ${title}`}>
+      ${answer.bars && alarmButton}
+      <${Button} aria-label=${`Edit ${title}`} hidden=${!isOwner()} onPress=${() => edit().then(onChange)}>Edit<//>
+      ${answer.costs && pricesButton}
+      <${Button} aria-label=${`${pin}: ${title}`} onPress=${() => togglePin(answer).then(onChange)}
+        disabled=${isFull} title=${isFull ? "Home is full: unpin another series first." : null}>${pin}<//>
+      <button type="button" hidden=${!hasBars(drawn)} onClick=${() => setHasTable(!hasTable)}>
+        ${hasTable ? "Hide the table" : `Each ${chart.per} as a table`}
+      </button>
+      <a href=${`/api/v1/readings?${asked}`} download aria-label=${`Readings as CSV: ${title}`}>Readings as CSV</a>
+      ${removeButton}
+    <//>`;
+  const isStored = answer.exists || answer.timeline;
+  if (!isStored && chart.drawn.length === 1) return null;
   // The page's heading names a series that is alone.
   return html`<section class="card series-card" aria-label=${title}>
     <header hidden=${chart.drawn.length === 1}>
@@ -55,23 +80,10 @@ export function SeriesCard({ drawn, chart, onChange, showsStruck, onShowStruck }
     </header>
     <dl>${figures.slice(0, FIGURES_MAX).map(figureLine)}</dl>
     <p class="hint">${restCount > 0 && `${restCount} more held for a shorter time.`}</p>
-    <div class="series-actions">
-      <${Button} aria-label=${`Alarm on this: ${title}`} onPress=${() => alarm().then(onChange)}>
-        <${Icon} name="alarms" />Alarm on this
-      <//>
-      <${Button} aria-label=${`Edit ${title}`} hidden=${!isOwner()} onPress=${() => edit().then(onChange)}>
-        <${Icon} name="edit" />Edit
-      <//>
-      <${CorrectButton} drawn=${drawn} chart=${chart} />
-      <${Button} aria-label=${`${pin}: ${title}`} onPress=${() => togglePin(answer).then(onChange)}
-        disabled=${isFull} title=${isFull ? "Home is full: unpin another series first." : null}>${pin}<//>
-      <${Button} aria-label=${`Prices of ${title}`} hidden=${!isOwner() || !answer.bars}
-        onPress=${() => prices().then(onChange)}>Prices<//>
-      <a href=${`/api/v1/readings?${asked}`} download aria-label=${`Readings as CSV: ${title}`}>Readings as CSV</a>
-    </div>
+    <div class="series-actions">${isStored ? actions : removeButton}</div>
     <${Corrections} drawn=${drawn} showsStruck=${showsStruck} onShowStruck=${onShowStruck} />
     ${hasTimeline(drawn) && html`<${Changes} drawn=${drawn} />`}
-    ${hasBars(drawn) && html`<${BarTable} drawn=${drawn} per=${chart.per} />`}
+    ${hasTable && hasBars(drawn) && html`<${BarTable} drawn=${drawn} per=${chart.per} />`}
   </section>`;
 }
 
@@ -110,14 +122,10 @@ function Changes({ drawn }) {
 
 /** @param {{ drawn: Drawn<"bars">, per: string }} props */
 function BarTable({ drawn, per }) {
-  const [isOpen, setOpen] = useState(false);
-  const begins = isOpen ? drawn.answer.bars.edges_ms.slice(0, -1).filter((begin) => begin <= live.now()) : [];
+  const begins = drawn.answer.bars.edges_ms.slice(0, -1).filter((begin) => begin <= live.now());
   const rows = begins.map(
     (begin, place) =>
       html`<tr><th scope="row">${barName(per, begin)}</th><td class="num">${barText(drawn, place)}</td></tr>`,
   );
-  return html`<details onToggle=${(/** @type {{ target: HTMLDetailsElement }} */ { target }) => setOpen(target.open)}>
-    <summary>Each ${per} as a table</summary>
-    <table><tbody>${rows.reverse()}</tbody></table>
-  </details>`;
+  return html`<table class="bar-table" aria-label=${`Each ${per}`}><tbody>${rows.reverse()}</tbody></table>`;
 }

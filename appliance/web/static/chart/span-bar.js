@@ -16,7 +16,7 @@ const option = ([label, value]) => html`<option value=${value}>${label}</option>
 /** @param {ViewProps & { onAll: () => void }} props */
 export function SpanBar({ view, change, onAll }) {
   const date = useRef(null);
-  /** @param {string | number} choice milliseconds, a period of the calendar, or "all" */
+  /** @param {string} choice milliseconds, a period of the calendar, or "all" */
   function choose(choice) {
     if (choice === "all") return onAll();
     if (view.look !== "line") view.look = "";
@@ -32,19 +32,17 @@ export function SpanBar({ view, change, onAll }) {
   const day = [shown.getFullYear(), shown.getMonth() + 1, shown.getDate()].map((each) => String(each).padStart(2, "0"));
   // A refresh must not overwrite a date that is half typed.
   const dateValue = document.activeElement === date.current ? undefined : day.join("-");
-  const choice = (/** @type {(string | number)[]} */ [label, each]) =>
-    html`<button type="button" aria-pressed=${each === chosen} onClick=${() => choose(each)}>${label}</button>`;
   /** @param {string} sign @param {string} label @param {() => void} alter */
   const step = (sign, label, alter) =>
     html`<button type="button" aria-label=${label} onClick=${() => change(alter)}>${sign}</button>`;
   return html`<div class="bar span-bar" role="group" aria-label="Span">
-    <select class="narrow" aria-label="Span" value=${String(chosen)}
+    <select aria-label="Span" value=${String(chosen)}
       onChange=${(/** @type {Change} */ event) => choose(event.currentTarget.value)}>
       <option value="" disabled>Span</option>
-      ${[...SPANS, ...PERIODS, ["All", "all"]].map(option)}
+      <optgroup label="Up to now">${SPANS.map(option)}</optgroup>
+      <optgroup label="Calendar">${PERIODS.map(option)}</optgroup>
+      <option value="all">All</option>
     </select>
-    <span class="joined wide">${SPANS.map(choice)}</span>
-    <span class="joined wide">${PERIODS.map(choice)}<button type="button" onClick=${onAll}>All</button></span>
     <input type="date" min="1900-01-01" max="2099-12-31" aria-label="Date shown" ref=${date} value=${dateValue}
       onChange=${showDate} />
     <button type="button" class="wide" aria-pressed=${view.isLive}

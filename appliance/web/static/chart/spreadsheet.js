@@ -1,10 +1,10 @@
 // What a chart shows, as a CSV file for a spreadsheet: local times, and a column for each series with its unit.
 
 import { download } from "../ui/parts.js";
-import { earlierAt, stacksOf, sumAt } from "./bars.js";
+import { earlierAt, stacksOf, sumAt, sumName } from "./bars.js";
 import { spanText, ZONE } from "./caption.js";
-import { billOf } from "./costs.js";
-import { estimateOf } from "./remarks.js";
+import { caveatsIn, caveatsOf, verdictOf } from "./caveats.js";
+import { billOf, sumOf } from "./costs.js";
 import { hasTimeline, statesOf } from "./timeline.js";
 import { ofBars } from "./units.js";
 
@@ -25,8 +25,6 @@ const NAME_LETTERS_MAX = 60;
 
 /** @param {string} name @param {string} unit */
 const withUnit = (name, unit) => (unit ? `${name} (${unit})` : name);
-/** @param {string} name @param {Drawn[]} drawn those that the column is made of */
-const marked = (name, drawn) => (drawn.some(({ answer }) => estimateOf(answer)) ? `${name}, estimated` : name);
 const rounded = (/** @type {number | null | undefined} */ amount) => amount && Number(amount.toPrecision(DIGITS));
 
 /** @param {Cell} cell */
@@ -52,21 +50,50 @@ function* barColumns({ drawn, isStacked, earlier, now }) {
   });
   for (const stack of stacksOf(drawn, isStacked)) {
     const { unit } = ofBars(stack[0].answer);
-    for (const one of stack)
-      yield column(marked(one.answer.title, [one]), unit, (place) => one.answer.bars.counted[place]);
-    if (stack.length > 1) yield column(marked("Sum", stack), unit, (place) => sumAt(stack, place));
-    const name = earlier && `${stack.length > 1 ? "Sum" : stack[0].answer.title}, ${spanText(earlier.range)}`;
-    if (name) yield column(name, unit, (place) => earlierAt(stack, place));
+    for (const one of stack) yield column(one.answer.title, unit, (place) => one.answer.bars.counted[place]);
+    if (stack.length > 1) yield column(sumName(stack), unit, (place) => sumAt(stack, place));
+    if (!earlier) continue;
+    const name = `${stack.length > 1 ? sumName(stack) : stack[0].answer.title}, ${spanText(earlier.range)}`;
+    const bars = stack.map((each) => each.earlier?.same.bars);
+    const own = (bars.find(Boolean)?.edges_ms.slice(0, -1) ?? []).map((time, place) => [
+      time,
+      sumOf(bars.map((each) => each?.counted[place])),
+    ]);
+    yield withLackingDays(
+      column(name, unit, (place) => earlierAt(stack, place)),
+      own,
+      earlier.later,
+    );
   }
   const answers = drawn.map(({ answer }) => answer);
-  const priced = drawn.filter(({ answer }) => answer.costs);
   const bills = times.map((_, place) => billOf(answers, now, place));
   const { costs, unpriced } = billOf(answers, now);
   for (const [at, { currency }] of costs.entries())
-    yield column(marked("Cost", priced), currency, (place) => bills[place].costs[at].amount);
+    yield column("Cost", currency, (place) => bills[place].costs[at].amount);
   for (const [at, { unit, amount }] of unpriced.entries())
     if (amount) yield column("Unpriced", unit, (place) => bills[place].unpriced[at].amount);
-  if (now < edges[edges.length - 1]) yield { name: "Note", times: times.slice(-1), cells: ["so far"] };
+  const notes = times.map((begin, place) => {
+    const caveats = answers.flatMap((answer) => {
+      const verdict = answer.bars && verdictOf(caveatsIn(answer, begin, edges[place + 1]));
+      return verdict ? `${answer.title}: ${verdict}` : [];
+    });
+    return [...caveats, ...(now < edges[place + 1] ? ["so far"] : [])].join("; ");
+  });
+  if (notes.some(Boolean)) yield { name: "Note", times, cells: notes };
+}
+
+/**
+ * Add the days that only the earlier period has, such as the end of January beside February, under their own dates.
+ * @param {Column} column @param {(number | null)[][]} own the times and values of that period
+ * @param {(time: number) => number | null} later @returns {Column}
+ */
+function withLackingDays({ name, times, cells }, own, later) {
+  const lacking = own.filter(([time]) => later(Number(time)) === null);
+  return {
+    name,
+    times: [...times, ...lacking.map(([time]) => Number(time))],
+    cells: [...cells, ...lacking.map(([, value]) => rounded(value))],
+  };
 }
 
 /** @param {Drawn} drawn @param {Chart} chart @returns {Generator<Column>} */
@@ -74,12 +101,16 @@ function* ownColumns(drawn, chart) {
   const { answer, look, earlier } = drawn;
   if (look === "line") {
     const values = answer.step_ms ? answer.mean?.map(rounded) : (answer.exact?.values?.map(BigInt) ?? answer.values);
-    const name = withUnit(answer.step_ms ? `${answer.title}, mean` : answer.title, answer.unit);
+    const words = [answer.title, answer.step_ms && "mean", verdictOf(caveatsOf(answer))];
+    const name = withUnit(words.filter(Boolean).join(", "), answer.unit);
     yield { name, times: [...answer.times_ms], cells: values ?? [] };
   }
   if (look === "line" && earlier && chart.earlier) {
     const name = withUnit(`${answer.title}, ${spanText(chart.earlier.range)}`, answer.unit);
-    yield { name, times: [...earlier.points.keys()], cells: [...earlier.points.values()].map(rounded) };
+    const { times_ms, mean, values } = earlier.same;
+    const own = times_ms.map((time, place) => [time, (mean ?? values ?? [])[place]]);
+    const column = { name, times: [...earlier.points.keys()], cells: [...earlier.points.values()].map(rounded) };
+    yield withLackingDays(column, own, chart.earlier.later);
   }
   if (hasTimeline(drawn) && (look === "timeline" || answer.kind !== "state")) {
     const { begins_ms, states, counts } = drawn.answer.timeline.stretches;

@@ -3,17 +3,16 @@
 import * as format from "../format.js";
 import { html } from "../ui/preact.js";
 import { stacksOf } from "./bars.js";
-import { spanText } from "./caption.js";
+import { warningOf } from "./caveats.js";
 import { figuresOf } from "./chart-figures.js";
 import { billOf, billText, costText, money, sumOf, unpricedText } from "./costs.js";
-import { estimateOf } from "./remarks.js";
-import { amountOf, isPower, ofBars } from "./units.js";
+import { amountOf, isPower, isSold, ofBars, quantityOf } from "./units.js";
 
 /**
  * @import { ChartAnswer } from "#api"
  * @import { Drawn } from "./lines.js"
  * @import { Chart } from "./load.js"
- * @typedef {{ name: string, value: string, notes: (string | false | undefined)[], isLast?: boolean }} Total
+ * @typedef {{ name: string, value: string, warning?: string, notes: (string | false | undefined)[], isLast?: boolean }} Total
  */
 
 const percent = new Intl.NumberFormat(undefined, { style: "percent", signDisplay: "exceptZero" });
@@ -23,8 +22,6 @@ const against = (amount, before, text) =>
   amount !== null && amount >= 0 && before && before > 0
     ? `${percent.format(amount / before - 1)} against ${text}`
     : `Earlier: ${text}`;
-
-const estimateNote = (/** @type {Drawn[]} */ drawn) => drawn.some(({ answer }) => estimateOf(answer)) && "An estimate";
 
 /** Tell whether a meter's readings begin later in the earlier period than in the chart's. @param {Drawn} drawn */
 function beginsLater({ answer, earlier }) {
@@ -47,8 +44,10 @@ function totalOf(name, drawn, figureOf, description) {
   const note = drawn.some(beginsLater)
     ? `Earlier: ${text}, with readings missing`
     : against(isAmount ? amount : null, before, text);
-  const notes = [estimateNote(drawn), drawn[0].earlier && (before === null ? "No earlier readings" : note)];
-  return { name, value: format.described(amount, description), notes };
+  const doubt = warningOf(drawn.flatMap(({ earlier }) => earlier?.same ?? [])) && " ⚠";
+  const notes = [drawn[0].earlier && (before === null ? "No earlier readings" : note + doubt)];
+  const warning = warningOf(drawn.map(({ answer }) => answer));
+  return { name, value: format.described(amount, description), warning, notes };
 }
 
 /** @param {Chart} chart @returns {Total[]} */
@@ -67,23 +66,31 @@ function costsOf({ drawn, now }) {
   const charges = bill.costs.filter(({ charges }) => charges);
   const once = charges.some(({ isShared }) => isShared) ? ", paid once" : "";
   const notes = [
-    estimateNote(drawn.filter(({ answer }) => answer.costs)),
     unpricedText(bill) && `${costText(bill) && "+ "}${unpricedText(bill)}`,
+    billText(before) && against(isComparable ? bill.costs[0].amount : null, before.costs[0].amount, billText(before)),
     charges.length > 0 &&
       `Includes ${charges.map((each) => money(each.charges, each.currency)).join(" + ")} of daily charges${once}`,
-    billText(before) && against(isComparable ? bill.costs[0].amount : null, before.costs[0].amount, billText(before)),
   ];
-  return [{ name: "Cost", value: costText(bill) || "Unpriced", notes }];
+  const warning = warningOf(drawn.map(({ answer }) => answer).filter(({ costs }) => costs));
+  return [{ name: "Cost", value: costText(bill) || "Unpriced", warning, notes }];
+}
+
+/** @param {Drawn[]} stack @param {Drawn[]} drawn all series of the chart */
+function nameOf(stack, drawn) {
+  const [{ answer }] = stack;
+  if (drawn.length === 1) return "Total";
+  if (stack.length === 1) return answer.title;
+  if (isSold(answer)) return "Sold";
+  const hasSales = drawn.some((each) => isSold(each.answer) && quantityOf(each.answer) === quantityOf(answer));
+  return hasSales && stack.every((each) => each.answer.costs) ? "Bought" : `Sum of ${stack.length} meters`;
 }
 
 /** @param {Chart} chart @param {boolean} hasLines whether lines have a figure without a comparison too */
 export function totalsOf(chart, hasLines = false) {
   const { drawn, isStacked } = chart;
-  const stacks = stacksOf(drawn, isStacked).map((stack) => {
-    const name =
-      stack.length > 1 ? `Sum of ${stack.length} meters` : drawn.length > 1 ? stack[0].answer.title : "Total";
-    return totalOf(name, stack, amountOf, ofBars(stack[0].answer));
-  });
+  const stacks = stacksOf(drawn, isStacked).map((stack) =>
+    totalOf(nameOf(stack, drawn), stack, amountOf, ofBars(stack[0].answer)),
+  );
   const lines = drawn.filter(({ look, earlier }) => look === "line" && (earlier || hasLines));
   const figures = lines.map((each) => {
     const { answer } = each;
@@ -99,15 +106,15 @@ export function totalsOf(chart, hasLines = false) {
 
 /** @param {{ chart: Chart, hasLines?: boolean }} props */
 export function Totals({ chart, hasLines }) {
-  const { earlier, isRunning } = chart;
+  const { isRunning } = chart;
   const totals = totalsOf(chart, hasLines).map(
-    ({ name, value, notes, isLast }) => html`<div>
+    ({ name, value, warning, notes, isLast }) => html`<div>
       <dt><bdi>${name}</bdi>${isRunning && !isLast && " so far"}</dt>
-      <dd>${value}${notes.filter(Boolean).map((note) => html`<small>${note}</small>`)}</dd>
+      <dd>
+        ${value}${warning && html`<small class="caveat">${warning}</small>`}
+        ${notes.filter(Boolean).map((note) => html`<small>${note}</small>`)}
+      </dd>
     </div>`,
   );
-  if (!totals.length) return null;
-  const part = earlier && earlier.sameEnd < earlier.range[1] ? "the same part of " : "";
-  return html`<dl class="totals">${totals}</dl>
-    ${earlier && html`<p class="hint compared"><span class="dot" />Compared with ${part}${spanText(earlier.range)}</p>`}`;
+  return totals.length ? html`<dl class="totals">${totals}</dl>` : null;
 }

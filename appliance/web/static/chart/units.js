@@ -7,6 +7,9 @@ export const ENERGY = { unit: "kWh" };
 /** @param {ChartAnswer} answer */
 export const isPower = (answer) => answer.energy_kwh !== undefined;
 
+/** @param {ChartAnswer} answer */
+export const isSold = (answer) => Boolean(answer.costs?.is_sold);
+
 /** Return the description of the amounts in the bars of a series. @param {ChartAnswer} answer */
 export const ofBars = (answer) => (isPower(answer) ? ENERGY : answer);
 

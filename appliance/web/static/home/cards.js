@@ -53,9 +53,10 @@ function figuresOf(row) {
   if (value === null) return { amount: html`<span class="num"><${Newest} row=${row} /></span>` };
   const first_ms = row.first_ms ?? 0;
   const span = first_ms > midnight(row.now_ms) ? ` since\u00a0${format.since(first_ms, row.now_ms)}` : " today";
+  const hasTotal = row.meter_kind !== "amount" && row.meter_kind !== "restarting";
   return {
     amount: html`<span class="num"><${Newest} row=${{ ...row, value }} /><span class="today">${span}</span></span>`,
-    note: html`<span class="note">${format.newest(row)} total</span>`,
+    note: hasTotal && html`<span class="note">${format.newest(row)} total</span>`,
   };
 }
 

@@ -82,7 +82,7 @@ export function clusterLine(live) {
     };
   }
   if (names.length > 1) return { text: `All ${names.length} nodes work.`, look: "good" };
-  return { text: "Your readings are on this Pi only. Add a Pi, or download a backup.", link: "#/settings" };
+  return { text: "Your readings are on this Pi only. Add a Pi.", link: "#/settings" };
 }
 
 /**

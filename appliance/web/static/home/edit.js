@@ -4,6 +4,7 @@
 // reset, so that it follows names and discovery again.
 
 import { call, get } from "../call.js";
+import { kindOf, KINDS } from "../kinds.js";
 import { isPinned, mayPin, togglePin, unpinHere } from "../pins.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
@@ -15,12 +16,7 @@ import { deleteSeries } from "./delete.js";
 
 /** @import { DescribedSeries, DescriptionAnswer, DeviceAnswer, DeviceCard } from "#api" */
 
-const KINDS = Object.entries({ measurement: "Measurement", meter: "Meter", state: "State" });
-const REQUEST_KINDS = /** @type {const} */ ({
-  measurement: "KIND_MEASUREMENT",
-  meter: "KIND_METER",
-  state: "KIND_STATE",
-});
+const KIND_CHOICES = Object.entries(KINDS).map(([kind, { words }]) => [kind, words]);
 const UNITS = ["°C", "°F", "%", "hPa", "W", "kW", "Wh", "kWh", "V", "A", "m³", "L", "lx", "ppm", "B", "s"];
 
 /** @type {(one: string, other: string) => boolean} */
@@ -89,20 +85,11 @@ export async function editSeries(name) {
 }
 
 /** The field `words` has the word for 1, and shows a refusal of both. @param {DescribedSeries} series */
-function valuesOf({
-  name,
-  device_name: device,
-  room,
-  unit,
-  kind,
-  words: both,
-  number_words: others,
-  diagnostic,
-  hidden,
-}) {
+function valuesOf(series) {
+  const { name, device_name: device, room, unit, words: both, number_words: others, diagnostic, hidden } = series;
   const [zero, words] = both ?? ["", ""];
   const number_words = others.map((pair) => pair.join(" = ")).join("\n");
-  return { name, device, room, unit, kind, zero, words, number_words, diagnostic, hidden };
+  return { name, device, room, unit, kind: kindOf(series), zero, words, number_words, diagnostic, hidden };
 }
 
 /** Return the numbers and words of lines such as “22 = open”. @param {string} text */
@@ -138,7 +125,7 @@ function SeriesForm({ answer }) {
   async function save() {
     const { kind, ...changed } = changes(["name", "device", "room", "unit", "kind", "pinned", "diagnostic", "hidden"]);
     /** @type {import("#api").Methods["DeviceService/SetDescription"]["request"] & typeof changed} */
-    const request = kind ? { ...changed, kind: REQUEST_KINDS[kind] } : changed;
+    const request = kind ? { ...changed, ...KINDS[kind].request } : changed;
     if (request.device) request.device = await deviceCalled(request.device);
     if (meant.kind !== "state") {
       // The owner's words make a state, so they go when it becomes something else.
@@ -172,10 +159,9 @@ function SeriesForm({ answer }) {
       <${Field} label="Room of the device" ...${room} />
     <//>
     ${asksWhich && html`<${Select} label="Which one?" name="which" choices=${[["", "Choose…"], ...choices]} />`}
-    <${Row}>
-      <${Field} label="Unit" suggestions=${UNITS} ...${field("unit", unitRemark, answer.bytes_max.unit)} />
-      <${Select} label="Kind" choices=${KINDS} disabled=${is_text} ...${field("kind")} />
-    <//>
+    <${Field} label="Unit" suggestions=${UNITS} ...${field("unit", unitRemark, answer.bytes_max.unit)} />
+    <${Select} label="Kind" name="kind" choices=${KIND_CHOICES} disabled=${is_text}
+      hint=${meant.kind !== automatic.kind && `Automatic: ${KINDS[automatic.kind].words}`} />
     <div hidden=${is_text || meant.kind !== "state"}>
       <${Row}>
         <${Field} label="Word for 0" ...${field("zero")} />

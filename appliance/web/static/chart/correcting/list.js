@@ -12,7 +12,7 @@ import { sentenceOf } from "./words.js";
 
 /**
  * @import { Proto } from "#api"
- * @typedef {Omit<import("./sheet.js").Props, "suspect">} Props
+ * @typedef {import("./sheet.js").Props} Props
  * @typedef {{ showsStruck: boolean, onShowStruck: (isWanted: boolean) => void }} StruckSwitch
  */
 

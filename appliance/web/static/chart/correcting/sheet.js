@@ -9,16 +9,18 @@ import { ErrorLine, toast } from "../../ui/parts.js";
 import { html, useRef, useState } from "../../ui/preact.js";
 import { spanText } from "../caption.js";
 import { barRange, fittingBars } from "../spans.js";
+import { probeRange } from "./probe.js";
 import { saver } from "./saving.js";
 import { SmallPlot, spanOf } from "./small-plot.js";
-import { BLANK, choicesFor, offerOf, pointMark, WishFields, wishOf } from "./wish.js";
+import { BLANK, choicesFor, pointMark, WishFields, wishOf } from "./wish.js";
 import { DIGITS, sentenceOf, whenOf } from "./words.js";
 
 /**
- * @import { ChartAnswer, SuspectJson, ListedSeries, ProtoInput } from "#api"
+ * @import { ChartAnswer, ListedSeries, ProtoInput } from "#api"
  * @import { Drawn } from "../lines.js"
  * @import { Mark } from "./wish.js"
- * @typedef {{ drawn: Drawn, chart: { range: number[], per: string }, suspect?: SuspectJson }} Props
+ * @typedef {{ drawn: Drawn, chart: { range: number[], per: string }, span?: number[],
+ *   values?: Partial<typeof BLANK> }} Props `span`: it is marked at first. `values`: the first ones of the form
  */
 
 const ZOOM_FACTOR = 8;
@@ -26,7 +28,7 @@ const SPAN_MS_MIN = 10;
 const SPAN_MS_MAX = 1e12;
 const TYPING_MS = 200;
 
-/** Open the sheet, with the correction that a suspect offers if there is one. @param {Props} props */
+/** @param {Props} props */
 export const correct = (props) => openDialog(html`<${Sheet} ...${props} />`);
 
 const nanoOf = (/** @type {number} */ time_ms) => BigInt(Math.round(time_ms)) * 1_000_000n;
@@ -41,13 +43,14 @@ function figureOf(answer) {
 }
 
 /** @param {Props} props */
-function Sheet({ drawn, chart, suspect }) {
+function Sheet({ drawn, chart, span, values }) {
   const { sensor, metric, title } = drawn.answer;
   const name = { sensor, metric };
   const close = useClose();
-  const offer = suspect && offerOf(suspect);
-  const form = useForm(offer?.values ?? BLANK);
-  const [mark, setMark] = useState(/** @type {Mark | undefined} */ (offer?.mark));
+  const form = useForm({ ...BLANK, ...values });
+  const [mark, setMark] = useState(
+    /** @type {Mark | undefined} */ (span && { start: nanoOf(span[0]), end: nanoOf(Math.max(span[1], span[0] + 1)) }),
+  );
   const [old, setOld] = useState(/** @type {ListedSeries | undefined} */ (undefined));
   const [wanted, setWanted] = useState(chart.range);
   const hasBars = drawn.look === "bars" && drawn.answer.kind === "meter";
@@ -93,7 +96,8 @@ function Sheet({ drawn, chart, suspect }) {
   /** @param {string} kind */
   function choose(kind) {
     const scope = kind !== "KIND_CONVERT" || !mark ? "all" : mark.readings ? "before" : "marked";
-    form.set({ kind, scope, scale: { "°C": "2", "°F": "3" }[answer.unit] ?? "0" });
+    const limits = probeRange(answer, mark?.readings?.[mark.place ?? 0].value);
+    form.set({ kind, scope, scale: { "°C": "2", "°F": "3" }[answer.unit] ?? "0", ...limits });
     if (kind === "KIND_NEW_METER" && mark && !mark.readings) onMark(rangeOf(mark), true);
   }
 

@@ -3,10 +3,10 @@
 import { Checkbox, Field, Row, Select } from "../../ui/forms.js";
 import { html } from "../../ui/preact.js";
 import { SeriesPicker } from "../../ui/series-picker.js";
-import { SCALES, scaleOf } from "./words.js";
+import { SCALES } from "./words.js";
 
 /**
- * @import { ChartAnswer, ExactReading, SuspectJson, ListedSeries, ProtoInput } from "#api"
+ * @import { ChartAnswer, ExactReading, ListedSeries, ProtoInput } from "#api"
  * @typedef {{ start: bigint, end: bigint, readings?: ExactReading[], place?: number }} Mark
  *   a half-open span in ns. That of a point holds the reading at `place`, and no other.
  * @typedef {typeof BLANK} Values
@@ -30,8 +30,8 @@ export function pointMark(readings, place) {
   return { start, end: start + 1n, readings, place };
 }
 
-/** @param {ChartAnswer} answer */
-const mayCount = (answer) => answer.kind === "meter" || answer.increase !== undefined;
+/** Tell whether a series may be a running total. @param {ChartAnswer} answer */
+const mayCount = (answer) => answer.increase !== undefined && answer.meter_kind !== "amount";
 
 /** Return the kinds of correction that suit a series, with their words. @param {ChartAnswer} answer @param {Mark} [mark] */
 export const choicesFor = (answer, mark) =>
@@ -46,27 +46,6 @@ export const choicesFor = (answer, mark) =>
     mayCount(answer) && { kind: "KIND_NEW_METER", words: "A new meter began here", needsMark: true },
     { kind: "KIND_CONTINUE", words: "It replaces another sensor" },
   ].filter((each) => each !== false);
-
-/** Return the mark and the values of the correction that a suspect offers. @param {SuspectJson} suspect */
-export function offerOf({ reading, correction }) {
-  const {
-    kind,
-    start_time_unix_nano: start,
-    end_time_unix_nano: end,
-    min = "",
-    max = "",
-    factor = 1,
-    offset = 0,
-  } = correction;
-  const point = pointMark([reading], 0);
-  const mark = start && end && BigInt(end) !== BigInt(start) + 1n ? { start: BigInt(start), end: BigInt(end) } : point;
-  const side = start ? "after" : "before";
-  const open = kind === "KIND_CONVERT" ? side : "all";
-  const scope = start && end ? "marked" : open;
-  const scale = scaleOf(correction) < 0 ? "other" : `${scaleOf(correction)}`;
-  const numbers = { min: `${min}`, max: `${max}`, factor: `${factor}`, offset: `${offset}` };
-  return { mark, values: { ...BLANK, ...numbers, kind, scope, scale } };
-}
 
 const numberOf = (/** @type {string} */ text) => (text.trim() ? Number(text) : undefined);
 

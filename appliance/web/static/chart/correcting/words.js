@@ -1,10 +1,10 @@
-// Corrections and suspects in the owner's words.
+// Corrections in the owner's words.
 
 import { millisecondsOf } from "../../call.js";
 import * as format from "../../format.js";
 
 /**
- * @import { SuspectJson, Proto } from "#api"
+ * @import { Proto } from "#api"
  * @typedef {{ sensor: string, metric: string }} Name
  */
 
@@ -19,14 +19,14 @@ export const SCALES = /** @type {[string, number, number][]} */ ([
 ]);
 
 /** Return the place of a conversion in SCALES, or -1. @param {Pick<Proto.Correction, "factor" | "offset">} convert */
-export const scaleOf = ({ factor, offset }) =>
+const scaleOf = ({ factor, offset }) =>
   SCALES.findIndex(([, times, plus]) => times === factor && plus === (offset ?? 0));
 
 /** @param {string | bigint} [nano] */
 export const whenOf = (nano) => format.when(millisecondsOf(`${nano}`));
 
 /** @type {(value: format.Value, unit: string) => string} */
-export const exactly = (value, unit) => format.described(value, { unit }, DIGITS);
+const exactly = (value, unit) => format.described(value, { unit }, DIGITS);
 
 /** @param {Proto.Correction} correction */
 function spanOf({ start_time_unix_nano: start, end_time_unix_nano: end }) {
@@ -61,28 +61,4 @@ function effectOf(correction) {
 export function sentenceOf(correction, { sensor, metric }) {
   const isOwn = correction.sensor === sensor && correction.metric === metric;
   return `${effectOf(correction)}${isOwn ? "" : ` (in ${correction.sensor} ${correction.metric})`}.`;
-}
-
-/** Return what looks wrong, and the words of the button that offers its correction. @param {SuspectJson} suspect @param {string} unit */
-export function suspectWords({ reason, reading, before, correction }, unit) {
-  const [value, when] = [exactly(reading.value, unit), whenOf(reading.time_unix_nano)];
-  const step = `from ${exactly(before, "")} to ${exactly(reading.value, "")} at ${when}`;
-  const change = correction.offset ? "between °C and °F" : "by a factor of 1,000";
-  const hide = correction.kind === "KIND_RANGE" ? "Set a range" : "Strike it";
-  return {
-    spike: [`A spike of ${value} at ${when}.`, hide],
-    spikes: [`Several spikes, such as ${value} at ${when}.`, hide],
-    error_value: [`${value} is what a probe sends when it fails, as at ${when}.`, hide],
-    unit: [
-      `The values step ${step}. The unit may have changed ${change}.`,
-      correction.start_time_unix_nano ? "Convert the later ones" : "Convert the earlier ones",
-    ],
-    unit_excursion: [
-      `The values step ${step}, ${change}, and come back at ${whenOf(correction.end_time_unix_nano ?? 0n)}.`,
-      "Convert this span",
-    ],
-    jump: [`The meter jumps ${step}, which counts as use.`, "New meter"],
-    restart: [`The meter begins anew: it falls ${step}, and ${value} count as use.`, "New meter"],
-    excursion: [`The meter goes ${step}, and comes back later. That counts as use.`, "Strike them"],
-  }[reason];
 }

@@ -1,0 +1,47 @@
+// The notices below a plot that lead to a correction: the node's caveats, and the value of a probe that has failed.
+
+import * as format from "../format.js";
+import { isOwner } from "../session.js";
+import { Button } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
+import { caveatsAt, caveatsOf, isDoubt } from "./caveats.js";
+import { hasLostProbe, LOST, probeRange } from "./correcting/probe.js";
+
+/** @import { Drawn } from "./lines.js" */
+
+const SHOWN_MAX = 3;
+
+/**
+ * Show the caveats of the tapped window, or else the chart's first one.
+ * @param {{ chart: import("./load.js").Chart, tapped?: [time: number, reach: number] }} props
+ */
+export function Findings({ chart, tapped }) {
+  /** @param {Drawn} drawn @param {string} text @param {string | false} action @param {object} begun */
+  function notice(drawn, text, action, begun) {
+    const open = async () => (await import("./correcting/sheet.js")).correct({ drawn, chart, ...begun });
+    return html`<li>
+      <p>⚠ ${chart.drawn.length > 1 && html`<bdi>${drawn.answer.title}</bdi>: `}${text}</p>
+      ${action && isOwner() && html`<${Button} onPress=${open}>${action}<//>`}
+    </li>`;
+  }
+  const probes = chart.drawn
+    .filter(({ answer }) => hasLostProbe(answer))
+    .map((drawn) =>
+      notice(drawn, `A probe sends ${LOST} when its cable is loose.`, "Hide these…", {
+        values: { kind: "KIND_RANGE", ...probeRange(drawn.answer, LOST) },
+      }),
+    );
+  const all = chart.drawn.flatMap((drawn) => caveatsOf(drawn.answer).map((caveat) => ({ drawn, caveat })));
+  const touched = tapped ? chart.drawn.flatMap((drawn) => caveatsAt(drawn, ...tapped)) : [];
+  const shown = touched.length
+    ? all.filter(({ caveat }) => touched.includes(caveat)).slice(0, SHOWN_MAX)
+    : all.slice(0, 1);
+  const caveats = shown.map(({ drawn, caveat }) =>
+    notice(drawn, caveat.text, isDoubt(caveat) && "Correct this…", { span: [caveat.start, caveat.end] }),
+  );
+  const restCount = all.length - shown.length;
+  return html`<div class="findings" role="status">
+    ${probes.length + caveats.length > 0 && html`<ul>${probes}${caveats}</ul>`}
+    ${restCount > 0 && html`<p class="hint">${format.count(restCount)} more: tap a mark in the plot, or zoom in.</p>`}
+  </div>`;
+}
