@@ -53,7 +53,7 @@ class Thumb:
         expect(self.sheet.locator(".after[aria-busy=false]")).to_contain_text(text)
 
     def save(self) -> None:
-        self.tap("Save")
+        self.tap("Save", self.sheet)
         expect(self.sheet).to_have_count(0)
 
 

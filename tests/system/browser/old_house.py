@@ -6,9 +6,8 @@
     the heat pump   counted in Wh, and since an update in kWh
     the loft        sends °F since an update
     the study       got a new sensor with another name
-    the gas         has nothing wrong, and neither have the kettle, the car's charger and the rain gauge
 
-It has about 110,000 readings. Its names differ from those of house.py, so one node can hold both.
+It has about 75,000 readings. Its names differ from those of house.py, so one node can hold both.
 To fill a node for a trial: python -m tests.system.browser.old_house http://127.0.0.1:7442
 """
 
@@ -40,11 +39,6 @@ OLD_STUDY: Final = ("zigbee2mqtt/Old study", "temperature")
 DAY_TARIFF: Final = ("zigbee2mqtt/Day tariff", "energy")
 NIGHT_TARIFF: Final = ("zigbee2mqtt/Night tariff", "energy")
 HEAT_PUMP: Final = ("zigbee2mqtt/Heat pump", "energy")
-GAS: Final = ("zigbee2mqtt/Gas", "gas_total")
-KETTLE: Final = ("zigbee2mqtt/Kettle", "power")
-CHARGER: Final = ("zigbee2mqtt/Car charger", "power")
-CHARGED: Final = ("zigbee2mqtt/Car charger", "energy")
-RAIN: Final = ("zigbee2mqtt/Rain gauge", "rain_today")
 
 NEW_METER_DAYS_AGO: Final = 200
 NEW_UNIT_DAYS_AGO: Final = 130
@@ -67,12 +61,7 @@ class OldHouse:
             DAY_TARIFF: self._meter(8_000, lambda at_s: 0.45 * (6 <= at_s // HOUR_S % 24 < 22)),
             NIGHT_TARIFF: self._meter(5_000, lambda at_s: 0.3 * (not 6 <= at_s // HOUR_S % 24 < 22)),
             HEAT_PUMP: self._meter(900, lambda at_s: 0.5 - 0.45 * _summer(at_s)),
-            GAS: self._meter(3_000, lambda at_s: 0.1 - 0.09 * _summer(at_s)),
-            KETTLE: self._runs(idle=0, busy=2_000, length_s=180, every_s=10 * HOUR_S),
-            CHARGER: self._runs(idle=3, busy=3_300, length_s=6 * HOUR_S, every_s=9 * DAY_S),
-            RAIN: self._rain(),
         }
-        self.true[CHARGED] = _energy(self.true[CHARGER])
         self.faulty = {name: dict(readings) for name, readings in self.true.items()}
         self._add_faults()
 
@@ -135,41 +124,10 @@ class OldHouse:
             found[at_s] = round(total, 3)
         return found
 
-    def _runs(self, *, idle: float, busy: float, length_s: int, every_s: int) -> Readings:
-        """Return the power of a plug that reports on change, and every few hours."""
-        found = {at_s: round(idle * self._random.uniform(0.8, 1.2), 1) for at_s in self._times(6 * HOUR_S)}
-        for begin_s in self._times(every_s):
-            for at_s in range(begin_s, begin_s + length_s):
-                found.pop(at_s, None)
-            found[begin_s] = float(round(busy * self._random.uniform(0.97, 1.03)))
-            found[begin_s + length_s] = float(idle)
-        return {at_s: found[at_s] for at_s in sorted(found) if at_s < self.now_s}
-
-    def _rain(self) -> Readings:
-        """Return the millimetres since midnight. Most days are dry, and a few have a cloudburst."""
-        found = {}
-        day, total, is_wet = 0, 0.0, False
-        for at_s in self._times(3 * HOUR_S):
-            if at_s // DAY_S != day:
-                day, total, is_wet = at_s // DAY_S, 0.0, self._random.random() < 0.25
-            total += is_wet * min(0.3 * int(self._random.paretovariate(1)), 60)
-            found[at_s] = round(total, 1)
-        return found
-
 
 def _summer(at_s: int) -> float:
     """Return 1 in July, and -1 in January."""
     return -math.cos((at_s / DAY_S - 15) / 365.25 * math.tau)
-
-
-def _energy(power: Readings) -> Readings:
-    total, last_s, watts = 0.0, 0, 0.0
-    found = {}
-    for at_s, value in power.items():
-        total += watts * (at_s - last_s) / HOUR_S / 1_000
-        found[at_s] = round(total, 3)
-        last_s, watts = at_s, value
-    return found
 
 
 if __name__ == "__main__":
