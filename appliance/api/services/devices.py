@@ -178,6 +178,7 @@ class DeviceService(Service):
             term=outcome.term,
             series_count=len(names),
             device_count=sum(len(part.devices) for part in parts),
+            meter_kind=request.meter_kind,
         )
 
     async def SetDevice(

@@ -10,7 +10,8 @@ from appliance.cli.common import CONSISTENCIES, connect, connection_options, con
 from appliance.cli.data.descriptions import reset_fields, reset_option, search_option
 from appliance.cli.output import Row, emit, emit_one
 from appliance.client.connection import Connection
-from appliance.errors import ConditionFailed, NotFound
+from appliance.client.failures import NotServed
+from appliance.errors import ConditionFailed, InvalidArgument, NotFound
 from appliance.names.globs import is_pattern
 from appliance.rpc.methods import LIST_DESCRIPTIONS, SET_DESCRIPTION, SET_SERIES
 from appliance.util.units import Duration
@@ -20,6 +21,7 @@ COLUMNS: Final = ("sensor", "metric", "device_name", "room", "name", "unit", "ki
 FLAGS: Final = ("diagnostic", "hidden", "pinned")
 SERIES_FIELDS: Final = ("name", "unit", "kind", *FLAGS, "device", "words")
 KINDS: Final = ("measurement", "meter", "state")
+METER_KINDS: Final = ("lifetime", "restarting", "net", "amount")
 
 _STORED_WITH_SERIES: Final = frozenset({"sensor", "metric", "unit", "labels"})
 """The fields of a request that SetSeries takes too."""
@@ -53,7 +55,11 @@ def describe_series(
     )
     with connect(endpoints, timeout) as connection:
         responses = connection.collect(LIST_DESCRIPTIONS, request)
-    emit((_row(one) for response in responses for one in response.descriptions), COLUMNS, output)
+    rows = (_row(one) for response in responses for one in response.descriptions)
+    if output == "table":
+        # People see what --kind takes. For programs, `kind` keeps its three values.
+        rows = ({**row, "kind": row["meter_kind"] or row["kind"]} for row in rows)
+    emit(rows, COLUMNS, output)
 
 
 @click.command("set")
@@ -64,8 +70,11 @@ def describe_series(
 @click.option("--unit", help="Unit of the values, such as Cel or %. Values are not converted.")
 @click.option(
     "--kind",
-    type=click.Choice(KINDS),
-    help="What the values are. A meter only rises, and a state has a few values, such as open and closed.",
+    type=click.Choice([*KINDS, *METER_KINDS]),
+    metavar="KIND",
+    help="What the values are: a measurement, a state such as open and closed, or a meter, which rises and may "
+    "restart at 0. If you know how a meter counts, say so: lifetime never restarts, restarting returns to 0, net may "
+    "run backwards, and amount is the use of one interval in each reading.",
 )
 @click.option(
     "--words",
@@ -126,6 +135,7 @@ def set_series(
       raftberry series set kitchen temperature --unit Cel --label floor=1
       raftberry series set 'zigbee2mqtt/*' linkquality --hidden
       raftberry series set gas total --name Gas --unit m³ --kind meter --replace
+      raftberry series set utility use --unit kWh --kind amount
       raftberry series set garage door --words closed open
       raftberry series set shed door --word 22=open --word 23=closed
     """
@@ -135,7 +145,8 @@ def set_series(
         name=name,
         room=room,
         unit=unit if unit or replace else None,
-        kind=kind and f"KIND_{kind.upper()}",
+        kind=f"KIND_{kind.upper()}" if kind in KINDS else None,
+        meter_kind=f"METER_KIND_{kind.upper()}" if kind in METER_KINDS else None,
         words=words,
         number_words=map(_split_word, number_words),
         hidden=hidden,
@@ -175,17 +186,35 @@ def _store_with_series(connection: Connection, asked: device_pb2.SetDescriptionR
 
 def _describe(connection: Connection, request: device_pb2.SetDescriptionRequest, *, may_create: bool) -> Row:
     try:
-        response = connection.call(SET_DESCRIPTION, request)
+        response = _set_description(connection, request)
     except NotFound:
         if not may_create:
             raise
         _store_with_series(connection, request)
-        response = connection.call(SET_DESCRIPTION, request)
+        response = _set_description(connection, request)
     devices: Row = {"device_count": response.device_count} if response.device_count else {}
     return {"series_count": response.series_count, **devices, "index": response.index, "term": response.term}
 
 
+def _set_description(
+    connection: Connection, request: device_pb2.SetDescriptionRequest
+) -> device_pb2.SetDescriptionResponse:
+    """Make the call. Raises NotServed if the node has dropped `meter_kind`, as an older one does."""
+    too_old = "the node is of a version without this kind: {}; upgrade every node"
+    try:
+        response = connection.call(SET_DESCRIPTION, request)
+    except InvalidArgument as error:
+        # Without that field the request is empty.
+        if request.meter_kind and error.field == "name" and not request.HasField("name"):
+            raise NotServed(too_old.format("nothing was changed")) from error
+        raise
+    if response.meter_kind != request.meter_kind:
+        raise NotServed(too_old.format("only the other fields were set"))
+    return response
+
+
 def _row(one: device_pb2.Description) -> Row:
+    meter_kind = device_pb2.MeterKind.Name(one.meter_kind).removeprefix("METER_KIND_").lower()
     return {
         "sensor": one.sensor,
         "metric": one.metric,
@@ -200,6 +229,7 @@ def _row(one: device_pb2.Description) -> Row:
         "words": list(one.words),
         "owner_fields": list(one.owner_fields),
         "number_words": {repr(each.number).removesuffix(".0"): each.word for each in one.number_words},
+        "meter_kind": meter_kind if one.meter_kind else None,
     }
 
 

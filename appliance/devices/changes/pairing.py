@@ -17,6 +17,7 @@ from msgspec import structs
 
 from appliance.devices.changes.conversions import SAME, Conversion, conversion_between, quantity_of
 from appliance.devices.description import Description, Kind
+from appliance.model import MeterKind
 from appliance.tsdb.encoding.series_keys import Names
 
 NAMED_MAX: Final = 3
@@ -67,7 +68,13 @@ class Pair:
 
     @property
     def is_meter(self) -> bool:
-        return any(one and one.shown.kind is Kind.METER for one in (self.old, self.new))
+        """Whether the values are totals, so that the step from the old to the new one is no use."""
+        shown = [one.shown for one in (self.old, self.new) if one]
+        return any(one.kind is Kind.METER for one in shown) and not any(map(_holds_amounts, shown))
+
+
+def _holds_amounts(one: Description) -> bool:
+    return one.meter_kind is MeterKind.AMOUNT
 
 
 def _stored_name(one: Member) -> Hashable:
@@ -153,12 +160,15 @@ def renamed_pair(old: Member, new: Member, first_unit: str) -> Pair:
 def checked_pair(old: Member, new: Member, *, is_certain: bool) -> Pair:
     """Return the pair with its conversion, unless its values mean different things.
 
-    is_certain: a series without a unit has that of the other.
+    is_certain: a series without a unit has that of the other, and both are of one kind.
     """
     name = new.shown.name
     if not (old.has_numbers and new.has_numbers):
         is_text = old.has_text and new.has_text
         return Pair(old, new) if is_text else Pair(old, reason=f"of this and {name}, only one holds text")
+    are_meters = old.shown.kind is new.shown.kind is Kind.METER
+    if are_meters and _holds_amounts(old.shown) != _holds_amounts(new.shown) and not is_certain:
+        return Pair(old, reason=f"of this and {name}, one holds amounts and the other a total")
     units = old.shown.unit, new.shown.unit
     if any(units) and not all(units):
         reason = f"of this and {name}, only one has a unit: pair them yourself if it is that of both"

@@ -77,9 +77,11 @@ class Plan:
             )
         )
         owned, own = map(self._state.descriptions.owner.of_series, (old.names, new.names))
-        for field in ("name", "kind", "diagnostic", "hidden", "pinned"):
+        for field in ("name", "diagnostic", "hidden", "pinned"):
             if getattr(own, field) is None:
                 self._set(series_fields(new.names, **{field: getattr(owned, field)}))
+        if own.kind is None:
+            self._set(series_fields(new.names, kind=owned.kind, meter_kind=owned.meter_kind))
         if own.words is None:
             self._set(series_fields(new.names, words=owned.words, number_words=owned.number_words))
         if old.shown.unit and not new.shown.unit:

@@ -80,7 +80,10 @@ def _due_correction(state: StateMachine, wanted: Correction, *, count: int) -> O
 
 
 def _edit(fields: dict[str, Any]) -> SetOwnerFields.Edit:
-    return SetOwnerFields.Edit(layer=message_of(Layer(**fields)), reset=sorted(fields))
+    # Resetting `kind` covers `meter_kind`, whose name older nodes would refuse.
+    return SetOwnerFields.Edit(
+        layer=message_of(Layer(**fields)), reset=sorted(fields.keys() - {"meter_kind"})
+    )
 
 
 def _present(state: StateMachine, operation: Operation) -> Operation | None:
@@ -104,4 +107,5 @@ def _present(state: StateMachine, operation: Operation) -> Operation | None:
         )
     names = change.series[0].sensor, change.series[0].metric
     layer = table.owner.of_series(names)
-    return series_fields(names, **{key: getattr(layer, key) for key in change.series_edit.reset})
+    keys = [*change.series_edit.reset, *(["meter_kind"] if "kind" in change.series_edit.reset else [])]
+    return series_fields(names, **{key: getattr(layer, key) for key in keys})
