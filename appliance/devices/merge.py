@@ -9,7 +9,7 @@ from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
 from appliance.model import MeterKind
 from appliance.names.roll_ups import figure_of
-from appliance.state.descriptions.layer import EMPTY, Kind, Layer, fields_of
+from appliance.state.descriptions.layer import EMPTY, Kind, Layer, fields_of, rolled_meter_kind
 from appliance.state.descriptions.table import DescriptionTable
 
 
@@ -72,11 +72,12 @@ def of_roll_up(source: Description, metric: str, stored_unit: str) -> Descriptio
     rolled = structs.replace(source, metric=metric, name=name, unit=source.unit or stored_unit, pinned=False)
     if figure == "count":
         rolled = structs.replace(rolled, unit=stored_unit, device_class="")
-    if figure == "count" or (figure.endswith("mean") and source.kind is Kind.STATE):
+    meter_kind = rolled_meter_kind(source.meter_kind, figure)
+    if meter_kind is None or (figure.endswith("mean") and source.kind is Kind.STATE):
         return structs.replace(
             rolled, kind=Kind.MEASUREMENT, meter_kind=MeterKind.METER, words=None, number_words=()
         )
-    return rolled
+    return structs.replace(rolled, meter_kind=meter_kind)
 
 
 def _over(lower: Layer, upper: Layer, sensor: str) -> Layer:

@@ -529,6 +529,8 @@ class StateMachine(StateReads):
 
     def _change_descriptions(self, operation: command_pb2.Operation) -> OperationResult:
         skipped_count = self._tables.descriptions.apply(operation)
+        if operation.set_owner_fields.series:
+            self._tables.alarms.follow_meter_kinds(self._now)
         self._follow_retirement()
         position = self.position
         return OperationResult(Verdict.APPLIED, position.index, position.term, skipped_count=skipped_count)

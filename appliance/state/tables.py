@@ -47,12 +47,7 @@ class Tables:
         self.configuration = Configuration()
         self.configuration_changed = False
         self.retention = Retention(self.series, lambda series: self.alarms.needed_from(series))  # noqa: PLW0108
-        self.alarms: AlarmTable = AlarmTable(
-            self.series,
-            self.retention.policies.zones,
-            self.descriptions.feeds,
-            self.descriptions.changes.retired,
-        )
+        self.alarms: AlarmTable = AlarmTable(self.series, self.retention.policies.zones, self.descriptions)
         self.corrections = CorrectionTable(self.series, self.retention.policies, self.alarms)
         self.tag_index = TagIndex(self.series.stats, self.corrections.continued_rows)
         self.feature_level = features.FIRST

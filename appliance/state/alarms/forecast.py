@@ -12,6 +12,7 @@ from typing import Final
 import numpy as np
 
 from appliance.errors import NotApplied
+from appliance.model import MeterKind
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Condition, Rule
@@ -100,5 +101,6 @@ class AlarmForecast:
             present = series and self._series.present.of(series)
             if instance is None or instance.meter is None or not present:
                 return False
-            value = (instance.meter.count(0) or 0.0) + abs(value - present.value)
+            amount = value if instance.meter.kind is MeterKind.AMOUNT else abs(value - present.value)
+            value = (instance.meter.count(0) or 0.0) + amount
         return rule.is_bad(value, was_bad=was_bad) != was_bad

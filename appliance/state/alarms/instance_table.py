@@ -12,13 +12,16 @@ from collections import Counter
 import numpy as np
 
 from appliance import limits
-from appliance.names.roll_ups import rolled_from, usual_ns
+from appliance.model import MeterKind
+from appliance.names.roll_ups import figure_of, rolled_from, usual_ns
 from appliance.state.alarms.bounds import AlarmBounds
 from appliance.state.alarms.changes import Floats
 from appliance.state.alarms.instances import AlarmInstance, InstanceKey, Now
 from appliance.state.alarms.meter_window import MeterWindow
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.schedule import AlarmSchedule
+from appliance.state.descriptions.layer import rolled_meter_kind
+from appliance.state.descriptions.owner import OwnerLayer
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Times
@@ -31,8 +34,9 @@ from appliance.util.capture import Captures
 class InstanceTable:
     """The instances, with the indexes that follow them."""
 
-    def __init__(self, series: SeriesTable) -> None:
+    def __init__(self, series: SeriesTable, owner: OwnerLayer) -> None:
         self._series = series
+        self._owner = owner
         self._present = series.present
         self.by_key: dict[InstanceKey, AlarmInstance] = {}
         self.captures: Captures[AlarmInstance] = Captures()
@@ -43,6 +47,7 @@ class InstanceTable:
 
         self.has_reserve = False
         self.has_long_glitches = False
+        self.has_meter_kinds = False
         self._counts: Counter[str] = Counter()
         """The number of instances by the name of their rule."""
 
@@ -142,6 +147,8 @@ class InstanceTable:
         new_meters = self._new_meters(*instance.key[1:])
         if self.has_long_glitches:
             instance.meter.keep_steps()
+        if self.has_meter_kinds:
+            instance.meter.kind = self.meter_kind(*instance.key[1:])
         instance.meter.add(
             times, values, new_meters, horizon=self._present.horizon, elapsed_ns=now.elapsed_ns
         )
@@ -151,6 +158,12 @@ class InstanceTable:
             return False
         self.set_bad(instance, not was_bad, now)
         return True
+
+    def meter_kind(self, sensor: str, metric: str) -> MeterKind:
+        """Return the kind that the owner has declared. Well-known names do not count: they differ between versions."""
+        source = rolled_from(metric)[0]
+        kind = self._owner.of_series((sensor, source)).meter_kind or MeterKind.METER
+        return kind if source == metric else rolled_meter_kind(kind, figure_of(metric)) or MeterKind.METER
 
     def _new_meters(self, sensor: str, metric: str) -> list[int]:
         """Return the times across which a step counts 0. A window of a roll-up may have the figures of both meters."""

@@ -1,23 +1,52 @@
-"""The earlier steps of a meter, from which an alarm knows a long glitch (tsdb/query/glitches.py) at its end.
+"""Turns the readings of a meter into the amounts that they counted, by the meter's kind and its earlier steps.
 
 `apply` cannot read stored readings. So it keeps the largest step that is not undone yet, and puts its two readings
-before the new ones. Unlike the aggregate `increase`, it knows only the restarts before a glitch.
+before the new ones, to know a long glitch (meter_glitches.py) at its end. Unlike a reader, it knows only the restarts
+before a glitch.
 
 Invariant: it holds two readings and RESTARTS_KEPT times. Immutable.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
 
-from appliance.times.nanoseconds import DAY_NS
-from appliance.tsdb.encoding.columns import Columns, Times
-from appliance.tsdb.query.glitches import LONG_NS_MAX, Glitches, Mask, is_restart, long_glitches
-from appliance.tsdb.query.increase import REGULAR_RESTARTS, REGULAR_WITHIN_DAYS, may_be_restarts
+from appliance.model import MeterKind
+from appliance.state.alarms.changes import Floats
+from appliance.state.alarms.meter_glitches import (
+    LONG_NS_MAX,
+    RESTART_BELOW,
+    Glitches,
+    Mask,
+    is_restart,
+    long_glitches,
+    short_glitches,
+)
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.tsdb.encoding.columns import Times
 from raftberry.internal.v1 import command_pb2
+
+WITHOUT_GLITCHES: Final = (MeterKind.NET, MeterKind.AMOUNT)
+"""The kinds whose readings may fall by right."""
+
+RESTARTING_GLITCH_NS_MAX: Final = 2 * HOUR_NS
+"""A counter that restarts may really reach its old total again later."""
+
+RESTARTING_BELOW: Final = 0.5
+"""A counter that restarts goes back to 0, so a smaller fall is no restart."""
+
+RETURN_SHARE: Final = 0.1
+"""A lifetime total is coming back from a dropout if one step makes up this part of its distance to its highest value.
+
+It is so small because a sum of inverters comes back one inverter at a time.
+"""
+
+REGULAR_RESTARTS: Final = 2
+REGULAR_WITHIN_DAYS: Final = 30
+"""A meter of no declared kind restarts regularly if it did on REGULAR_RESTARTS days within so many days."""
 
 RESTARTS_KEPT: Final = REGULAR_RESTARTS + LONG_NS_MAX // DAY_NS + 1
 """Enough for those before a glitch, if each of its days has one too."""
@@ -25,50 +54,107 @@ RESTARTS_KEPT: Final = REGULAR_RESTARTS + LONG_NS_MAX // DAY_NS + 1
 Record = command_pb2.WatchRecord.Steps
 
 
+def accepted(times: Times, values: Floats, kind: MeterKind) -> Mask:
+    """Return which readings short glitches leave, if the series ends here."""
+    if kind in WITHOUT_GLITCHES:
+        return np.ones(len(times), np.bool_)
+    found = short_glitches(values)
+    if kind is MeterKind.RESTARTING:
+        found = found.within(times, RESTARTING_GLITCH_NS_MAX)
+    return ~found.chosen().covered(len(times))
+
+
 @dataclass(frozen=True, slots=True)
 class MeterSteps:
     times: tuple[int, ...] = ()
     values: tuple[float, ...] = ()
     restart_times: tuple[int, ...] = ()
+    highest: float = 0.0
+    """The highest value of a lifetime total. 0: it has none yet."""
 
     @classmethod
     def of(cls, record: Record) -> MeterSteps:
-        return cls(tuple(record.times), tuple(record.values), tuple(record.restart_times))
+        return cls(tuple(record.times), tuple(record.values), tuple(record.restart_times), record.highest)
 
     def record(self) -> Record:
-        return Record(times=self.times, values=self.values, restart_times=self.restart_times)
+        return Record(
+            times=self.times, values=self.values, restart_times=self.restart_times, highest=self.highest
+        )
 
-    def passed(self, readings: Columns) -> tuple[Columns, MeterSteps]:
+    def counted(self, values: Floats, following: float, kind: MeterKind | None) -> tuple[Floats, MeterSteps]:
+        """Return what each value but the first counted, and the steps after them. The values have no glitches.
+
+        following: the next value, or infinity. kind: None below features.METER_KINDS.
+        """
+        before, after = values[:-1], values[1:]
+        if kind is MeterKind.AMOUNT:
+            return after, self
+        with np.errstate(over="ignore"):
+            rises = after - before
+            if kind is MeterKind.NET:
+                return rises, self
+            if kind is MeterKind.LIFETIME:
+                is_return, highest = self._returns(values)
+                rises = np.where(is_return, after - highest[:-1], rises)
+                # Processors differ in the maximum of 0 and -0.
+                return np.maximum(rises, 0), replace(self, highest=highest.item(-1) or 0.0)
+        below = RESTARTING_BELOW if kind is MeterKind.RESTARTING else RESTART_BELOW
+        has_restarted = is_restart(before, after, below)
+        if kind:
+            # A value on the way down to 0 is what is left of the old total, and no new use.
+            has_restarted &= np.append(values[2:], following) >= after
+        since_restart = np.where(has_restarted, np.maximum(after, 0), 0)
+        return np.where(after < before, since_restart, rises), self
+
+    def passed(self, times: Times, values: Floats, kind: MeterKind) -> tuple[Times, Floats, MeterSteps]:
         """Return readings without their long glitches, and the steps after them.
 
         The first reading was passed before. If it lies in a glitch, the total before the glitch takes its place.
         """
-        if len(readings.times) < 2:
-            return readings, self
-        first = sum(time < readings.times[0] for time in self.times)
-        times = np.concatenate((np.array(self.times[:first], np.int64), readings.times))
-        values = np.concatenate((np.array(self.values[:first], np.float64), readings.values))
+        if len(times) < 2 or kind in WITHOUT_GLITCHES:
+            return times, values, self
+        first = sum(time < times[0] for time in self.times)
+        times = np.concatenate((np.array(self.times[:first], np.int64), times))
+        values = np.concatenate((np.array(self.values[:first], np.float64), values))
         # Readings are missing after the kept step, so no step begins at its second reading.
         is_step = np.ones(len(times) - 1, np.bool_)
         is_step[1:first] = False
-        is_fall = is_step & is_restart(values[:-1], values[1:])
-        restart_times = np.union1d(np.array(self.restart_times, np.int64), times[:-1][is_fall])
+        if kind is MeterKind.LIFETIME:
+            # Else the day between two nights of dropouts would look like a spike.
+            is_step[first:] &= ~self._returns(values[first:])[0]
+        # Only a meter of no declared kind needs its restarts, to tell whether they are regular.
+        may_restart = is_restart(values[:-1], values[1:]) & (kind is MeterKind.METER)
+        restart_times = np.union1d(np.array(self.restart_times, np.int64), times[:-1][is_step & may_restart])
 
-        found = long_glitches(Columns(times, values))
+        longest_ns = RESTARTING_GLITCH_NS_MAX if kind is MeterKind.RESTARTING else LONG_NS_MAX
+        found = long_glitches(times, values, longest_ns)
         found = found.where(is_step[found.begins] & (found.ends > first))
         restart_days = _first_of_each_day(_outside(restart_times, times, found.chosen()))
         begins = times[found.begins]
         since = (restart_days // DAY_NS).searchsorted(begins // DAY_NS - REGULAR_WITHIN_DAYS)
         is_regular = restart_days.searchsorted(begins) - since >= REGULAR_RESTARTS
-        found = found.where(~(is_regular & may_be_restarts(values, found))).chosen()
+        found = found.where(
+            ~(is_regular & (may_restart[found.begins] | may_restart[found.ends - 1]))
+        ).chosen()
 
         is_kept = ~found.covered(len(times))
+        is_spike_undone = not is_kept[first] and values[first] > values[0]
+        highest = 0.0 if is_spike_undone else self.highest
         if is_kept[first]:
             is_kept[:first] = False
-        step = _open_step(Columns(times, values), is_step & ~found.covered(len(is_step), from_begin=True))
+        step = _open_step(times, values, is_step & ~found.covered(len(is_step), from_begin=True), longest_ns)
         restart_times = _first_of_each_day(_outside(restart_times, times, found))[-RESTARTS_KEPT:]
-        steps = MeterSteps(*(tuple(one.tolist()) for one in (times[step], values[step], restart_times)))
-        return Columns(times[is_kept], values[is_kept]), steps
+        steps = MeterSteps(
+            tuple(times[step].tolist()), tuple(values[step].tolist()), tuple(restart_times.tolist()), highest
+        )
+        return times[is_kept], values[is_kept], steps
+
+    def _returns(self, values: Floats) -> tuple[Mask, Floats]:
+        """Return which steps of a lifetime total come back from a dropout, and the highest value at each reading."""
+        highest = np.maximum(np.maximum.accumulate(values), self.highest or -np.inf)
+        with np.errstate(over="ignore"):
+            distances = (highest - values)[:-1]
+            return (distances > 0) & (np.diff(values) >= distances * RETURN_SHARE), highest
 
 
 def _outside(some: Times, times: Times, glitches: Glitches) -> Times:
@@ -82,13 +168,13 @@ def _first_of_each_day(times: Times) -> Times:
     return times[np.unique(times // DAY_NS, return_index=True)[1]]
 
 
-def _open_step(readings: Columns, may_be: Mask) -> slice:
+def _open_step(times: Times, values: Floats, may_be: Mask, longest_ns: int) -> slice:
     """Return the two readings of the largest step that a later reading can still undo, or none."""
-    before = readings.values[:-1]
-    after = readings.values[1:]
+    before = values[:-1]
+    after = values[1:]
     stays_below = np.maximum.accumulate(after[::-1])[::-1] < before
     stays_above = np.minimum.accumulate(after[::-1])[::-1] > before
-    is_in_time = (readings.times[-1] - readings.times[1:]).view(np.uint64) < LONG_NS_MAX
+    is_in_time = (times[-1] - times[1:]).view(np.uint64) < longest_ns
     places = np.flatnonzero(may_be & (stays_below | stays_above) & is_in_time & (before != 0))
     if not len(places):
         return slice(0)

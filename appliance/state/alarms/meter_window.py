@@ -1,62 +1,98 @@
 """The amount that one meter counted lately, for a rule with COUNTS_ABOVE.
 
-A reading counts what the aggregate `increase` gives it (tsdb/query/increase.py). That may depend on the three readings
-after it, so the newest readings are kept. The amounts of older ones are added up in PARTS parts of the window.
-A long glitch is known only at its end (meter_steps.py). What it counted is then taken back.
-After a gap that is longer than the window, a reading counts only the window's share of its rise.
+What a reading counts (meter_steps.py) may depend on the three readings after it, so the newest readings are kept. The
+amounts of older ones are added up in PARTS parts of the window. A long glitch is known only at its end. What it counted
+is then taken back.
+
+From features.METER_KINDS on, a window has a kind, and counts as readers do: a rise across a gap of more than an hour is
+spread over that gap. Below it, a reading after a gap that is longer than the window counts the window's share of its
+rise.
 
 The window ends at the newest reading, by that reading's own time, so readings that waited in a queue are no burst.
 From that reading's arrival on it moves with the state's elapsed time, because many meters send nothing at rest.
 
-Invariant: it holds at most 7 readings and PARTS + 1 sums. A part leaves with its oldest reading, so no amount stays
-too long. Sums are added from left to right, which gives every machine the same bits. Loop thread only.
+Invariant: it holds at most 7 readings and 2 * (PARTS + 1) sums: one for each part, and one for each gap that reaches
+from a part into a later one. A sum leaves with its oldest amount, so no amount stays too long. Sums are added from left
+to right, which gives every machine the same bits. Loop thread only.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import numpy as np
 
+from appliance.model import MeterKind
 from appliance.state.alarms.changes import Floats
-from appliance.state.alarms.meter_steps import MeterSteps
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.state.alarms.meter_glitches import SHORT_READINGS_MAX, Mask
+from appliance.state.alarms.meter_steps import MeterSteps, accepted
+from appliance.times.nanoseconds import HOUR_NS, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
-from appliance.tsdb.encoding.columns import Columns, Times
-from appliance.tsdb.query.glitches import Mask
-from appliance.tsdb.query.increase import accepted_so_far, counted
-from appliance.tsdb.query.new_meters import by_meter
+from appliance.tsdb.encoding.columns import Times
 from raftberry.internal.v1 import command_pb2
 
 PARTS: Final = 60
 DECIMALS: Final = 6
 """The decimals of a count. With all of them, the rise from 0.1 to 0.4 would pass a limit of 0.3."""
 
+SPREAD_AFTER_NS: Final = HOUR_NS
+NOT_SPREAD: Final = (MeterKind.RESTARTING, MeterKind.AMOUNT)
+
+AMOUNT_MAX: Final = 1e200
+"""Keeps sums finite. Infinities of both signs would add up to NaN, whose bits differ between processors."""
+
 Record = command_pb2.WatchRecord.Meter
 
 
-class Counts(NamedTuple):
-    """The amount of each reading but the first. The parts after `void_after` were counted within a glitch."""
+class Amounts(NamedTuple):
+    """Amounts in the order of time. Each is spread evenly between its begin and its end, which may be the same."""
 
-    amounts: Floats
-    void_after: int
+    begins: Times
+    ends: Times
+    counts: Floats
+
+    def where(self, some: Mask) -> Amounts:
+        return Amounts(self.begins[some], self.ends[some], self.counts[some])
+
+
+class Leaving(NamedTuple):
+    """An amount with the elapsed times between which it leaves the window, and the sum of all newer ones."""
+
+    from_ns: int
+    until_ns: int
+    amount: float
+    newer: float
+
+    def count(self, elapsed_ns: int) -> float:
+        """Return the count of the window at a time before `until_ns`, at which all older amounts have left."""
+        is_whole = elapsed_ns <= self.from_ns
+        share = 1.0 if is_whole else (self.until_ns - elapsed_ns) / (self.until_ns - self.from_ns)
+        return _rounded(self.newer + self.amount * share)
 
 
 class MeterWindow:
     def __init__(self, within_ns: int, record: Record | None = None) -> None:
         record = record or Record()
         self.within_ns = within_ns
+        self.kind = MeterKind(record.kind) if record.kind else None
+        """None below features.METER_KINDS."""
+
         self._times: Times = np.array(record.times, np.int64)
         self._values: Floats = np.array(record.values, np.float64)
         """The newest readings. What the first one counted is in the parts."""
 
-        self._part_times: Times = np.array(record.part_times, np.int64)
-        self._part_counts: Floats = np.array(record.part_counts, np.float64)
+        self._parts = Amounts(
+            np.array(record.part_begins or record.part_times, np.int64),
+            np.array(record.part_times, np.int64),
+            np.array(record.part_counts, np.float64),
+        )
         self._steps = MeterSteps.of(record.steps) if record.HasField("steps") else None
         self._arrived_ns = record.arrived_nano
-        self._totals: list[tuple[int, float]] = []
-        """For each amount, the newest first: the elapsed time at which it leaves, and its sum with all newer ones."""
+        self._leaving: list[Leaving] = []
+        """The newest first."""
 
         if len(self._times):
             self._add_up()
@@ -68,30 +104,38 @@ class MeterWindow:
     def add(
         self, times: Times, values: Floats, new_meters: Sequence[int] = (), *, horizon: int, elapsed_ns: int
     ) -> None:
-        """Take readings in the order of arrival. A late one is left out, and one of the newest time replaces it.
+        """Take the readings of one request. A late one is left out, and one of the newest time replaces it.
 
         new_meters: the times across which the step counts 0, ascending.
         """
         if len(self._times) and self._times[-1] > horizon:
             # The clock of an earlier leader was ahead.
             self._times, self._values = self._times[:0], self._values[:0]
-            self._part_times, self._part_counts = self._times, self._values
-            self._totals = []
+            self._parts = Amounts(self._times, self._times, self._values)
+            self._leaving = []
             self._steps = self._steps and MeterSteps()
-        is_finite = np.isfinite(values)
-        if not is_finite.any():
+        order = np.flatnonzero(np.isfinite(values))
+        if not len(order):
             return
-        times = np.concatenate((self._times, times[is_finite]))
-        values = np.concatenate((self._values, values[is_finite]))
+        if self.kind:
+            # Many exports of utilities have the newest reading first.
+            order = order[times[order].argsort(kind="stable")]
+        times, values = times[order], values[order]
+        if self.is_empty or times.max() > self._times[-1]:
+            self._arrived_ns = elapsed_ns
+        if self.is_empty and self.kind is MeterKind.AMOUNT:
+            # The first reading only says where counting begins, but a first amount counts.
+            self._times, self._values = np.array([max(times.item(0) - 1, TIME_MIN)]), np.zeros(1)
+        times = np.concatenate((self._times, times))
+        values = np.concatenate((self._values, values))
         kept = np.flatnonzero(times == np.maximum.accumulate(times))
         kept = kept[np.append(times[kept[1:]] != times[kept[:-1]], True)]
         times, values = times[kept], values[kept]
-        if not len(self._times) or times[-1] > self._times[-1]:
-            self._arrived_ns = elapsed_ns
-        readings = Columns(times, values)
-        meters = [next(own) for own in by_meter(iter([readings]), new_meters)] if new_meters else [readings]
-        for place, meter in enumerate(meters, 1):
-            self._settle(meter, newest=times.item(-1), is_replaced=place < len(meters))
+        firsts = times.searchsorted(np.array(new_meters, np.int64)).tolist()
+        for begin, end in pairwise(
+            sorted({0, len(times), *(() if self.kind is MeterKind.AMOUNT else firsts)})
+        ):
+            self._settle(times[begin:end], values[begin:end], newest=times.item(-1))
         self._add_up()
 
     @property
@@ -111,68 +155,89 @@ class MeterWindow:
         if not len(self._times):
             return None
         elapsed_ns = max(elapsed_ns, self._arrived_ns)
-        return next((total for leaves_ns, total in reversed(self._totals) if leaves_ns > elapsed_ns), 0.0)
+        return next(
+            (one.count(elapsed_ns) for one in reversed(self._leaving) if one.until_ns > elapsed_ns), 0.0
+        )
 
     def falls_to_ns(self, amount: float) -> int:
         """Return the elapsed time from which the count is at most this amount, if no reading comes."""
-        return next((leaves_ns for leaves_ns, total in self._totals if total > amount), self._arrived_ns)
+        last = next((one for one in self._leaving if _rounded(one.newer + one.amount) > amount), None)
+        if last is None:
+            return self._arrived_ns
+        share = min(max(amount - last.newer, 0) / last.amount, 1.0)
+        return last.until_ns - math.floor(share * (last.until_ns - last.from_ns))
 
     def record(self) -> Record:
         return Record(
             times=self._times.tolist(),
             values=self._values.tolist(),
-            part_times=self._part_times.tolist(),
-            part_counts=self._part_counts.tolist(),
+            part_times=self._parts.ends.tolist(),
+            part_begins=self._parts.begins.tolist() if self.kind else None,
+            part_counts=self._parts.counts.tolist(),
             arrived_nano=self._arrived_ns,
             steps=self._steps.record() if self._steps else None,
+            kind=self.kind,
         )
 
-    def _counts(self, readings: Columns, is_accepted: Mask) -> tuple[Counts, MeterSteps | None]:
-        """Return what readings count, of which the first and the last are accepted, and the steps after them."""
-        places = np.flatnonzero(is_accepted)
-        totals = Columns(readings.times[places], readings.values[places])
-        steps = None
+    def _with_parts(
+        self, times: Times, values: Floats, following: float = math.inf
+    ) -> tuple[Amounts, MeterSteps]:
+        """Return the parts and the amounts of readings without short glitches, and the steps after these."""
+        kind = self.kind or MeterKind.METER
+        steps = MeterSteps()
         if self._steps:
-            totals, steps = self._steps.passed(totals)
+            times, values, steps = self._steps.passed(times, values, kind)
+        counts, steps = steps.counted(values, following, self.kind)
+        begins = ends = times[1:]
         # The span between two times fits uint64 even where it overflows int64.
-        gaps_ns = np.diff(totals.times).view(np.uint64).astype(np.float64)
-        rises = counted(totals.values, np.ones(len(totals.times), np.bool_))
-        amounts = np.zeros(len(readings.times) - 1)
-        amounts[readings.times.searchsorted(totals.times[1:]) - 1] = rises * np.minimum(
-            self.within_ns / gaps_ns, 1.0
-        )
-        void_after = totals.times.item(0) if totals.times[0] < readings.times[0] else TIME_MAX
-        return Counts(amounts, void_after), steps
+        gaps_ns = np.diff(times).view(np.uint64)
+        if self.kind is None:
+            counts = counts * np.minimum(self.within_ns / gaps_ns.astype(np.float64), 1.0)
+        else:
+            counts = counts.clip(-AMOUNT_MAX, AMOUNT_MAX)
+            if kind not in NOT_SPREAD:
+                begins = np.where(gaps_ns > SPREAD_AFTER_NS, times[:-1], ends)
+        # Parts after the first reading that is left were counted within a long glitch.
+        parts = self._parts.where(self._parts.ends <= times[0])
+        return Amounts(*map(np.concatenate, zip(parts, (begins, ends, counts), strict=True))), steps
 
-    def _settle(self, readings: Columns, *, newest: int, is_replaced: bool) -> None:
+    def _accepted(self, times: Times, values: Floats) -> Mask:
+        return accepted(times, values, self.kind or MeterKind.METER)
+
+    def _settle(self, times: Times, values: Floats, *, newest: int) -> None:
         """Add the amounts that no short glitch can change to the parts, and keep the readings after them."""
-        is_accepted, last = accepted_so_far(readings.values)
-        last = len(is_accepted) - 1 if is_replaced else last
-        self._times = readings.times[last:].copy()
-        self._values = readings.values[last:].astype(np.float64)
-        settled = Columns(readings.times[: last + 1], readings.values[: last + 1])
-        (amounts, void_after), steps = self._counts(settled, is_accepted[: last + 1])
-        self._steps = MeterSteps() if steps and is_replaced else steps
-        times = np.concatenate((self._part_times, settled.times[1:]))
-        counts = np.concatenate((self._parts_until(void_after), amounts))
-        is_kept = (counts > 0) & (times > max(newest - self.within_ns, TIME_MIN))
-        times = times[is_kept]
+        is_replaced = times[-1] < newest
+        places = np.flatnonzero(self._accepted(times, values))
+        following = math.inf
+        if not is_replaced and len(places) > 1:
+            count = max(places.searchsorted(len(times) - SHORT_READINGS_MAX), 1)
+            places, following = places[:count], values.item(places[count])
+        self._times, self._values = times[places[-1] :].copy(), values[places[-1] :].copy()
+        amounts, steps = self._with_parts(times[places], values[places], following)
+        if self._steps:
+            self._steps = MeterSteps() if is_replaced else steps
+        is_kept = (amounts.counts != 0) & (amounts.ends > max(newest - self.within_ns, TIME_MIN))
+        begins, ends, counts = amounts.where(is_kept)
+        part_ns = -(-self.within_ns // PARTS)
+        # Amounts do not overlap, so this sum is equal only for those that begin and end in one and the same part.
         _, firsts, parts = np.unique(
-            times // -(-self.within_ns // PARTS), return_index=True, return_inverse=True
+            begins // part_ns + ends // part_ns, return_index=True, return_inverse=True
         )
-        self._part_times = times[firsts]
-        self._part_counts = np.bincount(parts, counts[is_kept]).astype(np.float64)
-
-    def _parts_until(self, time: int) -> Floats:
-        return np.where(self._part_times <= time, self._part_counts, 0.0)
+        self._parts = Amounts(begins[firsts], ends[firsts], np.bincount(parts, counts).astype(np.float64))
 
     def _add_up(self) -> None:
-        newest, _ = self._counts(Columns(self._times, self._values), accepted_so_far(self._values)[0])
-        counts = np.concatenate((self._parts_until(newest.void_after), newest.amounts))
-        times = np.concatenate((self._part_times, self._times[1:]))[::-1]
-        with np.errstate(over="ignore"):
-            totals = counts[::-1].cumsum().round(DECIMALS)
+        is_accepted = self._accepted(self._times, self._values)
+        amounts, _ = self._with_parts(self._times[is_accepted], self._values[is_accepted])
         shift_ns = self._arrived_ns + self.within_ns - self._times.item(-1)
-        self._totals = [
-            (time + shift_ns, total) for time, total in zip(times.tolist(), totals.tolist(), strict=True)
-        ]
+        self._leaving = []
+        # Earlier levels count -0 for a step from 0 to -0, and events store that.
+        newer = 0.0 if self.kind else -0.0
+        for begin, end, amount in zip(*(column[::-1].tolist() for column in amounts), strict=True):
+            self._leaving.append(Leaving(begin + shift_ns, end + shift_ns, amount, newer))
+            newer += amount
+
+
+def _rounded(count: float) -> float:
+    """Round to DECIMALS, with the bits that numpy gives, which released feature levels have stored."""
+    scaled = count * 10**DECIMALS
+    return round(scaled) / float(10**DECIMALS) if scaled and math.isfinite(scaled) else scaled

@@ -9,7 +9,7 @@ From features.BATCHES on, an alarm without a delay begins with the bad reading i
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Container, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
 from appliance import features, limits
@@ -18,6 +18,7 @@ from appliance.errors import (
     NotFound,
     Overloaded,
 )
+from appliance.model import MeterKind
 from appliance.names.globs import matcher
 from appliance.state.alarms.availability import Availability
 from appliance.state.alarms.batches import AlarmBatches
@@ -52,9 +53,9 @@ from appliance.state.alarms.series import (
     present_value,
     sensors_heard,
 )
-from appliance.state.descriptions.feeds import FeedTable
+from appliance.state.descriptions.table import DescriptionTable
 from appliance.state.retention.zones import ZoneTable
-from appliance.times.nanoseconds import TIME_MAX
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.batch_writes import RowReadings, append
@@ -79,16 +80,14 @@ ALARM_KINDS: Final = (
 class AlarmTable:
     """The alarms of the cluster. Other modules only read its public attributes."""
 
-    def __init__(
-        self, series: SeriesTable, zones: ZoneTable, feeds: FeedTable, retired: Container[Names]
-    ) -> None:
-        self._retired = retired
+    def __init__(self, series: SeriesTable, zones: ZoneTable, descriptions: DescriptionTable) -> None:
+        self._retired = descriptions.changes.retired
         self._series = series
         self._present = series.present
         self.events = AlarmEvents()
-        self._rules = RuleTable(self.events, zones, retired)
-        self._instances = InstanceTable(series)
-        self.availability = Availability(feeds)
+        self._rules = RuleTable(self.events, zones, self._retired)
+        self._instances = InstanceTable(series, descriptions.owner)
+        self.availability = Availability(descriptions.feeds)
         self._links = AlarmLinks(series, self._rules, self._instances, self.availability)
         self._ringing = AlarmRinging(series, self._rules, self._instances, self.events)
         self._readings = AlarmReadings(series, self._links, self._instances, self._ringing)
@@ -122,6 +121,7 @@ class AlarmTable:
         self._ringing.marks_events = level >= features.REMINDERS
         self._ringing.tells_withdrawals = self._keeps_mutes = level >= features.EDITED_ALARMS
         self._instances.has_long_glitches = level >= features.LONG_GLITCHES
+        self._instances.has_meter_kinds = level >= features.METER_KINDS
         if self._links.ignores_offline != (level >= features.SILENT_DEVICES):
             self._links.ignores_offline = level >= features.SILENT_DEVICES
             self._forget_links()
@@ -233,6 +233,17 @@ class AlarmTable:
             series = instance and self.series_of(instance)
             if instance and series and self._instances.judge_corrected(instance, series, span, now):
                 self._ringing.ring_if_due(instance, now)
+
+    def follow_meter_kinds(self, now: Now) -> None:
+        """Begin the count of each meter anew whose kind the owner has changed."""
+        changed = {
+            key[1:]
+            for key, instance in (self.instances.items() if self.has_meters else ())
+            if instance.meter
+            and (instance.meter.kind or MeterKind.METER) != self._instances.meter_kind(*key[1:])
+        }
+        for names in sorted(changed):
+            self.corrected(names, Span(TIME_MIN, TIME_MAX), now)
 
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
         """End the alarms of deleted series. sensors: their names, or one glob."""

@@ -80,6 +80,14 @@ class Layer(Struct, frozen=True, kw_only=True, gc=False):
 EMPTY: Final = Layer()
 
 
+def rolled_meter_kind(kind: MeterKind, figure: str) -> MeterKind | None:
+    """Return the kind of one figure of a meter's roll-ups, or None if that figure is no meter.
+
+    The mean or maximum of totals is such a total again. That of amounts adds up to nothing.
+    """
+    return None if figure == "count" or kind is MeterKind.AMOUNT else kind
+
+
 def fields_of(layer: Layer) -> dict[str, Any]:
     """Return the fields that a layer sets."""
     return {field: value for field, value in structs.asdict(layer).items() if value is not None}

@@ -6,23 +6,38 @@ remembers of the settled ones only the largest step that is not undone yet, and 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
 import numpy as np
 
-DAY_NS = 86_400 * 10**9
+HOUR_NS = 3_600 * 10**9
+DAY_NS = 24 * HOUR_NS
 
 Reading = tuple[int, float]
 Glitch = tuple[int, int]
 """The places of the readings before and after it."""
 
 
+class Amount(NamedTuple):
+    """The amount that a reading counted, and the time since which it is spread."""
+
+    since: int
+    time: int
+    amount: float
+
+    def after(self, start: int) -> float:
+        if start <= self.since:
+            return self.amount
+        return self.amount * ((self.time - start) / (self.time - self.since))
+
+
 class Settled(NamedTuple):
     """What each reading counted, the two readings of the open step, and the first restart of each day."""
 
-    amounts: Sequence[Reading] = ()
+    amounts: Sequence[Amount] = ()
     step: Sequence[Reading] = ()
     restarts: Sequence[int] = ()
 
@@ -35,43 +50,50 @@ class MeterReference:
 
         self._settled = Settled()
         self._arrived_ns = 0
-        self._has_long_glitches = False
-
-    def know_long_glitches(self) -> None:
-        self._has_long_glitches = True
+        self.has_long_glitches = False
+        self.counts_as_readers = False
 
     def add(self, readings: Sequence[Reading], horizon: int, elapsed_ns: int) -> None:
         if self._readings and self._readings[-1][0] > horizon:
             self._readings, self._settled = [], Settled()
-        for time, value in readings:
+        for time, value in sorted(readings, key=lambda one: one[0]) if self.counts_as_readers else readings:
             if not self._readings or time > self._readings[-1][0]:
                 self._readings.append((time, value))
                 self._arrived_ns = elapsed_ns
             elif time == self._readings[-1][0]:
                 self._readings[-1] = time, value
-        if sure := [one for one in _accepted(self._readings) if one in self._readings[:-3]]:
-            self._settled = self._after(sure)
+        accepted = _accepted(self._readings)
+        if sure := [one for one in accepted if one in self._readings[:-3]]:
+            self._settled = self._after(sure, following=accepted[len(sure)][1])
             del self._readings[: self._readings.index(sure[-1])]
 
     def count(self, elapsed_ns: int) -> float:
         if not self._readings:
             return 0.0
         start = self._readings[-1][0] + elapsed_ns - self._arrived_ns - self._within_ns
-        amounts = [amount for time, amount in self._after(_accepted(self._readings)).amounts if time > start]
+        amounts = [
+            one.after(start) for one in self._after(_accepted(self._readings)).amounts if one.time > start
+        ]
         # Shares of a rise are fractions, so the order of the sum decides its last bit.
         *_, total = accumulate(reversed(amounts), initial=0.0)
         return float(np.round(total, 6))
 
-    def _after(self, totals: list[Reading]) -> Settled:
+    def _after(self, totals: list[Reading], following: float = math.inf) -> Settled:
         """Return what is known after some accepted readings, of which the first is settled."""
         settled = self._settled
-        if self._has_long_glitches and len(totals) > 1:
+        if self.has_long_glitches and len(totals) > 1:
             totals, settled = _without_long_glitches(totals, settled)
-        amounts = [one for one in settled.amounts if one[0] <= totals[0][0]]
-        for (before_ns, total), (time, value) in pairwise(totals):
+        amounts = [one for one in settled.amounts if one.time <= totals[0][0]]
+        later = [*(value for _, value in totals[2:]), following]
+        for ((before_ns, total), (time, value)), next_value in zip(pairwise(totals), later, strict=False):
             rise = value if _is_restart(total, value) else max(value - total, 0)
-            amounts.append((time, rise * min(self._within_ns / (time - before_ns), 1)))
-        return settled._replace(amounts=[one for one in amounts if one[0] > totals[-1][0] - self._within_ns])
+            if not self.counts_as_readers:
+                amounts.append(Amount(time, time, rise * min(self._within_ns / (time - before_ns), 1)))
+            elif not next_value < value < total:
+                amounts.append(Amount(before_ns if time - before_ns > HOUR_NS else time, time, rise))
+        return settled._replace(
+            amounts=[one for one in amounts if one.time > totals[-1][0] - self._within_ns]
+        )
 
 
 def _accepted(readings: list[Reading]) -> list[Reading]:

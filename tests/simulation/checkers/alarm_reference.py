@@ -156,8 +156,8 @@ class AlarmReference:
             (time, float(value)) for time, value in readings if time <= horizon and not isinstance(value, str)
         ]
         if numbers and COUNT.name in self.watched:
-            if self._level >= features.LONG_GLITCHES:
-                self._meter.know_long_glitches()
+            self._meter.has_long_glitches = self._level >= features.LONG_GLITCHES
+            self._meter.counts_as_readers = self._level >= features.METER_KINDS
             self._meter.add(numbers, horizon, self.elapsed_ns)
             count = self._meter.count(self.elapsed_ns)
             self._judge(COUNT, count, is_bad=count > COUNT.limit)

@@ -5,19 +5,16 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 from hashlib import sha256
-from itertools import pairwise
 
 import numpy as np
 import pytest
 
 from appliance import limits
 from appliance.model import Verdict
-from appliance.state.alarms.meter_window import PARTS, MeterWindow
+from appliance.state.alarms.meter_window import MeterWindow
 from appliance.state.alarms.operations import set_alarm, turn_alarms
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.texts import sentence
-from appliance.tsdb.encoding.columns import Columns
-from appliance.tsdb.query.increase import increments
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import LEADER, MINUTE, SECOND, YEAR_2036, Home
 from tests.state.fakes import NOW, write
@@ -131,25 +128,6 @@ def test_a_restart_at_any_reading_gives_the_same_state(count: int) -> None:
         restarted.reopen()
         assert steady.hash() == restarted.hash()
     assert steady.history()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (2, 3, 4))])
-def test_a_window_counts_what_the_aggregate_does_in_bounded_space(seed: int) -> None:
-    rng = np.random.default_rng(seed)
-    values = rng.integers(0, 9, 3000).cumsum() % 4000 * (rng.random(3000) > 0.05) * 1.0
-    times = NOW + np.arange(3000) * 5 * SECOND
-    window = MeterWindow(HOUR)
-    cuts = [0, *sorted(rng.choice(np.arange(2, 3000), 150, replace=False)), 3000]
-    for begin, end in pairwise(cuts):
-        window.add(times[begin:end], values[begin:end], horizon=YEAR_2036, elapsed_ns=0)
-        counted = np.concatenate(
-            [one.values for one in increments(iter([Columns(times[:end], values[:end])]))]
-        )
-        ages = times[end - 1] - times[1:end]
-        assert counted[ages < HOUR - HOUR // PARTS].sum() <= window.count(0) <= counted[ages < HOUR].sum()
-        assert len(window.record().times) <= 7
-        assert len(window.record().part_times) <= PARTS + 1
 
 
 def test_the_meters_of_all_alarms_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
