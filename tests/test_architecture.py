@@ -41,7 +41,7 @@ INNER_ORDER = {
         "broker/commits", "messages", "discovery", "", "source", "broker", "broker/codec", "broker/sessions",
         "broker/server", "alarms",
     ],
-    "query": ["", "influxql"],
+    "query": ["", "influxql", "influxql/corrected", "influxql/select", "influxql/handler"],
 }  # fmt: skip
 """The folders of a package, lowest first. "" stands for the modules that lie in the package itself."""
 

@@ -15,12 +15,14 @@ from typing import Final
 from appliance.node.budget import Budget
 from appliance.query.interfaces import QueryNode
 from appliance.tsdb.query.chosen import SeriesList
+from appliance.tsdb.query.correcting import Lineage
 from appliance.tsdb.query.figures import Figure, Figures
+from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.pieces import Piece
 from appliance.tsdb.query.scan import Scan
 from appliance.tsdb.query.windows import WindowGrid
 
-__all__ = ["Figure", "Figures", "Piece", "Scan", "WindowGrid", "fetch"]
+__all__ = ["Figure", "Figures", "Levelling", "Lineage", "Piece", "Scan", "WindowGrid", "fetch"]
 
 SERIES_BYTES: Final = 160
 """The memory of a series in a scan."""

@@ -25,6 +25,7 @@ from appliance.state.retention.policies import PolicyTable
 from appliance.tsdb.corrections import Correction, CorrectionKind, Corrections
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
 from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.index.tag_index import ContinuedRows, Inheritance
 from appliance.tsdb.query.corrected_roll_ups import RollUpName
 from appliance.tsdb.query.correcting import Correcting
 from appliance.tsdb.selector import Selector
@@ -54,7 +55,7 @@ class CorrectionTable:
         self._policies = policies
         self._alarms = alarms
         self._last_id = 0
-        self._continued: tuple[object, list[int]] = None, []
+        self._continued: tuple[object, ContinuedRows] = None, ContinuedRows()
         self.by_id: dict[int, Correction] = {}
         self.records = RecordSet()
 
@@ -80,15 +81,21 @@ class CorrectionTable:
             return None
         return RollUpName(source, width, figure_of(metric), self._policies.zones.windows_of(width))
 
-    def continued_rows(self) -> list[int]:
-        """Return the rows of series and roll-ups whose history may begin before their own first reading."""
+    def continued_rows(self) -> ContinuedRows:
+        """Return the series and roll-ups whose history may begin before their own first reading."""
         series = self._series
         version = self.present, series.next_ref, series.generation, series.stats.count
         if self._continued[0] != version:
             names = [names for names, own in self.present.by_names.items() if own.continuation]
-            own = [one for name in names for one in self._both(name)]
-            rolled = [one for some in self.roll_ups_of(names).values() for one in some]
-            self._continued = version, [one.row for one in (*own, *rolled)]
+            olds = [(name, link.names) for name in names for link in self.present.chain(name)[1:]]
+            rolled = self.roll_ups_of({*names, *(old for _, old in olds)})
+            rows = [one.row for name in names for one in (*self._both(name), *rolled.get(name, ()))]
+            inheritances = []
+            for (sensor, metric), old in olds:
+                for one in rolled.get(old, ()):
+                    key = key_of(sensor, metric + one.metric.removeprefix(old[1]))
+                    inheritances.append(Inheritance(key, series.rows.get(key), one.row))
+            self._continued = version, ContinuedRows(rows, inheritances)
         return self._continued[1]
 
     def roll_ups_of(self, sources: Collection[Names]) -> dict[Names, list[Series]]:

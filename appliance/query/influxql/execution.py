@@ -6,9 +6,7 @@ are joined to rows by group and time, and the arithmetic is done.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Collection, Hashable, Iterable, Iterator
-from copy import copy
 from typing import Final
 
 import numpy as np
@@ -32,9 +30,6 @@ from appliance.times.nanoseconds import SECOND_NS, TIME_MAX, TIME_MIN
 
 _CALL_STEPS: Final = 200
 """The steps that a function counts for, besides its values. Subqueries multiply the functions that are computed."""
-
-_KEEPING_LEVEL: Final = ("first", "last", "min", "max", "mean", "median")
-"""The functions whose result moves as far as their values do."""
 
 
 def readable_span(plan: Plan, now_ns: int) -> Span:
@@ -169,33 +164,12 @@ class Execution:
         self._workspace.budget.charge(costs.STEPS, _CALL_STEPS)
         function = FUNCTIONS[call.name]
         assert not isinstance(function, Math)
-        if function.is_of_changes and (levelled := self._levelled()):
-            points = levelled._call(call, span, is_outermost=is_outermost)
-            levelled._stored.drop_figures()
-            return points
         if isinstance(function, Transform):
             batches = self._transformed(call, function, span)
         else:
             points = self._aggregated(call, function, span, self.groups)
             batches = iter([self._in_windows(points, function, span)] if len(points) else [])
         return self._collected(batches, is_outermost=is_outermost)
-
-    def _levelled(self) -> Execution | None:
-        """Return the same execution without the steps to new meters, or None if it has none.
-
-        A subquery that computes with values needs them as the meters showed them, and so does a condition on its rows.
-        """
-        scan = self._workspace.scan.levelled() if _gets_values_as_read(self._plan) else None
-        if scan is None:
-            return None
-        levelled = copy(self)
-        levelled._workspace = dataclasses.replace(self._workspace, scan=scan)
-        levelled._stored = Stored(self._plan, levelled._workspace)
-        levelled._subqueries = [
-            Subquery(each, self._plan, self.windows, levelled._workspace, Execution)
-            for each in self._plan.subqueries
-        ]
-        return levelled
 
     def _collected(self, batches: Iterable[Points], *, is_outermost: bool = True) -> Points:
         """Return the points of all batches. Those of the statement itself are limited by LIMIT and OFFSET."""
@@ -380,23 +354,3 @@ def _argument(call: Call, function: Aggregate | Transform, windows: Windows) -> 
 
 def _takes_text(function: Aggregate | Transform) -> bool:
     return function.least_type is Type.TEXT
-
-
-def _gets_values_as_read(plan: Plan) -> bool:
-    """Return whether all subqueries of a plan pass their values on, and its condition compares none of these."""
-    names = walk(plan.condition) if plan.condition and plan.subqueries else ()
-    compares_values = any(isinstance(each, Name) and each.role == "field" for each in names)
-    return not compares_values and all(map(_passes_values_on, plan.subqueries))
-
-
-def _passes_values_on(plan: Plan) -> bool:
-    """Return whether the columns of a subquery are its fields, or functions that keep their level."""
-    nodes = (node for item in plan.columns for node in walk(item.expression))
-    return (
-        all(
-            isinstance(node, Name) or (isinstance(node, Call) and node.name in _KEEPING_LEVEL)
-            for node in nodes
-        )
-        and isinstance(plan.statement.fill, str)
-        and _gets_values_as_read(plan)
-    )

@@ -28,6 +28,9 @@ class Name(Struct, frozen=True):
     is_cast: bool = False
     """Whether the statement asks for the type. Then values of other types are left out, or converted."""
 
+    is_levelled: bool = False
+    """Whether the field is read without the steps to new meters. corrected/levelling.py decides that."""
+
 
 class Constant(Struct, frozen=True):
     """A number, a text or a truth value."""

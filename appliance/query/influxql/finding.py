@@ -11,6 +11,7 @@ from typing import Final
 from appliance.query.influxql.costs import Context
 from appliance.query.influxql.lexer import UnfitStatement
 from appliance.query.influxql.matching import match_of
+from appliance.tsdb.index.inherited import with_inherited
 from appliance.tsdb.index.search import Schema, Search
 from appliance.tsdb.index.sources import FieldSource, TagKeepsChanging, tags_test
 from appliance.tsdb.index.tag_index import IndexView
@@ -53,7 +54,12 @@ async def open_catalog(context: Context) -> Catalog:
     while not (index := context.node.state.tag_index).catch_up():
         context.budget.check()
         await asyncio.sleep(0)
-    return Catalog(context, index.view())
+    view = index.view()
+    if view.inheritances:
+        view = await context.budget.in_thread(
+            partial(with_inherited, view, context.budget.check, context.memory.add)
+        )
+    return Catalog(context, view)
 
 
 def size_of(source: FieldSource) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, auto
 from typing import Final
 
 import numpy as np
@@ -25,6 +25,21 @@ class Argument(Enum):
     TAGS_AND_COUNT = ", any tags, and a whole number above 0"
 
 
+class AtStep(Enum):
+    """The effect of the step to a new meter on a function's result."""
+
+    FOLLOWS = auto()
+    """The result is a value of the meter, or lies between such values."""
+
+    SUMMED = auto()
+    IGNORED = auto()
+    LEVELLED = auto()
+    """The result tells how values changed, so the step counts 0."""
+
+    MIXED = auto()
+    """The step becomes part of the result, which gets a warning."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _OfPoints:
     """A function of the points of a field."""
@@ -39,8 +54,7 @@ class _OfPoints:
     default: int | None = 0
     """The argument if the statement gives none. None: the width of the windows, or a second without them."""
 
-    is_of_changes: bool = False
-    """Whether it tells how values changed, so that the step to a new meter counts 0 for it."""
+    at_step: AtStep = AtStep.FOLLOWS
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +143,7 @@ def _rate(apply: transforms.Transform) -> Transform:
         result=Type.FLOAT,
         argument=Argument.UNIT,
         default=None,
-        is_of_changes=True,
+        at_step=AtStep.LEVELLED,
     )
 
 
@@ -139,10 +153,11 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
         aggregates.total,
         figures=("count",),
         of_nothing=0,
+        at_step=AtStep.IGNORED,
         result=Type.INTEGER,
         least_type=Type.TEXT,
     ),
-    "sum": Aggregate(aggregates.total, aggregates.total, figures=("sum",)),
+    "sum": Aggregate(aggregates.total, aggregates.total, figures=("sum",), at_step=AtStep.SUMMED),
     "mean": Aggregate(
         aggregates.total_and_count,
         aggregates.total_and_count,
@@ -155,11 +170,11 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
         aggregates.extremes,
         aggregates.spread,
         figures=("max", "min"),
-        is_of_changes=True,
+        at_step=AtStep.LEVELLED,
     ),
     "median": Aggregate(aggregates.median, result=Type.FLOAT),
     "mode": Aggregate(aggregates.mode, least_type=Type.TEXT),
-    "stddev": Aggregate(aggregates.standard_deviation, result=Type.FLOAT),
+    "stddev": Aggregate(aggregates.standard_deviation, result=Type.FLOAT, at_step=AtStep.MIXED),
     "distinct": Aggregate(
         aggregates.distinct,
         aggregates.distinct,
@@ -178,6 +193,7 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
         result=Type.FLOAT,
         argument=Argument.UNIT,
         default=1_000_000_000,
+        at_step=AtStep.MIXED,
     ),
     "first": _selector(aggregates.first, "first", Type.TEXT),
     "last": _selector(aggregates.last, "last", Type.TEXT),
@@ -188,18 +204,22 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
     "bottom": _leaders(aggregates.bottom, "min"),
     "derivative": _rate(transforms.derivative),
     "non_negative_derivative": _rate(transforms.non_negative(transforms.derivative)),
-    "difference": Transform(transforms.difference, transforms.history_of_changes, is_of_changes=True),
+    "difference": Transform(transforms.difference, transforms.history_of_changes, at_step=AtStep.LEVELLED),
     "non_negative_difference": Transform(
-        transforms.non_negative(transforms.difference), transforms.history_of_changes, is_of_changes=True
+        transforms.non_negative(transforms.difference), transforms.history_of_changes, at_step=AtStep.LEVELLED
     ),
     "moving_average": Transform(
         transforms.moving_average,
         transforms.history_of_moving_average,
         result=Type.FLOAT,
         argument=Argument.COUNT,
+        at_step=AtStep.MIXED,
     ),
     "cumulative_sum": Transform(
-        transforms.cumulative_sum, transforms.history_of_cumulative_sum, looks_back=False
+        transforms.cumulative_sum,
+        transforms.history_of_cumulative_sum,
+        looks_back=False,
+        at_step=AtStep.MIXED,
     ),
     "elapsed": Transform(
         transforms.elapsed,
@@ -208,6 +228,7 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
         least_type=Type.TEXT,
         argument=Argument.UNIT,
         default=1,
+        at_step=AtStep.IGNORED,
     ),
     "abs": Math(np.abs, keeps_type=True),
     "round": Math(_round, keeps_type=True),

@@ -30,6 +30,7 @@ from appliance.query.influxql.functions import FUNCTIONS, Math, Transform
 from appliance.query.influxql.lexer import UnfitStatement
 from appliance.query.influxql.show_times import whole_weeks
 from appliance.query.values import Type
+from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.index.sources import FieldSource, TagKeepsChanging
 from appliance.tsdb.selector import AllOf, AnyOf, Condition, Operator, Pattern, Selector, TagCondition
 
@@ -50,16 +51,16 @@ class Plan:
     """A SELECT whose names have their roles and types, and in which `*` and patterns are written out."""
 
     statement: Select
-    columns: list[Item]
-    """The items, and the tags among the arguments of `top` and `bottom`."""
-
     group_tags: tuple[str, ...]
     condition: Expression | None
     subqueries: list[Plan]
-    calls: list[Call]
+    columns: list[Item] = field(default_factory=list)
+    """The items, and the tags among the arguments of `top` and `bottom`."""
+
+    calls: list[Call] = field(default_factory=list)
     """The functions of the columns, without mathematics and without those inside other functions."""
 
-    beside: list[Name]
+    beside: list[Name] = field(default_factory=list)
     """The names that stand outside these functions."""
 
     series: list[FieldSource] = field(default_factory=list)
@@ -68,6 +69,16 @@ class Plan:
 
     row_condition: Expression | None = None
     """The part of the condition that the choice of series has not decided."""
+
+    levelled_columns: dict[str, int] = field(default_factory=dict)
+    """For some columns of a subquery, the index of a further one that has the same without the steps to new meters."""
+
+    def set_columns(self, columns: list[Item]) -> None:
+        """Set the columns, and the calls and names that they consist of."""
+        found = dict.fromkeys(leaf for item in columns for leaf in leaves(item.expression))
+        self.columns = columns
+        self.calls = [leaf for leaf in found if isinstance(leaf, Call)]
+        self.beside = [leaf for leaf in found if isinstance(leaf, Name)]
 
     def column_names(self) -> list[str]:
         """Return the names of the columns. Like InfluxDB, number those that would come twice."""
@@ -98,7 +109,7 @@ class _Schema:
 
 
 class Planner:
-    """Plans one statement with its subqueries. `refs` has the series of all, in the order of their positions."""
+    """Plans one statement with its subqueries. `keys` has the series of all, in the order of their positions."""
 
     def __init__(self, context: Context, catalog: Catalog) -> None:
         self._context = context
@@ -106,7 +117,7 @@ class Planner:
         self._names: set[str] = set()
         self._times: range | None = None
         self._left_out: set[str] = set()
-        self.refs: list[int] = []
+        self.keys: list[SeriesKey] = []
         self.warnings: list[str] = []
 
     def plan(self, statement: Select) -> Plan:
@@ -126,7 +137,7 @@ class Planner:
                 # Perhaps only a `*` among the columns stands for the tag.
                 self._left_out.add(cause.key)
                 self.warnings.append(f"a column is left out: {error}")
-                self.refs.clear()
+                self.keys.clear()
             else:
                 return plan
 
@@ -144,16 +155,10 @@ class Planner:
             for each in self._written_out(Item(_bound(item.expression, schema), item.alias), others):
                 type_of(each.expression)
                 columns += (each, *map(Item, tags_among_arguments(each.expression)))
-        found = dict.fromkeys(leaf for item in columns for leaf in leaves(item.expression))
-        return Plan(
-            statement,
-            columns,
-            tuple(group_tags),
-            None if statement.condition is None else _bound(statement.condition, schema),
-            subqueries,
-            calls=[leaf for leaf in found if isinstance(leaf, Call)],
-            beside=[leaf for leaf in found if isinstance(leaf, Name)],
-        )
+        condition = None if statement.condition is None else _bound(statement.condition, schema)
+        plan = Plan(statement, tuple(group_tags), condition, subqueries)
+        plan.set_columns(columns)
+        return plan
 
     def _schema(self, statement: Select, subqueries: list[Plan]) -> _Schema:
         schema = _Schema()
@@ -229,9 +234,9 @@ class Planner:
         for measurement in self._context.budget.checked(_measurements(plan.statement) if fields else ()):
             selector = Selector(measurement, fields, tag_condition, tag_keys, tag_keys - self._names)
             plan.series += self._series(plan, selector)
-            costs.check_series(len(self.refs) + len(plan.series))
-        plan.first_position = len(self.refs)
-        self.refs += (source.ref for source in plan.series)
+            costs.check_series(len(self.keys) + len(plan.series))
+        plan.first_position = len(self.keys)
+        self.keys += (source.key for source in plan.series)
 
     def _series(self, plan: Plan, selector: Selector) -> list[FieldSource]:
         found = self._catalog.sources(selector)
@@ -287,9 +292,14 @@ def _selects(statement: Select) -> Iterator[Select]:
             yield from _selects(source)
 
 
+def on_tags(condition: Expression) -> Expression:
+    """Return a parsed condition in which each name is taken for a tag, unless it is cast."""
+    return _bound(condition, _Schema())
+
+
 def _comparisons(statement: Select) -> Iterator[TagCondition]:
     """Yield the comparisons that may be about tags."""
-    for node in () if statement.condition is None else walk(_bound(statement.condition, _Schema())):
+    for node in () if statement.condition is None else walk(on_tags(statement.condition)):
         if isinstance(node, TagCondition):
             yield node
 

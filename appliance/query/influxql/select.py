@@ -9,6 +9,8 @@ from appliance.node.budget import Budget
 from appliance.node.interfaces import IsVisible
 from appliance.query.fetch import fetch
 from appliance.query.influxql.answer_buffer import AnswerBuffer
+from appliance.query.influxql.corrected.continued import count_once
+from appliance.query.influxql.corrected.levelling import level
 from appliance.query.influxql.costs import RESPONSE_BYTES, Context
 from appliance.query.influxql.evaluation import Workspace
 from appliance.query.influxql.execution import readable_span
@@ -85,10 +87,10 @@ async def _select(
     catalog = await open_catalog(context)
     planner = Planner(context, catalog)
     plan = await budget.in_thread(partial(planner.plan, statement))
-    if not planner.refs:
+    if not planner.keys:
         encode([], ())
         return
-    async with fetch(context.node, budget, planner.refs) as scan:
+    async with fetch(context.node, budget, planner.keys) as scan:
         workspace = Workspace(
             catalog,
             scan,
@@ -101,7 +103,8 @@ async def _select(
         )
 
         def compute() -> None:
+            about_steps = level(plan, workspace, starts=count_once(plan, workspace))
             tables, warnings = select_tables(plan, workspace, epoch)
-            encode(tables, [*planner.warnings, *warnings])
+            encode(tables, [*planner.warnings, *about_steps, *warnings])
 
         await budget.in_thread(compute)

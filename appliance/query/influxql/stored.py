@@ -17,12 +17,11 @@ from msgspec.structs import replace
 
 from appliance.model import ValueType
 from appliance.query.aggregates import SECOND_FIGURE
-from appliance.query.fetch import Figure, Figures, Piece
+from appliance.query.fetch import Figure, Figures, Levelling, Piece
 from appliance.query.influxql.evaluation import Span, Workspace, passing
 from appliance.query.influxql.expressions import Expression, Name, walk
 from appliance.query.influxql.planning import TYPES, Plan
 from appliance.query.influxql.results import batches_of
-from appliance.query.levelling import Levelling
 from appliance.query.points import WORK_BYTES, Points, aligned, size_bytes
 from appliance.query.values import VALUE_BYTES, Integers, Mask, Numbers, Type, Values
 from appliance.query.windows import Windows
@@ -103,11 +102,6 @@ class Stored:
         self._series = plan.series
         self._first_position = plan.first_position
         self._condition = plan.row_condition
-        self._new_meters: dict[int, Sequence[int]] = {}
-        """The times of new meters, by the index of their series. These series are levelled after the condition."""
-        if self._condition is not None and (scan := workspace.scan.unlevelled):
-            workspace = dataclasses.replace(workspace, scan=scan)
-            self._new_meters = {at - plan.first_position: times for at, times in scan.new_meters().items()}
         self._workspace = workspace
         self._of_field: dict[str, list[int]] = {}
         for index, source in enumerate(plan.series):
@@ -122,7 +116,9 @@ class Stored:
         is_converted = field.is_cast and field.type is Type.INTEGER
         # Among simultaneous booleans, the first is the lesser.
         has_own_ties = field.type is Type.BOOLEAN and "first" in figures
-        return bool(figures) and self._condition is None and not is_converted and not has_own_ties
+        # Figures are levelled in ascending order, and a subtraction needs both its sides levelled alike.
+        is_levelled_back = field.is_levelled and self._workspace.is_descending
+        return bool(figures) and not (self._condition or is_converted or has_own_ties or is_levelled_back)
 
     def figures(
         self, wanted: Wanted, windows: Windows, names: tuple[str, ...], all_names: Collection[str]
@@ -174,6 +170,7 @@ class Stored:
             among=indexes + self._first_position,
             groups=self._groups(wanted.groups)[indexes],
             grid=windows.grid(),
+            is_levelled=bool(wanted.field and wanted.field.is_levelled),
         )
 
     def batches(self, wanted: Wanted) -> Iterator[Points]:
@@ -192,7 +189,7 @@ class Stored:
         if not drivers:
             return
         groups = self._groups(wanted.groups)
-        rows = _Rows(self._series, groups, self._condition, self._workspace, self._new_meters)
+        rows = _Rows(self._series, groups, self._condition, self._workspace, self._new_meters(fields))
         series_count = sum(len(indexes) for parts in fields.values() for indexes in parts.values())
         size = max(series_count, min(BATCH_READINGS, BATCH_VALUES // len(names)))
         positions = np.concatenate(drivers) + self._first_position
@@ -215,6 +212,18 @@ class Stored:
                 readings = {name: self._readings(name, pieces.pop(name), rows) for name in fields}
                 if len(points := rows.joined(readings, wanted, names, memory.add)):
                     yield points
+
+    def _new_meters(self, fields: _Fields) -> dict[tuple[Name, int], list[int]]:
+        """Return the times of the new meters of the levelled fields, by field and index of the series."""
+        levelled = {name: parts for name, parts in fields.items() if name.is_levelled}
+        times = self._workspace.scan.new_meters(*self._workspace.readable) if levelled else {}
+        return {
+            (name, index): times[index + self._first_position]
+            for name, parts in levelled.items()
+            for indexes in parts.values()
+            for index in indexes.tolist()
+            if index + self._first_position in times
+        }
 
     def _by_time(self, fields: _Fields, wanted: Wanted, size: int) -> Iterator[_Pieces]:
         """Yield the readings of one span after the other. The spans grow and shrink to hold at most `size`."""
@@ -322,7 +331,7 @@ class _Rows:
         groups: Integers,
         condition: Expression | None,
         workspace: Workspace,
-        new_meters: Mapping[int, Sequence[int]],
+        new_meters: Mapping[tuple[Name, int], Sequence[int]],
     ) -> None:
         self._condition = condition
         self._workspace = workspace
@@ -334,12 +343,9 @@ class _Rows:
 
         self._groups = np.array([group for group, _ in numbers])
         self._tags: dict[Name | TagCondition, Values] = {}
-        self._new_meters = {
-            (series[index].field, int(self.sensors[index])): times
-            for index, times in new_meters.items()
-            if 0 <= index < len(series)
+        self._levellings = {
+            (name, int(self.sensors[index])): Levelling(times) for (name, index), times in new_meters.items()
         }
-        self._levellings: dict[tuple[Name, int], Levelling] = {}
 
     def joined(
         self,
@@ -370,21 +376,13 @@ class _Rows:
                 columns[each] = Values.gaps(each.type, len(rows))
         if self._condition is not None:
             is_kept &= passing(self._condition, columns, len(rows), self._workspace)
-        if self._new_meters:
-            for name in dict.fromkeys(filter(None, [wanted.field, *wanted.beside])):
-                columns[name] = self._levelled(name, columns[name], rows, is_kept)
+        # The condition has seen the values as the meters showed them. It decides between which rows a step lies.
+        for (name, sensor), levelling in self._workspace.budget.checked(self._levellings.items()):
+            columns[name] = _levelled(columns[name], rows.times, is_kept & (rows.groups == sensor), levelling)
         values = rows.values if wanted.field is None else columns[wanted.field]
         points = Points(rows.groups, rows.times, values, {name: columns[name] for name in wanted.beside})
         points = points.where(is_kept).in_order(is_descending=is_descending)
         return replace(points, groups=self._groups[points.groups]).in_order(is_descending=is_descending)
-
-    def _levelled(self, name: Name, values: Values, rows: Points, is_kept: Mask) -> Values:
-        """Return a column without the steps to new meters between the rows that are kept."""
-        for sensor in self._workspace.budget.checked(np.unique(rows.groups).tolist()):
-            if times := self._new_meters.get((name.text, sensor)):
-                levelling = self._levellings.setdefault((name, sensor), Levelling(times))
-                values = levelling.applied(values, rows.times, is_kept & (rows.groups == sensor))
-        return values
 
     def _of_sensors(self, tag: Name | TagCondition) -> Values:
         """Return each sensor's value of a tag, or whether it passes a condition."""
@@ -407,6 +405,17 @@ def tag_values(texts: list[str], workspace: Workspace) -> Values:
     return Values.of(
         Type.TEXT, np.array([ids[text] for text in texts]), np.array(list(map(bool, texts)), bool)
     )
+
+
+def _levelled(values: Values, times: Integers, is_own: Mask, levelling: Levelling) -> Values:
+    """Return a column in which the numbers of one series are levelled. is_own: where its readings are."""
+    if not len(places := np.flatnonzero(is_own & values.is_number)):
+        return values
+    moved = levelling.moved(times[places], values.numbers[places])
+    numbers = values.numbers.astype(moved.dtype)
+    numbers[places] = moved
+    column = Values.of_numbers(numbers)
+    return values.replaced(values.is_number, column, column.type)
 
 
 def _count(pieces: _Pieces) -> int:

@@ -170,6 +170,8 @@ class Subquery:
     def _column(self, name: Name, rows: Points, groups: Groups) -> Values:
         """Return a column of the subquery, or a tag of its GROUP BY."""
         index = self._index_of.get(name.text)
+        if name.is_levelled:
+            index = self._plan.levelled_columns.get(name.text, index)
         if index is None:
             if name.text not in self._plan.group_tags:
                 return Values.gaps(name.type, len(rows))

@@ -6,7 +6,7 @@ terms that it has lost, so a search checks what it finds. Loop thread only, exce
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.kinds import NO_KIND
+from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.index.entities import Entities, entity_terms
 from appliance.tsdb.index.forms import SeriesRows, rows_of
 from appliance.tsdb.index.postings import NO_ROWS, Postings
@@ -31,6 +32,21 @@ RETAGGED_MIN: Final = 10_000
 """The fewest changes of series for which the index is built anew, to get rid of the terms that they have lost."""
 
 
+class Inheritance(NamedTuple):
+    """A roll-up that a continued series may inherit: its key, its own row if it has one, and that of an older one."""
+
+    key: SeriesKey
+    own_row: int | None
+    old_row: int
+
+
+class ContinuedRows(NamedTuple):
+    """The series that continue others. rows: those that may have readings at any time before their first stored one."""
+
+    rows: Sequence[int] = ()
+    inheritances: Sequence[Inheritance] = ()
+
+
 class IndexView(NamedTuple):
     """The index at one moment, for any thread. The first three postings have the shapes of the three kinds of forms."""
 
@@ -41,11 +57,14 @@ class IndexView(NamedTuple):
     entities: Entities
     series: SeriesRows
     row_count: int
+    inheritances: Sequence[Inheritance]
+    """The postings lack these roll-ups: see inherited.py."""
 
 
 class TagIndex:
-    def __init__(self, stats: SeriesStats, continued_rows: Callable[[], list[int]] = list) -> None:
-        """continued_rows: returns the series that may have readings at any time before their first stored one."""
+    def __init__(
+        self, stats: SeriesStats, continued_rows: Callable[[], ContinuedRows] = ContinuedRows
+    ) -> None:
         self._stats = stats
         self._continued_rows = continued_rows
         self._clear()
@@ -77,11 +96,14 @@ class TagIndex:
         if entities is not self._entities.postings:
             self._entities = Entities(entities)
         series = rows_of(self._stats)
-        if continued := self._continued_rows():
+        continued, inheritances = self._continued_rows()
+        if continued:
             first_times = np.array(series.first_times)
             first_times[continued] = TIME_MIN
             series = series._replace(first_times=first_times.data)
-        return IndexView(written, derived, former, tags, self._entities, series, self._stats.indexed_count)
+        return IndexView(
+            written, derived, former, tags, self._entities, series, self._stats.indexed_count, inheritances
+        )
 
     def spans(self, refs: NDArray[np.int64] | None) -> NDArray[np.int64]:
         """Return the refs, the first times and the last times of those series that have readings. None: all."""

@@ -6,7 +6,8 @@ Invariant: taking them costs time in proportion to their number, whatever else t
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from dataclasses import replace
+from typing import Final, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -60,6 +61,7 @@ class ChosenSeries:
         aliases: by position, the names of the inherited roll-ups (see `Correcting.inherited`).
         """
         self._aliases = aliases or {}
+        self.correcting = correcting
         self.rows = rows
         self.head = stats.head_view()
         # The list of keys only grows or is replaced, so it needs no copy.
@@ -94,6 +96,15 @@ class ChosenSeries:
                 self.reading_counts[position] = view.reading_count
                 self.first_times[position] = view.first_time
                 self.last_times[position] = view.last_time
+
+    def leave_out_before(self, position: int, time: int) -> None:
+        """Treat the earlier readings of a series as dropped."""
+        if time > self.last_times[position]:
+            self.kinds[position] = NO_KIND
+        elif time > self.first_times[position]:
+            self.first_times[position] = time
+            if position in self.corrected:
+                self.corrected[position] = replace(self.corrected[position], first_time=time)
 
     def are_corrected(self, positions: Positions) -> NDArray[np.bool_]:
         return np.isin(positions, list(self.corrected))
@@ -144,11 +155,21 @@ class ChosenSeries:
 
 
 def choose(table: SeriesTable, series: SeriesList, correcting: Correcting) -> ChosenSeries:
-    """Take series as they are now. A series may be named several times, and need not exist."""
+    """Take series as they are now. A series may be named several times, and need not exist.
+
+    A key may also be that of an inherited roll-up.
+    """
+    aliases: dict[int, Names] = {}
     if len(series) and isinstance(series[0], bytes):
+        keys = cast(Sequence[SeriesKey], series)
         known = table.rows
-        rows = np.array([known.get(key, NO_ROW) for key in series], np.intp)  # type: ignore[arg-type]
+        rows = np.array([known.get(key, NO_ROW) for key in keys], np.intp)
+        if correcting.corrections:
+            is_missing = (rows == NO_ROW) | (table.stats.array[KIND][rows] == NO_KIND)
+            for position in np.flatnonzero(is_missing).tolist():
+                if (row := correcting.borrowed_row(table.stats, keys[position])) is not None:
+                    rows[position], aliases[position] = row, names_of(keys[position])
     else:
         found, is_known = table.stats.rows_of(np.asarray(series, np.int64))
         rows = np.where(is_known, found, NO_ROW)
-    return ChosenSeries(table.stats, rows, correcting)
+    return ChosenSeries(table.stats, rows, correcting, aliases)

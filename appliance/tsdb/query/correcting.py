@@ -30,6 +30,9 @@ LISTED_CHAINS_MAX: Final = 256
 ParseRollUp = Callable[[str], RollUpName | None]
 """Returns what a metric says about its roll-up, or None if it is no roll-up."""
 
+Lineage = list[tuple[SeriesKey, int]]
+"""The stored series that a series reads, from its own to the oldest, each with the time before which it reads them."""
+
 
 class Correcting:
     """Applies corrections to the series of one read."""
@@ -92,6 +95,23 @@ class Correcting:
                 ):
                     found.setdefault(names, row)
         return found
+
+    def lineage(self, key: SeriesKey) -> Lineage:
+        """Return the lineage of a series. That of a roll-up has the same roll-ups of its source's chain."""
+        sensor, metric = names_of(key)
+        name = self._roll_up_name(key)
+        source = name.source if name else metric
+        found = []
+        for link in self.corrections.links((sensor, source)):
+            old = key_of(link.series.names[0], link.series.names[1] + metric.removeprefix(source))
+            found.append((text_key(old) if is_text_key(key) else old, link.end))
+        return found
+
+    def borrowed_row(self, stats: StatColumns, key: SeriesKey) -> int | None:
+        """Return the row of a stored roll-up that a name without readings inherits, or None if there is none."""
+        olds = self.lineage(key)[1:] if self._roll_up_name(key) else ()
+        views = (self._find(stats, False, names_of(old)) for old, _ in olds)
+        return next((view.row for view in views if view), None)
 
     def of_capture(self, found: Found[Series], rows: Mapping[SeriesKey, int] | None) -> Correcting:
         """Return the same for the series of a capture. rows: those that corrections read. None: it copies all."""

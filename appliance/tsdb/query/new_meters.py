@@ -17,6 +17,7 @@ from appliance.model import FLOAT_TYPE, TEXT_TYPE
 from appliance.tsdb.encoding.columns import Columns, Times, Values, value_dtype
 from appliance.tsdb.query import increase
 from appliance.tsdb.query.iterator import read_ascending, read_descending
+from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.view import Corrected, ReadStored, SeriesView
 
@@ -49,6 +50,34 @@ def increments(
                 first.times[:1], np.zeros(1, np.float64 if first.values.dtype.kind == "f" else np.uint64)
             )
         yield from increase.increments(chain([first], own), restarts)
+
+
+class Levelling:
+    """Moves each meter of one series, so that it begins where the one that was read before it ended.
+
+    It takes the readings of one read in their order, which may descend. The first meter keeps its values, so a read
+    that meets no replacement gets exactly what the meter showed. Otherwise only the changes are true.
+    """
+
+    def __init__(self, new_meters: Sequence[int]) -> None:
+        self._new_meters = np.array(new_meters, np.int64)
+        self._meter: int | None = None
+        self._first = self._level = self._last = 0
+        """The present meter's first value, the level to which that is moved, and the last moved value."""
+
+    def moved(self, times: Times, values: Values) -> Values:
+        """Return the values of the next readings. Those that are not finite stay as they are."""
+        places = np.flatnonzero(np.isfinite(values))
+        moved = values.astype(np.result_type(values, self._first, self._level, self._last))
+        meters = self._new_meters.searchsorted(times[places], side="right")
+        for begin, end in pairwise([*changes(meters), len(places)]):
+            some = places[begin:end]
+            if self._meter not in (None, meters[begin]):
+                self._first, self._level = moved[some[0]], self._last
+            with np.errstate(all="ignore"):
+                moved[some] = moved[some] - self._first + self._level
+            self._meter, self._last = meters[begin], moved[some[-1]]
+        return moved
 
 
 def levelled(view: SeriesView, store: StoredReadings, check: Callable[[], None]) -> SeriesView:

@@ -9,7 +9,6 @@ one at a time.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from copy import copy
 from typing import Any, Final
 
 import numpy as np
@@ -22,10 +21,11 @@ from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.format.texts import TextReader
 from appliance.tsdb.head import bits_of
 from appliance.tsdb.query.chosen import ChosenSeries, Positions
+from appliance.tsdb.query.correcting import Lineage
 from appliance.tsdb.query.figures import Figure, Figures, FigureTable
 from appliance.tsdb.query.iterator import read_ascending, read_descending
 from appliance.tsdb.query.many import PIECE_READINGS, LongSeries, read_many
-from appliance.tsdb.query.new_meters import levelled
+from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.pieces import Indexes, Piece, changes, join_pieces
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.windows import Numbering, WindowGrid
@@ -56,29 +56,30 @@ class Scan:
         self.first_times = chosen.first_times
         """No reading of a series is earlier. After a drop, the first may be later."""
         self.last_times = chosen.last_times
-        self.unlevelled: Scan | None = None
-        """The scan from which `levelled` made this one."""
         self._chosen = chosen
         self._store = StoredReadings(reader)
         self._texts = TextReader(reader)
         self._check = check
         self._reserve = reserve
 
-    def new_meters(self) -> dict[int, Sequence[int]]:
-        """Return the times of the new meters of the series that have some, by position."""
-        views = self._chosen.corrected.items()
-        return {at: one.new_meters for at, view in views if (one := view.corrected) and one.new_meters}
+    def new_meters(self, start: int, end: int) -> dict[int, list[int]]:
+        """Return the times of the new meters that may lie between two readings of a range, by position."""
+        found = {}
+        for position, view in self._chosen.corrected.items():
+            times = view.corrected.new_meters if view.corrected and self.kinds[position] != TEXT_KIND else ()
+            if within := [time for time in times if start < time < end and time <= view.last_time]:
+                found[position] = within
+        return found
 
-    def levelled(self) -> Scan | None:
-        """Return a scan without the steps to new meters, for changes of values. None if no series has one."""
-        if not self.new_meters():
-            return None
-        views = self._chosen.corrected
-        scan = copy(self)
-        scan.unlevelled = self
-        scan._chosen = copy(self._chosen)
-        scan._chosen.corrected = {at: levelled(view, self._store, self._check) for at, view in views.items()}
-        return scan
+    def lineages(self) -> dict[int, Lineage]:
+        """Return the lineage of each series that continues another, by position."""
+        chosen = self._chosen
+        found = {position: chosen.correcting.lineage(chosen.key(position)) for position in chosen.corrected}
+        return {position: lineage for position, lineage in found.items() if len(lineage) > 1}
+
+    def leave_out_before(self, position: int, time: int) -> None:
+        """Let all further reads of a series begin no earlier than a time."""
+        self._chosen.leave_out_before(position, time)
 
     def texts(self, positions: Positions, times: Times, ids: Values) -> list[str]:
         """Return the texts of readings, which are given as series, time and id. A time may also be an earlier one."""
@@ -134,11 +135,13 @@ class Scan:
     ) -> Piece:
         """Return the last or the first reading that is not NaN of each series that has one, in order of position."""
         positions = self._positions(among)
-        dtype = self._dtype(positions)
+        return self._typed(self._ends(positions, start, end, last=last), self._dtype(positions))
+
+    def _ends(self, positions: Positions, start: int, end: int, *, last: bool) -> Piece:
         found = self.bits(positions, start, _last_of(end), limit=1, descending=last, skips_nan=True)
         piece = join_pieces(list(found))
         order = piece.series.argsort()
-        return self._typed(Piece(*(column[order] for column in piece)), dtype)
+        return Piece(*(column[order] for column in piece))
 
     def figures(
         self,
@@ -149,11 +152,13 @@ class Scan:
         among: ArrayLike | None = None,
         groups: ArrayLike | None = None,
         grid: WindowGrid | None = None,
+        is_levelled: bool = False,
     ) -> Figures:
         """Return figures for each group and window that has readings.
 
         groups: a number for each series of `among`; without them, each series is the group of its position. Without a
-        grid or its steps, the range is one window, whose start is given as 0.
+        grid or its steps, the range is one window, whose start is given as 0. is_levelled: without the steps to new
+        meters (see `Levelling`).
         """
         positions = self._positions(among)
         group_of = np.zeros(len(self._chosen), np.intp)
@@ -163,16 +168,24 @@ class Scan:
         last = min(_last_of(end), int(self.last_times[met].max())) if len(met) else 0
         numbering = Numbering(grid or WindowGrid(), first, last)
         ranks = self._ranks if (self.kinds[positions] == TEXT_KIND).any() else None
-        table = FigureTable(
-            wanted, group_of, numbering, self._dtype(positions), ranks=ranks, reserve=self._reserve
-        )
+        dtype = self._dtype(positions)
+        table = FigureTable(wanted, group_of, numbering, dtype, ranks=ranks, reserve=self._reserve)
+        new_meters = self.new_meters(start, end) if is_levelled else {}
+        levellings = {position: Levelling(times) for position, times in new_meters.items()}
         if numbering.count == 1 and set(wanted) <= _FIRSTS | _LASTS:
+            # The ends of a series are found without the readings between them, unless a step lies among those.
+            has_step = np.isin(positions, list(levellings))
             for names, is_last in ((_FIRSTS, False), (_LASTS, True)):
                 if not names.isdisjoint(wanted):
-                    table.add(self.ends(start, end, among=positions, last=is_last))
-        else:
-            for piece in self.readings(start, end, among=positions, skips_nan=True):
-                table.add(piece)
+                    table.add(self._typed(self._ends(positions[~has_step], start, end, last=is_last), dtype))
+            if not len(positions := positions[has_step]):
+                return table.finish()
+        for bits in self.bits(positions, start, _last_of(end), limit=0, descending=False, skips_nan=True):
+            piece = self._typed(bits, dtype)
+            # A corrected series has pieces of its own.
+            if levellings and (levelling := levellings.get(int(piece.series[0]))):
+                piece = piece._replace(values=levelling.moved(piece.times, piece.values))
+            table.add(piece)
         return table.finish()
 
     def release(self, figures: Figures) -> None:

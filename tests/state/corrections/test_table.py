@@ -152,7 +152,7 @@ def test_roll_ups_are_found_without_examining_all_series() -> None:
     table = node.state.corrections._series
     table.rows = Unwalkable(table.rows)
     add(node, continues("a", "old", 2))
-    assert len(node.state.corrections.continued_rows()) == 2
+    assert len(node.state.corrections.continued_rows().rows) == 2
 
 
 def test_roll_ups_are_found_among_more_widths_than_are_worth_trying() -> None:
