@@ -69,6 +69,7 @@ def layer_of(row: Row, series: SeriesFacts, *, device: str, device_name: str, na
         name=name,
         unit=_unit_of(row, series),
         kind=row.kind,
+        meter_kind=row.meter_kind,
         device_class=row.device_class,
         words=row.words and _true_words(row.words, series),
         number_words=row.number_words,

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct, field
 
 from appliance.devices.description import Kind
+from appliance.model import MeterKind
 
 RANK_DIAGNOSTIC: Final = 92
 """The rank of a diagnostic whose class is none."""
@@ -27,6 +28,7 @@ class Row(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     unit: str | None = None
     unit_from: str = ""
     kind: Kind | None = None
+    meter_kind: MeterKind | None = None
     words: tuple[str, str] | None = None
     number_words: tuple[tuple[float, str], ...] | None = None
     rank: int | None = None
@@ -168,6 +170,7 @@ class Table:
             unit=row.unit,
             unit_from=row.unit_from,
             kind=row.kind or (Kind.STATE if row.state else base.kind),
+            meter_kind=row.meter_kind,
             words=row.words or base.words,
             number_words=row.number_words,
             rank=row.rank or (RANK_DIAGNOSTIC if is_lowered else base.rank),

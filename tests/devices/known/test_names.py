@@ -24,8 +24,8 @@ LINE = "lines"
 
 
 def summary(one: Description) -> str:
-    """Return a description as `DEVICE: NAME`, its unit, `meter` or its words, and `*` for a diagnostic."""
-    kind = "/".join(one.words) if one.words else "meter" * (one.kind is Kind.METER)
+    """Return a description as `DEVICE: NAME`, its unit, the kind of a meter or its words, and `*` for a diagnostic."""
+    kind = "/".join(one.words) if one.words else one.meter_kind * (one.kind is Kind.METER)
     return " ".join(filter(None, (f"{one.device_name}: {one.name}", one.unit, kind, "*" * one.diagnostic)))
 
 
@@ -93,12 +93,12 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
     "evcc before its currency": ([("evcc/site/tariffGrid", 0.3)], ["evcc: Tariff grid"]),
     "meters in scripts of Tasmota": (
         [("tele/cellar/SENSOR", {"SML": {"Total_in": 5}, "Water": {"Total": 7}})],
-        ["Cellar: SML total in kWh meter", "Cellar: Water total meter"],
+        ["Cellar: SML total in kWh lifetime", "Cellar: Water total meter"],
     ),
     "a charging point of evcc": (
         [("evcc/loadpoints/2/title", "Carport"), ("evcc/loadpoints/2/chargedEnergy", 9),
          ("evcc/loadpoints/2/chargeVoltages/1", 230)],
-        ["Carport: Title *", "Carport: Charged energy Wh meter", "Carport: Voltage 1 V"],
+        ["Carport: Title *", "Carport: Charged energy Wh restarting", "Carport: Voltage 1 V"],
     ),
     "a meter of Victron": (
         [(f"N/c0619ab12345/grid/30/{path}", {"value": value})
@@ -112,9 +112,9 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
     "DSMR-reader": (
         [("dsmr/reading/electricity_returned_2", 9), ("dsmr/reading/phase_currently_delivered_l3", 1),
          ("dsmr/consumption/gas/delivered", 9), ("dsmr/current-month/gas_cost", 9), ("dsmr/day-consumption/gas", 1)],
-        ["DSMR-reader: High tariff returned kWh meter", "DSMR-reader: Current power usage L3 kW",
-         "DSMR-reader: Gas usage m³ meter", "DSMR-reader: Gas cost (month) € *",
-         "DSMR-reader: Gas usage (daily) m³ meter *"],
+        ["DSMR-reader: High tariff returned kWh lifetime", "DSMR-reader: Current power usage L3 kW",
+         "DSMR-reader: Gas usage m³ lifetime", "DSMR-reader: Gas cost (month) € *",
+         "DSMR-reader: Gas usage (daily) m³ restarting *"],
     ),
     "a Zigbee plug under another base topic": (
         [("z2m/Plug", {"state_l2": "ON", "voltage": 231, "energy": 3.5, "linkquality": 80})],
@@ -156,7 +156,7 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
         [("solar/112183226560/0/power", "3"), ("solar/112183226560/2/power", "1"),
          ("solar/112183226560/0/yieldtotal", "9"), ("solar/112183226560/status/reachable", "1")],
         ["Inverter 112183226560: Power W", "Inverter 112183226560: Power 2 W",
-         "Inverter 112183226560: Energy kWh meter", "Inverter 112183226560: Connection offline/online *"],
+         "Inverter 112183226560: Energy kWh lifetime", "Inverter 112183226560: Connection offline/online *"],
     ),
     "Ahoy": (
         [("inverter/HM600/ch0/P_AC", "3"), ("inverter/HM600/ch1/P_DC", "1"), ("inverter/HM600/ch0/MaxPower", "9")],
@@ -346,6 +346,10 @@ def test_the_table_names_only_classes_and_groups_that_it_has() -> None:
     for row in _rows(table):
         assert row.get("class", "power") in table["classes"]
         assert not isinstance(row.get("state"), str) or row["state"] in table["states"]
+        if "meter_kind" in row:
+            # Alarms do not know the table. They would count the other kinds wrongly as a plain meter.
+            assert row["meter_kind"] in ("lifetime", "restarting")
+            assert table["classes"][row["class"]]["kind"] == "meter"
         if "match" in row:
             groups = re.compile(row["match"]).groupindex.keys()
             templates = [row.get(field, f"{{{field}}}") for field in ("device", "key")]
