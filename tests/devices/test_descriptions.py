@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 
 from appliance import errors, limits
+from appliance.devices.changes.steps import series_fields, steps_to
 from appliance.devices.description import Description, Kind, Layer
 from appliance.devices.descriptions import SLICE_SERIES, TEXTS_READ_EVERY_NS, Descriptions
 from appliance.devices.discovered import discovery_operations, storable
-from appliance.state.operations import set_series
+from appliance.model import MeterKind
+from appliance.state.operations import delete_series, set_series
 from tests.state.descriptions.changes import discover, own, own_device
 from tests.state.fakes import Cluster, write
 from tests.tsdb.index.test_search import Store
@@ -101,6 +103,28 @@ def test_a_roll_up_has_the_description_of_its_source(ending: str, name: str, uni
     one = describe(node, (SENSOR, f"contact@{ending}"))
     assert (one.metric, one.device_name, one.pinned) == (f"contact@{ending}", "Hall", False)
     assert (one.name, one.unit, one.kind) == (name, unit, kind)
+
+
+@pytest.mark.parametrize(
+    ("declared", "figure", "expected"),
+    [
+        (MeterKind.NET, "max", (Kind.METER, MeterKind.NET)),
+        (MeterKind.NET, "count", (Kind.MEASUREMENT, MeterKind.METER)),
+        (MeterKind.AMOUNT, "max", (Kind.MEASUREMENT, MeterKind.METER)),
+    ],
+)
+def test_a_roll_up_of_totals_keeps_their_kind_also_without_its_source(declared, figure, expected) -> None:
+    node = Cluster()
+    node.commit(*(write([0], [1.0], "s", metric) for metric in ("m", f"m@1h.{figure}")))
+    node.commit(own([("s", "m")], Layer(kind=Kind.METER, meter_kind=declared)), delete_series("s", "m"))
+    one = describe(node, ("s", f"m@1h.{figure}"))
+    assert (one.kind, one.meter_kind) == expected
+
+
+def test_a_step_that_sets_a_plain_meter_names_no_field_that_older_nodes_refuse() -> None:
+    (step,) = steps_to(Cluster().state, series_fields(CONTACT, kind=Kind.METER, meter_kind=None))
+    assert b"kind" in step.after
+    assert b"meter_kind" not in step.before + step.after
 
 
 @pytest.mark.parametrize(

@@ -10,11 +10,13 @@ import pytest
 
 from appliance import features
 from appliance.errors import ConditionFailed, DataDirectoryRefused
-from appliance.model import Verdict
+from appliance.model import MeterKind, Verdict
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.quiet_hours import QuietHours
 from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.descriptions.layer import Kind, Layer
 from tests.node.harness import Cluster, Machine, cluster, put
+from tests.state.descriptions.changes import own
 
 pytestmark = pytest.mark.slow
 
@@ -111,6 +113,15 @@ def test_an_alarm_on_text_waits_until_every_node_knows_text() -> None:
         made.run_for(5_000)
         operation = set_alarm(Rule("door", "door", "*", Condition.IS, text="open"))
         with pytest.raises(ConditionFailed, match=f"an alarm on text needs feature level {features.TEXT}"):
+            leader.core.submit(operation, made.clock.now_ns + 10**10, lambda _: None)
+
+
+def test_a_kind_of_meter_waits_until_every_node_knows_it() -> None:
+    with cluster(levels={1: features.LEVEL, 2: features.LEVEL, 3: features.METER_KINDS - 1}) as made:
+        leader = made.elect()
+        made.run_for(5_000)
+        operation = own([("grid", "total")], Layer(kind=Kind.METER, meter_kind=MeterKind.NET))
+        with pytest.raises(ConditionFailed, match="the kind net needs feature level 14, the cluster has 13"):
             leader.core.submit(operation, made.clock.now_ns + 10**10, lambda _: None)
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from appliance import errors, features, limits
 from appliance.devices.descriptions import Descriptions
+from appliance.model import MeterKind
 from appliance.state.descriptions.layer import EMPTY, Kind, Layer
 from appliance.state.operations import delete_listed_series, delete_series, set_series
 from appliance.tsdb.encoding.series_keys import key_of
@@ -244,6 +245,8 @@ def test_the_last_topic_decides_whatever_the_order_of_arrival() -> None:
         own([SERIES], Layer(unit="x" * (limits.UNIT_BYTES_MAX + 1))),
         own([SERIES], Layer(name="a\nb")),
         own([SERIES], Layer(rank=101)),
+        own([SERIES], Layer(meter_kind=MeterKind.NET)),
+        own([SERIES], Layer(kind=Kind.METER, meter_kind=MeterKind.METER)),
         own([SERIES], reset=["colour"]),
         own([SERIES], labels={"": "a"}),
         own([("*", "m")], Layer(name="N")),
