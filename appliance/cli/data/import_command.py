@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, nullcontext
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
@@ -26,6 +26,7 @@ from appliance.errors import RaftberryError
 from appliance.names.roll_ups import format_width
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import check_conflicts
+from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.summary import describe_changes, describe_outcome, describe_series
 from appliance.tools.importer.table.options import ImportOptions
@@ -100,7 +101,10 @@ def import_files(
     options = ImportOptions(sensor=sensor, metric=metric, **decisions)
     collected = Collected(prefix, start)
     with closing(collected):
-        summaries = [read_source(file, collected, options, policy) for file in files]
+        # A connection calls no node before a source asks what is stored.
+        with nullcontext() if dry_run else connect(endpoints, timeout) as early:
+            destination = Destination(early, replaces=again)
+            summaries = [read_source(file, collected, options, policy, destination) for file in files]
         # A backup is older than what the cluster has stored since.
         keeps_stored = any(summary.is_backup for summary in summaries)
         if keeps_stored and not again and not all(summary.is_backup for summary in summaries):

@@ -18,6 +18,7 @@ import click
 from appliance.tools.importer.backup import is_backup, read_backup
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant import check_is_history, is_sqlite, read_history
+from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.influxdb import Database, parse_address, read_database
 from appliance.tools.importer.lines import holds_lines, read_lines
 from appliance.tools.importer.opening import check_is_text, is_workbook
@@ -73,13 +74,13 @@ def source_name(source: ImportSource) -> str:
 
 
 def read_source(
-    source: ImportSource, collected: Collected, options: ImportOptions, policy: str
+    source: ImportSource, collected: Collected, options: ImportOptions, policy: str, destination: Destination
 ) -> SourceSummary:
     """Read everything into `collected`. FileRefused names the source."""
     try:
         if isinstance(source, Database):
             return _read_influxdb(source, collected, options, policy)
-        return _read_file(source, collected, options, policy)
+        return _read_file(source, collected, options, policy, destination)
     except FileRefused as error:
         raise FileRefused(f"{source_name(source)}: {error}") from error
 
@@ -103,7 +104,9 @@ def _read_influxdb(
     )
 
 
-def _read_file(file: Path, collected: Collected, options: ImportOptions, policy: str) -> SourceSummary:
+def _read_file(
+    file: Path, collected: Collected, options: ImportOptions, policy: str, destination: Destination
+) -> SourceSummary:
     """Read one file."""
     with _regular(file) as path:
         if is_backup(path):
@@ -121,7 +124,7 @@ def _read_file(file: Path, collected: Collected, options: ImportOptions, policy:
         if policy:
             raise FileRefused("it is not InfluxDB's and has no retention policies: leave out --policy")
         if is_database:
-            return _read_history(path, source_name(file), collected, options)
+            return _read_history(path, source_name(file), collected, options, destination)
         file_sensor = options.sensor or _sensor_of(file)
         if has_sheets:
             return _read_workbook(path, source_name(file), file_sensor, collected, options)
@@ -196,14 +199,16 @@ def _read_workbook(
     return SourceSummary(rows, tuple(describe_workbook(name, report)), plans)
 
 
-def _read_history(path: Path, name: str, collected: Collected, options: ImportOptions) -> SourceSummary:
+def _read_history(
+    path: Path, name: str, collected: Collected, options: ImportOptions, destination: Destination
+) -> SourceSummary:
     """Read Home Assistant's database. It describes its own content, so it needs no options."""
     check_is_history(path)
     if options != ImportOptions():
         raise FileRefused("a database names its series and times itself: leave out the options for tables")
     with click.progressbar(length=1000, label=f"reading {name}", file=sys.stderr) as progress:
         report = read_history(
-            path, collected, lambda share: progress.update(round(share * 1000) - progress.pos)
+            path, collected, destination, lambda share: progress.update(round(share * 1000) - progress.pos)
         )
     rows = report.state_count + report.text_count + report.statistic_count
     return SourceSummary(rows, tuple(describe_history(name, report)))

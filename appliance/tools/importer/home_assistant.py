@@ -1,7 +1,7 @@
 """Reads the history of Home Assistant: the SQLite database that its recorder writes.
 
 The database holds each state of the last days, and hourly statistics of all years. Statistics are read only for the
-time before the first state of their series.
+time before the first state of their series. home_assistant_meters.py has the rules for those of meters.
 """
 
 from __future__ import annotations
@@ -10,9 +10,10 @@ import json
 import math
 import sqlite3
 from array import array
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -20,6 +21,7 @@ from urllib.parse import quote
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.errors import PermissionDenied
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant_fields import (
@@ -30,6 +32,7 @@ from appliance.tools.importer.home_assistant_fields import (
     read_state,
     unit_of,
 )
+from appliance.tools.importer.home_assistant_meters import Destination, Statistics, Stored
 from appliance.tools.importer.opening import SQLITE_MARK
 from appliance.tools.importer.refusal import FileRefused, listed, quoted
 
@@ -41,6 +44,8 @@ _KNOWN_STATES_MAX: Final = 50_000
 _HOUR_S: Final = 3_600
 _TIME_S_MAX: Final = 9e9
 """Later times do not fit into 64 bits as nanoseconds."""
+
+_NO_STATE: Final = math.inf, math.nan
 
 
 @dataclass(slots=True)
@@ -55,6 +60,21 @@ class HistoryReport:
 
     text_count: int = 0
     """States that are other text."""
+
+    shifted: list[str] = field(default_factory=list)
+    """The meters whose readings differ from what they showed, because of resets or repairs."""
+
+    kept: Counter[str] = field(default_factory=Counter)
+    """For each meter, the statistics that stay as they are stored, though this database gives other values."""
+
+    left_out: Counter[str] = field(default_factory=Counter)
+    """For each meter, the states that are left out, because shifted statistics are stored for their time."""
+
+    jumps: list[tuple[str, int, float]] = field(default_factory=list)
+    """The meters that keep a jump which `sum` lacks, with the end of its hour and its size."""
+
+    may_read: bool = True
+    """Whether the stored readings are known. If not, nothing is shifted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,13 +127,16 @@ def is_sqlite(path: Path) -> bool:
         return file.read(len(SQLITE_MARK)) == SQLITE_MARK
 
 
-def read_history(path: Path, collected: Collected, on_progress: Callable[[float], None]) -> HistoryReport:
+def read_history(
+    path: Path, collected: Collected, destination: Destination, on_progress: Callable[[float], None]
+) -> HistoryReport:
     """Read a whole database into `collected`. Call `on_progress` with the share that was read."""
     try:
         with _open(path) as database:
-            reader = _HistoryReader(database, collected)
+            reader = _HistoryReader(database, collected, destination)
             reader.read_states(on_progress)
-            reader.read_statistics()
+            reader.read_means()
+            reader.read_meters()
             return reader.report
     except sqlite3.Error as error:
         raise FileRefused(
@@ -174,20 +197,31 @@ def _open(path: Path) -> Iterator[sqlite3.Connection]:
 class _HistoryReader:
     """Reads one database."""
 
-    def __init__(self, database: sqlite3.Connection, collected: Collected) -> None:
+    def __init__(self, database: sqlite3.Connection, collected: Collected, destination: Destination) -> None:
         self.report = HistoryReport()
         self._database = database
         self._collected = collected
+        self._destination = destination
         _check_tables(database)
         self._entities: dict[int, str] = dict(
             database.execute("SELECT metadata_id, entity_id FROM states_meta WHERE entity_id IS NOT NULL")
         )
         self._targets: dict[tuple[int, int | None, StateForm], _Target] = {}
-        self._first_s: dict[int, float] = {}
-        """The time of the first state of each series."""
+        self._first_states: dict[int, tuple[float, float]] = {}
+        """The time and the value of the first state of each series."""
+
+        self._statistics: dict[int, tuple[str, str]] = {
+            number: (name, unit or "")
+            for number, name, unit in database.execute(
+                "SELECT id, statistic_id, unit_of_measurement FROM statistics_meta"
+            )
+        }
+        self._shifted_until_s: dict[int, float] = {}
+        """For some series, the time until which the import of a newer database has stored shifted statistics."""
 
     def read_states(self, on_progress: Callable[[float], None]) -> None:
         """Read all states."""
+        self._find_shifted()
         first, last = self._database.execute("SELECT min(state_id), max(state_id) FROM states").fetchone()
         rows = self._database.execute(
             "SELECT state_id, metadata_id, attributes_id, state, last_updated_ts FROM states ORDER BY state_id"
@@ -214,9 +248,12 @@ class _HistoryReader:
             self.report.text_count += 1
         elif math.isfinite(value):
             self.report.state_count += 1
-            found.add(target.series, time_s, value)
-            if time_s < self._first_s.get(target.series, math.inf):
-                self._first_s[target.series] = time_s
+            if time_s < self._shifted_until_s.get(target.series, -math.inf):
+                self.report.left_out[self._collected.series[target.series].name] += 1
+            else:
+                found.add(target.series, time_s, value)
+            if time_s < self._first_states.get(target.series, _NO_STATE)[0]:
+                self._first_states[target.series] = time_s, value
         for series, number in target.others:
             found.add(series, time_s, number)
         if form is not StateForm.NUMBER:
@@ -256,30 +293,103 @@ class _HistoryReader:
         self._targets[entity_id, attributes_id, form] = target
         return target
 
-    def read_statistics(self) -> None:
-        """Read the hourly statistics from before the first state of each series.
-
-        A measurement gives its mean at the start of the hour. A meter gives its reading at the end of the hour.
-        """
-        series = {
-            number: self._collected.number_of(*name_field(name, unit or "", "value"))
-            for number, name, unit in self._database.execute(
-                "SELECT id, statistic_id, unit_of_measurement FROM statistics_meta"
-            )
-        }
+    def read_means(self) -> None:
+        """Read the hourly means from before the first state of each series. Each has the time of its hour's start."""
+        series = {number: self._series_of(number) for number in self._statistics}
         rows = self._database.execute(
-            "SELECT metadata_id, start_ts, mean, coalesce(state, sum) FROM statistics ORDER BY id"
+            "SELECT metadata_id, start_ts, mean FROM statistics WHERE mean IS NOT NULL ORDER BY id"
         )
         while block := rows.fetchmany(_ROWS_AT_ONCE):
             found = _Column()
-            for number, start_s, mean, total in block:
-                value, time_s = (total, start_s + _HOUR_S) if mean is None else (mean, start_s)
-                if value is None or number not in series:
-                    continue
-                if time_s < self._first_s.get(series[number], math.inf):
-                    found.add(series[number], time_s, value)
+            for number, start_s, mean in block:
+                if number in series and start_s < self._first_states.get(series[number], _NO_STATE)[0]:
+                    found.add(series[number], start_s, mean)
             self.report.statistic_count += len(found.series)
             found.pass_on(self._collected)
+
+    def read_meters(self) -> None:
+        """Read the statistics from before the first state of each meter. Each has the time of its hour's end."""
+        for number in self._statistics:
+            if len((statistics := self._meter(number)).ends):
+                self._read_meter(self._series_of(number), statistics)
+
+    def _read_meter(self, series: int, statistics: Statistics) -> None:
+        report, name = self.report, self._collected.series[series].name
+        first_s, first_state = self._first_states.get(series, _NO_STATE)
+        is_early = statistics.ends / 1e9 < first_s
+        stored = self._stored(series, statistics)
+        stored.has_readings[~is_early] = True
+        values = statistics.readings(stored, first_state)
+        # Beside the statistics of a newer database, these would be shifted by another amount.
+        if name not in report.left_out:
+            anew = statistics.readings(
+                Stored.nothing(len(values))._replace(has_readings=stored.has_readings), first_state
+            )
+            if self._destination.replaces:
+                values = anew
+            elif count := int(statistics.differ(stored.values, anew)[is_early].sum()):
+                report.kept[name] = count
+        if statistics.differ(values, statistics.states)[is_early].any():
+            report.shifted.append(name)
+        if surplus := statistics.first_surplus(values):
+            report.jumps.append((name, *surplus))
+        hours = np.flatnonzero(is_early & ~np.isnan(values))
+        report.statistic_count += len(hours)
+        self._collected.add_numbers(
+            np.full(len(hours), series, np.uint32), statistics.ends[hours], values[hours]
+        )
+
+    def _find_shifted(self) -> None:
+        """Find the meters for which shifted statistics are stored in the time of the states."""
+        (first_s,) = self._database.execute("SELECT min(last_updated_ts) FROM states").fetchone()
+        for number in self._statistics if first_s is not None else ():
+            statistics = self._meter(number, first_s - _HOUR_S)
+            if not len(statistics.ends):
+                continue
+            series = self._series_of(number)
+            stored = self._stored(series, statistics, int(statistics.ends[0]))
+            ends_s = [*(statistics.ends / 1e9).tolist(), math.inf]
+            for hour in np.flatnonzero(statistics.differ(stored.values, statistics.states)).tolist():
+                if not self._has_state_at(self._statistics[number][0], ends_s[hour]):
+                    # The shift ends somewhere in the next hour.
+                    self._shifted_until_s[series] = ends_s[hour + 1]
+
+    def _has_state_at(self, entity: str, time_s: float) -> bool:
+        found = self._database.execute(
+            "SELECT 1 FROM states JOIN states_meta USING (metadata_id) WHERE entity_id = ? AND last_updated_ts = ?",
+            (entity, time_s),
+        )
+        return found.fetchone() is not None
+
+    def _meter(self, number: int, start_s: float = -math.inf) -> Statistics:
+        """Return the statistics of a meter from a time on. A measurement has none."""
+        rows = self._database.execute(
+            "SELECT start_ts, state, sum FROM statistics WHERE metadata_id = ? AND start_ts >= ? AND mean IS NULL "
+            "ORDER BY start_ts",
+            (number, start_s),
+        )
+        starts_s, states, sums = np.array(rows.fetchall(), np.float64).reshape(-1, 3).T
+        if np.isnan(sums).all():
+            sums = states
+        elif ":" in self._statistics[number][0]:
+            # An integration has supplied these. They have no entity, and their `state` is often the hour's amount.
+            states = sums
+        is_there = np.isfinite(sums)
+        return Statistics(_times_ns(starts_s[is_there] + _HOUR_S), states[is_there], sums[is_there])
+
+    def _series_of(self, number: int) -> int:
+        return self._collected.number_of(*name_field(*self._statistics[number], "value"))
+
+    def _stored(self, series: int, statistics: Statistics, start_ns: int | None = None) -> Stored:
+        """Return what the cluster has. For a token that may not read, any hour may have readings."""
+        if self.report.may_read:
+            try:
+                return self._destination.stored(self._collected.series[series], statistics.ends, start_ns)
+            except PermissionDenied:
+                self.report.may_read = False
+        stored = Stored.nothing(len(statistics.ends))
+        stored.has_readings[:] = True
+        return stored
 
 
 def _times_ns(times_s: NDArray[np.float64]) -> NDArray[np.int64]:

@@ -47,6 +47,25 @@ def describe_history(name: str, report: HistoryReport) -> Iterator[str]:
     yield f"{name}: {states} states, and {report.statistic_count} hourly statistics before them"
     if report.text_count:
         yield f"  {report.text_count} of the states are text"
+    if report.shifted:
+        yield f"  older values are shifted, to hold the resets and repairs of: {listed(report.shifted)}"
+    if not report.may_read:
+        yield "  warning: this token may not read, so meters get the values that they showed, without repairs"
+    if report.kept:
+        yield (
+            f"  warning: {report.kept.total()} statistics stay as they were imported before, without the resets or "
+            f"repairs that this database has: {listed(report.kept)}; --again replaces them"
+        )
+    if report.left_out:
+        yield (
+            f"  warning: {report.left_out.total()} states are left out, because they do not fit the statistics that "
+            f"were imported for their time: {listed(report.left_out)}"
+        )
+    for series, end_ns, surplus in report.jumps:
+        yield (
+            f"  warning: {series} rises by {surplus:g} more than Home Assistant counts in the hour before "
+            f"{format_time(end_ns)}; `raftberry correction new-meter` takes such a jump out"
+        )
 
 
 def describe_database(name: str, report: DatabaseReport) -> Iterator[str]:

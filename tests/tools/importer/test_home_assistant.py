@@ -13,6 +13,7 @@ import pytest
 
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant import HistoryReport, is_sqlite, read_history
+from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.opening import check_is_text
 from appliance.tools.importer.refusal import FileRefused
 
@@ -64,6 +65,14 @@ class Recorder:
             [(number, *hour) for hour in hours],
         )
 
+    def add_sums(self, name: str, *hours: tuple[float | None, float]) -> None:
+        """Record the state and the sum of a meter for each hour from HOUR on, the last hour first."""
+        self.add_hours(name, "kWh")
+        self.database.executemany(
+            "INSERT INTO statistics (metadata_id, start_ts, state, sum) SELECT max(id), ?, ?, ? FROM statistics_meta",
+            [(HOUR + 3600 * number, *hour) for number, hour in enumerate(hours)][::-1],
+        )
+
 
 @pytest.fixture
 def recorder(tmp_path: Path) -> Iterator[Recorder]:
@@ -77,7 +86,7 @@ def read(path: Path) -> tuple[HistoryReport, dict[str, list[tuple[int, float]]]]
     """Return the report, and the readings by series."""
     collected = Collected()
     with closing(collected):
-        report = read_history(path, collected, lambda share: None)
+        report = read_history(path, collected, Destination(), lambda share: None)
         found: dict[str, list[tuple[int, float]]] = {}
         for piece in collected.readings():
             for number, time, value, bits in zip(
@@ -125,6 +134,26 @@ def test_statistics_end_where_the_states_begin(recorder: Recorder) -> None:
     assert [value for _, value in found["sensor.kitchen °C"]] == [19.0, 20.0, 21.5]
     assert found["sensor.meter kWh"] == [((HOUR + 3600) * 10**9, 1234.5)]
     assert report.statistic_count == 3
+
+
+@pytest.mark.parametrize(
+    ("name", "hours", "expected"),
+    [
+        ("sensor.daily", [(5, 0), (6, 1), (2, 3), (3, 4)], [-1, 0, 2, 3, 3.5]),
+        ("sensor.rounded", [(0.1, 0), (0.3, 0.3 - 0.1), (3.1, 3.0000000000000004)], [0.1, 0.3, 3.1, 3.5]),
+        ("sensor.without_states", [(None, 1), (None, 2)], [2.5, 3.5, 3.5]),
+        ("utility:amounts", [(2, 2), (1, 3), (4, 7)], [2, 3, 7]),
+    ],
+)
+def test_a_meter_gets_the_steps_of_its_sum(
+    recorder: Recorder, name: str, hours: list[tuple[float | None, float]], expected: list[float]
+) -> None:
+    recorder.add_sums(name, *hours)
+    if ":" not in name:
+        recorder.add(name, "3.5", HOUR + 3600 * len(hours) + 60, unit_of_measurement="kWh")
+    report, found = read(recorder.path)
+    assert [[value for _, value in readings] for readings in found.values()] == [expected]
+    assert not report.jumps
 
 
 def test_a_time_equals_the_one_in_the_line_of_home_assistant(recorder: Recorder) -> None:
