@@ -66,7 +66,7 @@ class Leaving(NamedTuple):
     amount: float
     newer: float
 
-    def count(self, elapsed_ns: int) -> float:
+    def count_at(self, elapsed_ns: int) -> float:
         """Return the count of the window at a time before `until_ns`, at which all older amounts have left."""
         is_whole = elapsed_ns <= self.from_ns
         share = 1.0 if is_whole else (self.until_ns - elapsed_ns) / (self.until_ns - self.from_ns)
@@ -131,10 +131,9 @@ class MeterWindow:
         kept = np.flatnonzero(times == np.maximum.accumulate(times))
         kept = kept[np.append(times[kept[1:]] != times[kept[:-1]], True)]
         times, values = times[kept], values[kept]
-        firsts = times.searchsorted(np.array(new_meters, np.int64)).tolist()
-        for begin, end in pairwise(
-            sorted({0, len(times), *(() if self.kind is MeterKind.AMOUNT else firsts)})
-        ):
+        # Between amounts there is no step that a new meter could falsify.
+        cuts = np.array(() if self.kind is MeterKind.AMOUNT else new_meters, np.int64)
+        for begin, end in pairwise(sorted({0, *times.searchsorted(cuts).tolist(), len(times)})):
             self._settle(times[begin:end], values[begin:end], newest=times.item(-1))
         self._add_up()
 
@@ -156,7 +155,7 @@ class MeterWindow:
             return None
         elapsed_ns = max(elapsed_ns, self._arrived_ns)
         return next(
-            (one.count(elapsed_ns) for one in reversed(self._leaving) if one.until_ns > elapsed_ns), 0.0
+            (one.count_at(elapsed_ns) for one in reversed(self._leaving) if one.until_ns > elapsed_ns), 0.0
         )
 
     def falls_to_ns(self, amount: float) -> int:
@@ -199,7 +198,9 @@ class MeterWindow:
                 begins = np.where(gaps_ns > SPREAD_AFTER_NS, times[:-1], ends)
         # Parts after the first reading that is left were counted within a long glitch.
         parts = self._parts.where(self._parts.ends <= times[0])
-        return Amounts(*map(np.concatenate, zip(parts, (begins, ends, counts), strict=True))), steps
+        return Amounts(
+            np.append(parts.begins, begins), np.append(parts.ends, ends), np.append(parts.counts, counts)
+        ), steps
 
     def _accepted(self, times: Times, values: Floats) -> Mask:
         return accepted(times, values, self.kind or MeterKind.METER)
@@ -210,7 +211,7 @@ class MeterWindow:
         places = np.flatnonzero(self._accepted(times, values))
         following = math.inf
         if not is_replaced and len(places) > 1:
-            count = max(places.searchsorted(len(times) - SHORT_READINGS_MAX), 1)
+            count = max(int(places.searchsorted(len(times) - SHORT_READINGS_MAX)), 1)
             places, following = places[:count], values.item(places[count])
         self._times, self._values = times[places[-1] :].copy(), values[places[-1] :].copy()
         amounts, steps = self._with_parts(times[places], values[places], following)

@@ -236,9 +236,11 @@ class AlarmTable:
 
     def follow_meter_kinds(self, now: Now) -> None:
         """Begin the count of each meter anew whose kind the owner has changed."""
+        if not (self.has_meters and self._instances.has_meter_kinds):
+            return
         changed = {
             key[1:]
-            for key, instance in (self.instances.items() if self.has_meters else ())
+            for key, instance in self.instances.items()
             if instance.meter
             and (instance.meter.kind or MeterKind.METER) != self._instances.meter_kind(*key[1:])
         }

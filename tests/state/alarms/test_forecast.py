@@ -6,9 +6,11 @@ import pytest
 
 from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.readings import Row, Value
+from appliance.model import MeterKind
 from appliance.state.alarms.forecast import READINGS_MAX, AlarmChange
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction
+from appliance.state.descriptions.layer import Kind, Layer
 from appliance.state.operations import put_key
 from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import ref_id
@@ -16,6 +18,7 @@ from appliance.tsdb.encoding.kinds import FLOAT_KIND
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.home import MINUTE, SECOND, Home
 from tests.state.corrections.changes import convert
+from tests.state.descriptions.changes import own
 
 NAMES = ("s", "m")
 
@@ -53,6 +56,13 @@ def test_the_forecast_agrees_with_apply(rule: Rule, values: list[Value], changes
         before = bad_count(home)
         home.commit(operation)
         assert (bad_count(home) != before) == (number in changes)
+
+
+def test_the_same_amount_again_may_change_a_count() -> None:
+    home = Home(Rule("r", "s", "m", Condition.COUNTS_ABOVE, 5, 5, within_ns=60 * MINUTE))
+    home.commit(own([NAMES], Layer(kind=Kind.METER, meter_kind=MeterKind.AMOUNT)))
+    home.commit(operation_of(home, [(NAMES, home.unix_ns, 3.0)]))
+    assert home.state.alarms.forecast.change_by_rows([(NAMES, home.unix_ns + 1, 3.0)]) is AlarmChange.YES
 
 
 def test_only_the_reading_that_ends_a_silence_changes_it() -> None:
