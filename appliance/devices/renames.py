@@ -10,7 +10,7 @@ from typing import Final
 
 from appliance.state import StateMachine
 from appliance.state.descriptions.discovery import Described, without_node
-from appliance.state.descriptions.layer import EMPTY, Layer, fields_of, message_of
+from appliance.state.descriptions.layer import EMPTY, RESET_FIELDS, Layer, fields_of, message_of
 from appliance.state.descriptions.owner import OwnerLayer
 from appliance.tsdb.encoding.series_keys import Names
 from raftberry.internal.v1.command_pb2 import Operation
@@ -91,4 +91,4 @@ def _setting(layer: Layer) -> SetOwnerFields.Edit:
 
 
 def _resetting(layer: Layer) -> SetOwnerFields.Edit:
-    return SetOwnerFields.Edit(reset=list(fields_of(layer)))
+    return SetOwnerFields.Edit(reset=[field for field in fields_of(layer) if field in RESET_FIELDS])

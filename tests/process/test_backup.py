@@ -72,6 +72,7 @@ def test_texts_and_descriptions_come_through_a_crash_a_snapshot_and_a_backup(
         node.checkpoint()
     texts |= write_texts(cluster, range(2_900, 3_100))
     rebuilt.command("series", "set", "*", "temperature", "--name", "Air", "--unit", "K", "--pinned")
+    rebuilt.command("series", "set", "*", "temperature", "--kind", "net")
     described = [
         ("Wine rack", "Cellar", "Humidity", "%", []),
         ("Wine rack", "Cellar", "Air", "K", ["pinned"]),
@@ -91,5 +92,6 @@ def test_texts_and_descriptions_come_through_a_crash_a_snapshot_and_a_backup(
     with restored(file, tmp_path / "restored") as single:
         assert texts_of(single, "door", "state") == texts
         assert descriptions_of(single) == described
+        assert single.rows("series", "describe", "*", "temperature")[0]["meter_kind"] == "net"
         devices = [(device["series_count"], device["owner_fields"]) for device in single.rows("device")]
         assert sorted(devices) == [(1, []), (2, ["name", "room"])]

@@ -13,7 +13,7 @@ from typing import Any
 from appliance.state import StateMachine
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.corrections import add_correction, delete_correction
-from appliance.state.descriptions.layer import Layer, message_of
+from appliance.state.descriptions.layer import RESET_FIELDS, Layer, message_of
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from appliance.tsdb.encoding.series_keys import Names
 from raftberry.internal.v1.command_pb2 import Operation
@@ -80,10 +80,7 @@ def _due_correction(state: StateMachine, wanted: Correction, *, count: int) -> O
 
 
 def _edit(fields: dict[str, Any]) -> SetOwnerFields.Edit:
-    # Resetting `kind` covers `meter_kind`, whose name older nodes would refuse.
-    return SetOwnerFields.Edit(
-        layer=message_of(Layer(**fields)), reset=sorted(fields.keys() - {"meter_kind"})
-    )
+    return SetOwnerFields.Edit(layer=message_of(Layer(**fields)), reset=sorted(fields.keys() & RESET_FIELDS))
 
 
 def _present(state: StateMachine, operation: Operation) -> Operation | None:

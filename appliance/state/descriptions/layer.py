@@ -79,6 +79,9 @@ class Layer(Struct, frozen=True, kw_only=True, gc=False):
 
 EMPTY: Final = Layer()
 
+RESET_FIELDS: Final = frozenset(Layer.__struct_fields__) - {"meter_kind"}
+"""The names that an edit may reset. `kind` covers `meter_kind`, whose name older nodes would refuse."""
+
 
 def rolled_meter_kind(kind: MeterKind, figure: str) -> MeterKind | None:
     """Return the kind of one figure of a meter's roll-ups, or None if that figure is no meter.

@@ -18,7 +18,15 @@ from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
 from appliance.names.globs import check_name, is_pattern, matcher
 from appliance.state.broker.record_set import RecordSet
-from appliance.state.descriptions.layer import EMPTY, Layer, check_text, fields_of, layer_of, message_of
+from appliance.state.descriptions.layer import (
+    EMPTY,
+    RESET_FIELDS,
+    Layer,
+    check_text,
+    fields_of,
+    layer_of,
+    message_of,
+)
 from appliance.state.descriptions.records import device_key, series_key
 from appliance.state.record_format import record_of
 from appliance.tsdb.encoding.series_keys import Names
@@ -117,9 +125,7 @@ class _Edit:
 
     def __init__(self, message: SetOwnerFields.Edit, *, replace: bool) -> None:
         """Read the message. Raises InvalidArgument."""
-        if len(message.reset) > len(Layer.__struct_fields__) or set(message.reset) - {
-            *Layer.__struct_fields__
-        }:
+        if len(message.reset) > len(RESET_FIELDS) or set(message.reset) - RESET_FIELDS:
             raise InvalidArgument("reset", "it names a field that descriptions do not have")
         self.fields = fields_of(layer_of(message.layer))
         reset = {*message.reset, *(["number_words"] if "words" in message.reset else [])}
