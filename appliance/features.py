@@ -196,6 +196,9 @@ ORDERED_MERGES: Final = 14
 METER_KINDS: Final = 14
 """A meter may have a declared kind, and alarms count as readers do: see state/alarms/meter_window.py."""
 
+INCREASE_ROLL_UPS: Final = 14
+"""The roll-up of a meter has two more series, of what it counted: see tsdb/query/stored_increases.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

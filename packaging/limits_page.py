@@ -35,7 +35,8 @@ ROWS: Final = (
     (
         "Series of numbers",
         f"{limits.SERIES_MAX:,}, or {limits.SERIES_WITH_ROLL_UPS_MAX:,} including their roll-ups. "
-        f"Means weighted by time get {limits.SERIES_MAX:,} more. "
+        f"Means weighted by time get {limits.SERIES_MAX:,} more, "
+        f"and the increases of meters {2 * limits.SERIES_MAX:,}. "
         f"[Small families](mqtt-messages.md#passing-devices) get "
         f"{limits.SERIES_MAX // limits.SERIES_PER_RESERVED:,} more",
     ),

@@ -69,9 +69,29 @@ def by_aggregation(
 ) -> Iterator[tuple[int, bool, Iterator[wire_pb2.ReadingsColumns]]]:
     """Yield the chunks in their order, grouped by what a QueryResponse says once: aggregation, and whether of text."""
     for (aggregation, is_text), group in groupby(
-        chunks, key=lambda chunk: (chunk.aggregation, chunk.is_text)
+        (chunk for chunk in chunks if chunk.report is None),
+        key=lambda chunk: (chunk.aggregation, chunk.is_text),
     ):
         yield int(aggregation), is_text, _chunk_columns(group)
+
+
+def caveat_messages(chunks: Sequence[QueryChunk]) -> list[bytes]:
+    """Return the caveats of the reports among some chunks, encoded."""
+    return [
+        reading_pb2.Caveat(
+            sensor=chunk.sensor,
+            metric=chunk.metric,
+            reason=f"REASON_{caveat.reason.name}",
+            start_time_unix_nano=caveat.start,
+            end_time_unix_nano=caveat.end,
+            span_count=caveat.span_count,
+            duration_nano=caveat.duration_ns,
+            text=caveat.text,
+        ).SerializeToString()
+        for chunk in chunks
+        if chunk.report
+        for caveat in chunk.report.caveats
+    ]
 
 
 def _chunk_columns(chunks: Iterable[QueryChunk]) -> Iterator[wire_pb2.ReadingsColumns]:

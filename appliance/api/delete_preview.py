@@ -11,7 +11,7 @@ import numpy as np
 
 from appliance.api.span_deletes import spans_to_delete
 from appliance.model import TEXT_TYPE
-from appliance.names.roll_ups import TIME_MEAN_ENDING, Width
+from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of
 from appliance.node.standby import AnyNode
 from appliance.state import SeriesInfo
 from appliance.times.calendar_windows import CalendarWindows
@@ -35,8 +35,8 @@ async def add_only_copies(
         if width and info.value_type is not TEXT_TYPE and (span or is_matched):
             figures[info.sensor, source, width].append((info, its_span))
     for (_, source, width), series in figures.items():
-        # One figure stands for the window. Means weighted by time also have values where no reading ever was.
-        info, its_span = min(series, key=lambda one: one[0].metric.endswith(TIME_MEAN_ENDING))
+        # One figure stands for the window. The later figures also have values where no reading ever was.
+        info, its_span = min(series, key=lambda one: figure_of(one[0].metric) not in ROLL_UP_FIGURES)
         async for times in _without_readings(node, info, its_span, source, width):
             if not found.window_count or times[0] < found.oldest_unix_nano:
                 found.oldest_unix_nano = int(times[0])

@@ -22,7 +22,7 @@ from appliance.api.slices import in_slices, unchanged
 from appliance.errors import ConditionFailed
 from appliance.model import TEXT_TYPE, Position
 from appliance.names.globs import matcher
-from appliance.names.roll_ups import ROLL_UP_FIGURES, TIME_MEAN_FIGURE, Width, roll_up_metric
+from appliance.names.roll_ups import ALL_FIGURES, Width, roll_up_metric
 from appliance.node.standby import AnyNode
 from appliance.state import SeriesInfo
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
@@ -135,7 +135,7 @@ async def _delete_outdated(
         counts = replace(info, metric=roll_up_metric(info.metric, width, "count"))
         stored = await _end(node, counts, begin, begin + 1, descending=False)
         if stored is not None and stored.values.item(0) in outdated_counts:
-            for figure in (TIME_MEAN_FIGURE, *ROLL_UP_FIGURES):
+            for figure in ALL_FIGURES:
                 rolled = replace(info, metric=roll_up_metric(info.metric, width, figure))
                 await _delete(node, rolled, Span(begin, begin), deadline_ns=deadline_ns)
 

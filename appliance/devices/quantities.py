@@ -6,6 +6,7 @@ from fractions import Fraction
 from typing import Final
 
 from appliance.devices.description import Description, Kind
+from appliance.tsdb.query.spec import SeriesKind
 
 _SIZES: Final = {
     "kW": {"mW": "1e-6", "W": "0.001", "kW": "1", "MW": "1000"},
@@ -61,11 +62,18 @@ def in_base_unit(unit: str) -> tuple[str, float]:
     return (base, float(size)) if base in _ADDED_UP else (unit, 1.0)
 
 
+def series_kind(description: Description) -> SeriesKind:
+    """Return what the reader of totals needs to know of a series."""
+    if description.kind is Kind.METER:
+        return SeriesKind(meter=description.meter_kind)
+    return SeriesKind(is_power=description.kind is Kind.MEASUREMENT and description.unit in KILOWATTS)
+
+
 def counted_unit(description: Description) -> str | None:
     """Return the unit in which a meter or a power counts use. Other series count none."""
     if description.kind is Kind.METER:
         return description.unit
-    return "kWh" if description.kind is Kind.MEASUREMENT and description.unit in KILOWATTS else None
+    return "kWh" if series_kind(description).is_power else None
 
 
 def factor_between(unit: str, wanted: str) -> float | None:

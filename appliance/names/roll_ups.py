@@ -3,6 +3,7 @@
     temperature@1m.mean                 windows of a fixed length, counted from the epoch
     temperature@1mo-Europe.Rome.mean    windows of the calendar in a time zone
     temperature@1m-Weighted.mean        the means weighted by time, also after a zone
+    energy@1h-Increase.count            what a meter counted, and in `-Basis.count` by which rules
 
 The zone is part of the name, so a series never holds windows of two zones. Dots stand for its slashes, because a slash
 divides sensor from metric in patterns.
@@ -23,9 +24,18 @@ ROLL_UP_FIGURES: Final = ("mean", "min", "max", "count")
 TIME_MEAN_FIGURE: Final = "time_mean"
 """The figure that only the roll-ups of uneven series have: see state/retention/time_means.py."""
 
-_WEIGHTED: Final = "-Weighted"
-TIME_MEAN_ENDING: Final = f"{_WEIGHTED}.mean"
-"""Older versions read this as a time zone. So all versions agree on `is_roll_up`, on which `apply` depends."""
+INCREASE_FIGURE: Final = "increase"
+BASIS_FIGURE: Final = "basis"
+"""The figures that only the roll-ups of meters have: see tsdb/query/stored_increases.py."""
+
+TIME_MEAN_ENDING: Final = "-Weighted.mean"
+INCREASE_ENDINGS: Final = ("-Increase.count", "-Basis.count")
+_ENDINGS: Final = dict(
+    zip((TIME_MEAN_FIGURE, INCREASE_FIGURE, BASIS_FIGURE), (TIME_MEAN_ENDING, *INCREASE_ENDINGS), strict=True)
+)
+"""Older versions read these as time zones. So all versions agree on `is_roll_up`, on which `apply` depends."""
+
+ALL_FIGURES: Final = (*_ENDINGS, *ROLL_UP_FIGURES)
 
 _ROLLED: Final = re.compile(
     rf"(.+)@([0-9]+)([a-z]+)(?:-([A-Z][\w.+-]*))?\.(?:{'|'.join(ROLL_UP_FIGURES)})", re.ASCII
@@ -71,12 +81,12 @@ def width_key(width: Width) -> int:
 
 
 def roll_up_metric(metric: str, width: Width, figure: str) -> str:
-    ending = TIME_MEAN_ENDING if figure == TIME_MEAN_FIGURE else f".{figure}"
-    return f"{metric}@{format_width(width)}{ending}"
+    return f"{metric}@{format_width(width)}{_ENDINGS.get(figure, f'.{figure}')}"
 
 
 def figure_of(roll_up: str) -> str:
-    return TIME_MEAN_FIGURE if roll_up.endswith(TIME_MEAN_ENDING) else roll_up.rpartition(".")[2]
+    later = (figure for figure, ending in _ENDINGS.items() if roll_up.endswith(ending))
+    return next(later, roll_up.rpartition(".")[2])
 
 
 def is_roll_up(metric: str) -> bool:
@@ -96,6 +106,6 @@ def rolled_from(metric: str) -> tuple[str, Width | None]:
         width = CalendarWidth(parse_step(count + unit), zone.replace(".", "/"))
     except ValueError:
         return metric, None
-    if metric.endswith(TIME_MEAN_ENDING):
-        return source, rolled_from(metric.removesuffix(TIME_MEAN_ENDING) + ".mean")[1] or width
+    if ending := _ENDINGS.get(figure_of(metric)):
+        return source, rolled_from(metric.removesuffix(ending) + ".max")[1] or width
     return source, width

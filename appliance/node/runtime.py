@@ -27,6 +27,7 @@ from appliance.node.membership.transfer import transfer_leadership
 from appliance.node.reads.indexing import keep_index
 from appliance.node.reads.live_watches import LiveWatches, Watcher
 from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, capture
+from appliance.node.reads.series_kinds import kinds_of
 from appliance.node.reads.watches import Watches
 from appliance.node.recovery.backup_file import encode_backup
 from appliance.node.recovery.spooled import spooled_records
@@ -372,7 +373,7 @@ class Node:
         with ExitStack() as held:
             held.enter_context(await self._scan_capacity.take())
             reservation = held.enter_context(await self.reserve_listing(spec.sensor, spec.metric))
-            spec = replace(spec, now=self.cluster_clock.wall_ns())
+            spec = replace(spec, kinds=await kinds_of(self.state, spec), now=self.cluster_clock.wall_ns())
             prepared = self.state.begin_query(spec, self._core.store.snapshot())
             await capture(prepared)
             reservation.keep(prepared.views.taken_count)

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from appliance import limits
 from appliance.errors import ConditionFailed, CorruptData, InvalidArgument, NotFound, Overloaded
-from appliance.names.roll_ups import figure_of
+from appliance.names.roll_ups import INCREASE_ENDINGS, figure_of
 from appliance.state.alarms.instances import Now
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.broker.record_set import RecordSet
@@ -67,7 +67,7 @@ class CorrectionTable:
     def correcting(self, corrections: Corrections | None = None) -> Correcting:
         """Return what applies corrections to a read that begins in this turn. None: the present ones."""
         wanted = self.present if corrections is None else corrections
-        return Correcting(wanted, self._parse_roll_up, self._series.rows.get)
+        return Correcting(wanted, self.parse_roll_up, self._series.rows.get)
 
     def view_of(self, series: Series) -> SeriesView:
         """Return the type and the bounds with which a series is read."""
@@ -75,9 +75,10 @@ class CorrectionTable:
         is_corrected = series.value_type is not None and correcting.concerns(series.key)
         return correcting.view(series.stats, series.row) if is_corrected else view_series(series)
 
-    def _parse_roll_up(self, metric: str) -> RollUpName | None:
+    def parse_roll_up(self, metric: str) -> RollUpName | None:
+        """Return what a metric says about its roll-up. A meter's increases are stored with their corrections."""
         source, width = self._policies.rolled_from(metric)
-        if width is None:
+        if width is None or metric.endswith(INCREASE_ENDINGS):
             return None
         return RollUpName(source, width, figure_of(metric), self._policies.zones.windows_of(width))
 

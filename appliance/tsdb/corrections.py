@@ -209,6 +209,11 @@ class SeriesCorrections:
                 found.append(Stretch(first, end - 1, self.names, low, high, conversions))
         return tuple(found)
 
+    @cached_property
+    def alone(self) -> Corrections:
+        """The corrections that the series would have if it continued none."""
+        return Corrections.of(one for one in self.corrections if one is not self.continuation)
+
     def shown(self, time: int, value: float | int, *, is_text: bool = False) -> float | int | None:
         """Return what readers get of a stored reading, or None if it does not exist for them."""
         stretch = stretch_at(self.stretches, time)

@@ -168,28 +168,33 @@ class ReadingService(Service):
         if request.preview:
             spec = replace(spec, corrections=await previewed(self._node, request.preview))
         result = await self._node.query(spec)
-        position = result.position
-        calendar = spec.calendar is not None
+        respond = partial(
+            wire_pb2.ReadingsResponseColumns,
+            index=result.position.index,
+            term=result.position.term,
+            calendar=spec.calendar is not None,
+            as_chart=spec.as_chart,
+        )
         is_empty = True
         try:
             async for chunks in result:
-                for aggregation, is_text, columns in convert.by_aggregation(chunks):
-                    for group in grouped(columns):
-                        is_empty = False
-                        yield wire_pb2.ReadingsResponseColumns(
-                            readings=group,
-                            index=position.index,
-                            term=position.term,
-                            aggregation=aggregation,
-                            calendar=calendar,
-                            text=is_text,
-                        )
+                responses = (
+                    respond(readings=group, aggregation=aggregation, text=is_text)
+                    for aggregation, is_text, columns in convert.by_aggregation(chunks)
+                    for group in grouped(columns)
+                )
+                if caveats := convert.caveat_messages(chunks):
+                    # A short answer stays one message, as clients that know no caveats may expect.
+                    *earlier, last = list(responses) or [respond()]
+                    last.caveats.extend(caveats)
+                    responses = (response for response in (*earlier, last))
+                for response in responses:
+                    is_empty = False
+                    yield response
         finally:
             await result.aclose()
         if is_empty:
-            yield wire_pb2.ReadingsResponseColumns(
-                index=position.index, term=position.term, calendar=calendar
-            )
+            yield respond()
 
     async def Watch(self, request: reading_pb2.WatchRequest, context: Context) -> None:
         sensor, metric, is_visible = self._readable(request.sensor, request.metric)
@@ -397,6 +402,8 @@ def query_spec(request: reading_pb2.QueryRequest) -> QuerySpec:
         calendar=calendar,
         include_text=request.include_text,
         corrections=NO_CORRECTIONS if request.raw else None,
+        as_chart=request.as_chart,
+        caveats_max=1,
     )
 
 

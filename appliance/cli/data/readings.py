@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 import click
 
 from appliance.cli.arguments import ValueCommand
+from appliance.cli.caveats import CaveatNotes
 from appliance.cli.common import (
     CONSISTENCIES,
     COUNTER_MAX,
@@ -225,6 +226,13 @@ def latest(
     type=click.FloatRange(0, 1),
     help="The quantile for --aggregate percentile, such as 0.95.  [default: 0.5]",
 )
+@click.option(
+    "--as-chart",
+    "is_as_chart",
+    is_flag=True,
+    help="Give the figures of the dashboard's charts: integral and time_mean leave out a sensor's silences, and they, "
+    "min, max and last go on with roll-ups where the readings are gone.",
+)
 @text_option
 @raw_option
 @consistency_option
@@ -242,6 +250,7 @@ def query(
     step: Step | None,
     zone: ZoneInfo | None,
     quantile: float | None,
+    is_as_chart: bool,
     with_text: bool,
     is_raw: bool,
     consistency: str,
@@ -252,7 +261,8 @@ def query(
     """Show readings of the series that match the globs SENSOR and METRIC (default: all).
 
     The aggregate integral is the area under the readings, with time in hours, so watts become watt-hours. time_mean
-    weights each reading by how long it held. Text has the aggregates first, last and count.
+    weights each reading by how long it held. Text has the aggregates first, last and count. If a result is
+    incomplete or uncertain, a line on standard error says why.
 
     \b
     Example: raftberry query kitchen temperature --last 1h --aggregate mean --step 1m
@@ -265,6 +275,8 @@ def query(
         raise click.UsageError("--step needs --aggregate.")
     if quantile is not None and "percentile" not in aggregations:
         raise click.UsageError("--quantile needs --aggregate percentile.")
+    if is_as_chart and not aggregations:
+        raise click.UsageError("--as-chart needs --aggregate.")
     if last is not None:
         start = max(time.time_ns() - last, TIME_UNIX_NANO_MIN)
     if start is not None and end is not None and end < start:
@@ -284,12 +296,16 @@ def query(
         end_time_unix_nano=end,
         include_text=with_text,
         raw=is_raw,
+        as_chart=is_as_chart,
     )
+    caveats = CaveatNotes()
     columns = ("time", "sensor", "metric", "aggregation", "value") if aggregations else COLUMNS
     with connect(endpoints, timeout) as connection:
         if with_text:
             require_text(connection, "--text", say=note)
-        rows = _query_rows(_checked(connection.stream(QUERY, request), request), with_type=with_text)
+        rows = _query_rows(
+            caveats.taken_from(_checked(connection.stream(QUERY, request), request)), with_type=with_text
+        )
         try:
             first = next(rows, None)
         except InvalidArgument as error:
@@ -301,6 +317,7 @@ def query(
                 "upgraded (--endpoint)"
             ) from error
         emit(() if first is None else chain((first,), rows), _with_type(columns, with_text), output)
+        caveats.say()
         if first is None:
             _explain_nothing(connection, request)
 
@@ -389,12 +406,17 @@ def _step_fields(step: Step | None, zone: ZoneInfo | None) -> dict[str, Any]:
 def _checked(
     responses: Iterator[reading_pb2.QueryResponse], asked: reading_pb2.QueryRequest
 ) -> Iterator[reading_pb2.QueryResponse]:
-    """Refuse the answer of a node that did not understand the step. It would have put everything into one window."""
+    """Refuse the answer of a node that did not understand an option. It would have ignored it."""
     for response in responses:
         if asked.step and not response.calendar:
             raise NotServed(
                 f"the node that answered is of an earlier version, which knows no windows of {asked.step} in "
                 f"{asked.time_zone}: ask a node that was upgraded (--endpoint)"
+            )
+        if asked.as_chart and not response.as_chart:
+            raise NotServed(
+                "the node that answered is of an earlier version, which knows no --as-chart: ask a node that was "
+                "upgraded (--endpoint)"
             )
         yield response
 

@@ -8,11 +8,11 @@ from typing import Final
 from appliance.names.roll_ups import ROLL_UP_FIGURES, TIME_MEAN_FIGURE, Width, roll_up_metric
 from appliance.state.corrections import corrected_window
 from appliance.state.retention.roll_up_windows import RollUpWindows
-from appliance.state.retention.time_means import earlier_time_means
+from appliance.state.retention.time_means import time_means_between
 from appliance.tsdb.query.aggregate import Aggregator
-from appliance.tsdb.query.increase import only_finite
 from appliance.tsdb.query.iterator import read_ascending, read_descending, rechunk
 from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.series_reader import SeriesReader, only_finite
 from appliance.tsdb.query.spec import QUERY_CHUNK_READINGS, Aggregation
 from appliance.tsdb.series.view import SeriesView
 from raftberry.internal.v1.corrections_pb2 import CorrectedWindow
@@ -28,6 +28,7 @@ def newest_windows(
     span: range,
     *,
     is_weighted: bool,
+    is_power: bool,
 ) -> Iterator[CorrectedWindow]:
     """Yield each figure of the last window of a span in which a corrected series has numbers. Any thread."""
     pieces = read_descending(
@@ -40,7 +41,12 @@ def newest_windows(
     readings = read_ascending(view, store, first=max(begin, view.first_time), last=end - 1)
     *_, result = Aggregator(AGGREGATIONS, windows.grid()).run(rechunk(readings, QUERY_CHUNK_READINGS))
     figures = {figure: result[one] for figure, one in zip(ROLL_UP_FIGURES, AGGREGATIONS, strict=True)}
-    if is_weighted and (means := earlier_time_means(view, store, windows, begin, end)) and len(means.times):
+    means = (
+        time_means_between(SeriesReader(view, store), windows, begin, end, is_power=is_power)
+        if is_weighted
+        else None
+    )
+    if means and len(means.times):
         figures[TIME_MEAN_FIGURE] = means
     for figure, columns in figures.items():
         yield corrected_window(roll_up_metric(view.metric, width, figure), begin, columns.values.item(0))

@@ -11,17 +11,22 @@ results.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from typing import Final
 
+from appliance import features
+from appliance.devices.descriptions import SLICE_SERIES, Descriptions
+from appliance.devices.quantities import series_kind
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Verdict
 from appliance.names.roll_ups import format_width
 from appliance.node.parts import NodeParts
 from appliance.node.retention.eviction import Eviction
+from appliance.node.retention.increases import has_increases
 from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.node.retention.roll_ups import (
+    Comparison,
     RollUpJob,
     RollUpPhase,
     compare,
@@ -42,7 +47,9 @@ from raftberry.internal.v1 import command_pb2
 
 log = logging.getLogger(__name__)
 
-SERIES_AT_ONCE: Final = 200
+SERIES_AT_ONCE: Final = SLICE_SERIES
+"""Each series with roll-ups is described, to know whether it is a meter."""
+
 DROPS_PER_ENTRY: Final = 32
 """Series per entry. A head that contains the time is decoded when the entry is applied. The other series follow in
 the next entry."""
@@ -76,6 +83,10 @@ class RetentionKeeper:
         self._rolling: list[Name] = []
         self._postponed: list[Drop] = []
         """Drops of series with roll-ups, whose windows are first compared with the stored ones."""
+
+        self._rewound: set[Name] = set()
+        self._meter_rules: dict[Name, Hashable] = {}
+        """The kind and the corrections with which each meter was last rolled up."""
 
         self._proposed_at = 0
         self._job: RollUpJob | None = None
@@ -127,6 +138,8 @@ class RetentionKeeper:
         self._job = None
         self._rolling = []
         self._postponed = []
+        self._rewound = set()
+        self._meter_rules = {}
         self._drops = []
         self._eviction.cancel()
         self._proposed_at = 0
@@ -154,7 +167,10 @@ class RetentionKeeper:
             if len(self._drops) >= DROPS_PER_ENTRY or self._is_round_full:
                 break
         if (self._rolling or self._postponed) and (self._names is None or self._is_round_full):
-            job = self._job = RollUpJob(self._rolling, limit_ns, now, drops=self._postponed)
+            job = self._job = RollUpJob(
+                self._rolling, limit_ns, now, drops=self._postponed, rewound=self._rewound
+            )
+            self._rewound = set()
             self._rolling = []
             self._postponed = []
             self._compare_windows(job)
@@ -179,8 +195,11 @@ class RetentionKeeper:
         if series is None or policy is None or series.value_type is None:
             return
         width = state.retention.policies.rolled_from(name[1])[1]
-        if width is None and not series.is_text and self._can_roll_up(series, policy, limit_ns):
-            self._rolling.append(name)
+        if width is None and not series.is_text and policy.roll_ups:
+            if self._has_other_rules(series, policy):
+                self._rewound.add(name)
+            if self._can_roll_up(series, policy, limit_ns) or name in self._rewound:
+                self._rolling.append(name)
         keep_ns = policy.keep_ns_of(width)
         step_ns = max(keep_ns // STEPS, 1)
         before = (now - keep_ns) // step_ns * step_ns
@@ -212,6 +231,23 @@ class RetentionKeeper:
                 self.refusals.foresee(name, retention.roll_up_obstacle(series, width))
                 is_due |= not self.refusals.holds(name)
         return is_due
+
+    def _has_other_rules(self, series: Series, policy: Policy) -> bool:
+        """Return whether a meter's increases were computed with another kind or other corrections, or not at all.
+
+        A new leader does not know. It finds such rows before it drops their readings, and no reader trusts them.
+        """
+        state = self._node.state
+        kind = series_kind(Descriptions(state).describe(*series.names)).meter
+        if kind is None or state.feature_level < features.INCREASE_ROLL_UPS:
+            return False
+        rules = kind, state.corrections.present.of_series(series.names).corrections
+        is_begun = series.roll_up is None or all(
+            has_increases(state, series, one.width) for one in policy.roll_ups
+        )
+        before = self._meter_rules.get(series.names, rules if is_begun else None)
+        self._meter_rules[series.names] = rules
+        return before != rules
 
     def applied(self, applied: Applied) -> None:
         """Note which of the leader's own roll-ups were refused."""
@@ -260,10 +296,14 @@ class RetentionKeeper:
         generation = self._generation
         prepared = prepare_comparison(job, node.state, node.store)
 
-        def done(lacking: set[Name]) -> None:
+        def done(found: Comparison) -> None:
             if generation == self._generation:
-                self._release(job, [drop for drop in job.drops if (drop.sensor, drop.metric) not in lacking])
-                job.drops = [drop for drop in job.drops if (drop.sensor, drop.metric) in lacking]
+                lacking = found.lacking
+                self._release(
+                    job, [drop for drop in found.drops if (drop.sensor, drop.metric) not in lacking]
+                )
+                job.drops = [drop for drop in found.drops if (drop.sensor, drop.metric) in lacking]
+                job.rewound |= lacking
                 job.names += sorted(lacking.difference(job.names))
                 job.phase = RollUpPhase.COMPARED
                 node.request_wake()
@@ -273,7 +313,7 @@ class RetentionKeeper:
     def _mark(self, job: RollUpJob) -> None:
         if job.names:
             job.phase = RollUpPhase.MARKING
-            self._propose([mark_roll_ups(job.names, [(drop.sensor, drop.metric) for drop in job.drops])])
+            self._propose([mark_roll_ups(job.names, job.rewound)])
         else:
             self._job = None
             self._node.request_wake()
@@ -281,8 +321,14 @@ class RetentionKeeper:
     def _release(self, job: RollUpJob, drops: list[Drop]) -> None:
         """Pass on the drops that have waited, unless the owner has lengthened their policy meanwhile."""
         for drop in drops:
+            series = self._node.state.find_series(drop.sensor, drop.metric)
             policy = self._node.state.retention.policies.find(drop.sensor, drop.metric)
-            if policy and 0 < policy.keep_ns <= job.retention_ns - drop.before:
+            if (
+                series
+                and series.first_time < drop.before
+                and policy
+                and 0 < policy.keep_ns <= job.retention_ns - drop.before
+            ):
                 self._drops.append(drop)
 
     def _compute_roll_ups(self, job: RollUpJob) -> None:

@@ -18,9 +18,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final
+from typing import Final, NamedTuple
 
 from appliance import features, limits
+from appliance.devices.descriptions import Descriptions
+from appliance.devices.quantities import series_kind
 from appliance.limits import KIB
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE
 from appliance.names.roll_ups import (
@@ -32,16 +34,18 @@ from appliance.names.roll_ups import (
     usual_ns,
     width_key,
 )
+from appliance.node.retention import increases
 from appliance.node.retention.corrected_windows import AGGREGATIONS, newest_windows
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.state import StateMachine
 from appliance.state.operations import encode_columns
 from appliance.state.retention.changed_windows import changed_windows, only_windows
 from appliance.state.retention.emptied_windows import Windows, emptied_windows, windows_before, with_emptied
+from appliance.state.retention.increase_rows import IncreaseRows
 from appliance.state.retention.late_windows import LateWindows
 from appliance.state.retention.policies import RollUp
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
-from appliance.state.retention.time_means import earlier_time_means, time_means
+from appliance.state.retention.time_means import time_means, time_means_between
 from appliance.storage.store import Store, StoreReader
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction.oldest_readings import Drop
@@ -50,6 +54,7 @@ from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
 from appliance.tsdb.query.aggregate import Aggregator
 from appliance.tsdb.query.iterator import read_ascending, rechunk
 from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import QUERY_CHUNK_READINGS, Aggregation
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.view import SeriesView, view_series
@@ -102,6 +107,8 @@ class RollUpJob:
     """Series with more windows than one round computes, whose computed windows were all written."""
     drops: list[Drop] = field(default_factory=list)
     """Drops that wait for the comparison, and after it those whose windows this round has to write first."""
+    rewound: set[tuple[str, str]] = field(default_factory=set)
+    """Series that are rolled up again from their first reading."""
     reader: StoreReader | None = None
     """Reader for the series views of `prepare`."""
     widths: dict[int, Width] = field(default_factory=dict)
@@ -162,6 +169,8 @@ class Prepared:
     corrected: SeriesView | None = None
     """The series after its corrections, if it has some."""
 
+    is_power: bool = False
+    increase_rows: IncreaseRows | None = None
     ahead: int | None = None
 
     @property
@@ -208,7 +217,11 @@ def prepare_comparison(job: RollUpJob, state: StateMachine, store: Store) -> lis
 
 
 def _prepare(
-    state: StateMachine, series: Series, roll_up: RollUp, job: RollUpJob, span: range | None = None
+    state: StateMachine,
+    series: Series,
+    roll_up: RollUp,
+    job: RollUpJob,
+    span: range | None = None,
 ) -> Prepared | None:
     """Capture one width of a series. Return None if it is not marked, or no window is due.
 
@@ -227,10 +240,12 @@ def _prepare(
     windows = state.retention.policies.zones.windows_of(width)
     due_to = windows.begin_of(job.limit_ns)
     start, end = (start, due_to) if span is None else (span.start, min(span.stop, due_to))
+    kept_from = TIME_MIN
     if roll_up.keep_ns:
         # Earlier windows would be dropped at once. The last one is always written, for the alarms on it.
         kept_from = first_whole(windows, min(job.limit_ns, job.retention_ns) - roll_up.keep_ns)
-        start = max(start, windows.begin_of(min(kept_from, due_to - 1)))
+        kept_from = windows.begin_of(min(kept_from, due_to - 1))
+        start = max(start, kept_from)
     if start >= end:
         return None
     rolled = command_pb2.RollUpReadings(
@@ -251,6 +266,9 @@ def _prepare(
         one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
     if series.names in state.corrections.present.by_names:
         one.corrected = state.corrections.view_of(series)
+    meter, one.is_power = series_kind(Descriptions(state).describe(sensor, metric))
+    if meter:
+        one.increase_rows = increases.prepare(state, series, meter, width, kept_from)
     weighted = roll_up_metric(metric, width, TIME_MEAN_FIGURE)
     if found := state.find_series(sensor, weighted):
         may_weigh = found.value_type in (None, FLOAT_TYPE)
@@ -266,19 +284,40 @@ def _prepare(
     return one
 
 
-def compare(job: RollUpJob, prepared: list[Prepared]) -> set[tuple[str, str]]:
-    """Return the series for which a round would write a window."""
+class Comparison(NamedTuple):
+    lacking: set[tuple[str, str]]
+    """The series for which a round would write a window."""
+
+    drops: list[Drop]
+    """The job's drops, without the readings that the increases of meters still need."""
+
+
+def compare(job: RollUpJob, prepared: list[Prepared]) -> Comparison:
     assert job.reader is not None
     lacking: set[tuple[str, str]] = set()
+    drops = {(drop.sensor, drop.metric): drop for drop in job.drops}
     with job.reader as reader:
         raw_store = StoredReadings(reader)
         written_store = StoredReadings(reader)
         for one in prepared:
+            rows = one.increase_rows
+            # If the last reading goes too, the maximum of its window continues the total.
+            if rows and (drop := drops[one.name]).before <= one.raw.last_time:
+                drops[one.name] = drop._replace(before=min(drop.before, rows.needed_from(raw_store)))
+                one.end = min(
+                    rows.window_end_after(raw_store, drop.before), one.windows.begin_of(job.limit_ns)
+                )
+                one.rolled.rolled_to_unix_nano = one.end
             while one.start < one.end and one.name not in lacking:
-                if len(changed_windows(_writable(one, raw_store, written_store), one.written, written_store)):
+                changed = changed_windows(
+                    _writable(one, raw_store, written_store), one.written, written_store
+                )
+                if len(changed) or (
+                    rows and rows.changed(raw_store, one.start, one.rolled.rolled_to_unix_nano)
+                ):
                     lacking.add(one.name)
                 one.start, one.rolled.rolled_to_unix_nano = one.rolled.rolled_to_unix_nano, one.end
-    return lacking
+    return Comparison(lacking, list(drops.values()))
 
 
 def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operation]:
@@ -291,7 +330,11 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
         written_store = StoredReadings(reader)
         for one in prepared:
             computed = _writable(one, raw_store, written_store)
+            rows = _changed_increases(one, raw_store)
+            computed = windows_before(computed, one.rolled.rolled_to_unix_nano)
+            computed = {kind: columns for kind, columns in computed.items() if len(columns.times)}
             changed = _only_changed(one, computed, written_store)
+            one.rolled.columns.extend(_encoded(one, figure, columns) for figure, columns in rows.items())
             for figure, aggregation in zip(ROLL_UP_FIGURES, AGGREGATIONS, strict=True):
                 if aggregation in changed:
                     one.rolled.columns.append(_encoded(one, figure, changed[aggregation]))
@@ -302,7 +345,13 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
                 is_weighted = bool(steps) or one.weighted_from is not None
                 one.rolled.corrected.extend(
                     newest_windows(
-                        one.corrected, raw_store, one.width, one.windows, span, is_weighted=is_weighted
+                        one.corrected,
+                        raw_store,
+                        one.width,
+                        one.windows,
+                        span,
+                        is_weighted=is_weighted,
+                        is_power=one.is_power,
                     )
                 )
             if one.rolled.rolled_to_unix_nano < one.end:
@@ -319,6 +368,20 @@ def _writable(one: Prepared, raw_store: StoredReadings, written_store: StoredRea
     return one.late.writable(computed, written_store) if one.late else computed
 
 
+def _changed_increases(one: Prepared, store: StoredReadings) -> dict[str, Columns]:
+    """Return the first WINDOWS_MAX rows to write of a meter's increases. The round ends before the others."""
+    rows = (
+        one.increase_rows.changed(store, one.start, one.rolled.rolled_to_unix_nano)
+        if one.increase_rows
+        else {}
+    )
+    for figure, columns in rows.items():
+        if len(columns.times) > WINDOWS_MAX:
+            one.rolled.rolled_to_unix_nano = columns.times.item(WINDOWS_MAX)
+            rows[figure] = Columns(columns.times[:WINDOWS_MAX], columns.values[:WINDOWS_MAX])
+    return rows
+
+
 def _time_means(one: Prepared, computed: Windows, changed: Windows, store: StoredReadings) -> list[Columns]:
     """Return the time means of the changed windows, after those of up to WINDOWS_MAX older ones that have none."""
     if not one.weighable or not changed:
@@ -329,14 +392,17 @@ def _time_means(one: Prepared, computed: Windows, changed: Windows, store: Store
     last = one.windows.end_of(max(columns.times.item(-1) for columns in changed.values()))
     last = min(last, one.rolled.rolled_to_unix_nano - 1)
     since = {kind: clip(columns, first, last) for kind, columns in computed.items()}
-    steps = time_means(one.weighable, store, one.windows, since, is_begun=one.weighted_from is not None)
+    readings = SeriesReader(one.weighable, store)
+    steps = time_means(
+        readings, one.windows, since, is_begun=one.weighted_from is not None, is_power=one.is_power
+    )
     if steps is None or not len((steps := clip(steps, one.whole_from, TIME_MAX)).times):
         return []
     end = min(steps.times.item(0), TIME_MAX if one.weighted_from is None else one.weighted_from)
     parts = [steps]
     if one.weighable_from < end:
         start = one.windows.begin_of(max(one.weighable_from, end - WINDOWS_MAX * usual_ns(one.width)))
-        if earlier := earlier_time_means(one.weighable, store, one.windows, start, end):
+        if earlier := time_means_between(readings, one.windows, start, end, is_power=one.is_power):
             parts.insert(0, earlier)
     if one.late:
         parts = [one.late.writable_time_means(part, store) for part in parts]

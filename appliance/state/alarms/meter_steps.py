@@ -16,17 +16,17 @@ import numpy as np
 
 from appliance.model import MeterKind
 from appliance.state.alarms.changes import Floats
-from appliance.state.alarms.meter_glitches import (
+from appliance.state.alarms.meter_glitches import long_glitches
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.query.glitches import (
     LONG_NS_MAX,
     RESTART_BELOW,
     Glitches,
     Mask,
     is_restart,
-    long_glitches,
     short_glitches,
 )
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS
-from appliance.tsdb.encoding.columns import Times
 from raftberry.internal.v1 import command_pb2
 
 WITHOUT_GLITCHES: Final = (MeterKind.NET, MeterKind.AMOUNT)
@@ -142,7 +142,12 @@ class MeterSteps:
         highest = 0.0 if is_spike_undone else self.highest
         if is_kept[first]:
             is_kept[:first] = False
-        step = _open_step(times, values, is_step & ~found.covered(len(is_step), from_begin=True), longest_ns)
+        step = _open_step(
+            times,
+            values,
+            is_step & ~found._replace(begins=found.begins - 1).covered(len(is_step)),
+            longest_ns,
+        )
         restart_times = _first_of_each_day(_outside(restart_times, times, found))[-RESTARTS_KEPT:]
         steps = MeterSteps(
             tuple(times[step].tolist()), tuple(values[step].tolist()), tuple(restart_times.tolist()), highest

@@ -27,11 +27,11 @@ import numpy as np
 
 from appliance.model import MeterKind
 from appliance.state.alarms.changes import Floats
-from appliance.state.alarms.meter_glitches import SHORT_READINGS_MAX, Mask
 from appliance.state.alarms.meter_steps import MeterSteps, accepted
 from appliance.times.nanoseconds import HOUR_NS, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.query.glitches import SHORT_READINGS_MAX, Mask
 from raftberry.internal.v1 import command_pb2
 
 PARTS: Final = 60

@@ -13,6 +13,7 @@ from msgspec import Struct, structs
 from appliance import limits
 from appliance.errors import InvalidArgument
 from appliance.model import MeterKind
+from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE
 from raftberry.internal.v1.descriptions_pb2 import DescriptionLayer
 
 RANK_MAX: Final = 100
@@ -86,9 +87,11 @@ RESET_FIELDS: Final = frozenset(Layer.__struct_fields__) - {"meter_kind"}
 def rolled_meter_kind(kind: MeterKind, figure: str) -> MeterKind | None:
     """Return the kind of one figure of a meter's roll-ups, or None if that figure is no meter.
 
-    The mean or maximum of totals is such a total again. That of amounts adds up to nothing.
+    The mean or maximum of totals is such a total again. That of amounts adds up to nothing. Increases are amounts.
     """
-    return None if figure == "count" or kind is MeterKind.AMOUNT else kind
+    if figure == INCREASE_FIGURE:
+        return MeterKind.AMOUNT
+    return None if figure in ("count", BASIS_FIGURE) or kind is MeterKind.AMOUNT else kind
 
 
 def fields_of(layer: Layer) -> dict[str, Any]:

@@ -21,9 +21,9 @@ from appliance.state.retention.changed_windows import only_windows
 from appliance.state.retention.emptied_windows import Windows
 from appliance.state.retention.roll_up_windows import RollUpWindows
 from appliance.tsdb.encoding.columns import Columns, Times, find
-from appliance.tsdb.query.increase import only_finite
 from appliance.tsdb.query.iterator import read_ascending
 from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.series_reader import only_finite
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.series.view import SeriesView
 

@@ -34,6 +34,7 @@ from appliance.errors import (
 from appliance.model import FLOAT_TYPE, ValueType
 from appliance.names.globs import check_pattern, literal_prefix, matcher
 from appliance.names.roll_ups import (
+    INCREASE_ENDINGS,
     ROLL_UP_FIGURES,
     TIME_MEAN_ENDING,
     CalendarWidth,
@@ -150,6 +151,8 @@ class PolicyTable:
         A name with a zone that no policy ever had is that of an ordinary series, as at lower feature levels.
         """
         if self.feature_level < features.TIME_MEAN_ROLL_UPS and metric.endswith(TIME_MEAN_ENDING):
+            return metric, None
+        if self.feature_level < features.INCREASE_ROLL_UPS and metric.endswith(INCREASE_ENDINGS):
             return metric, None
         source, width = rolled_from(metric)
         return (source, width) if width is None or self.zones.knows(width) else (metric, None)
@@ -388,6 +391,11 @@ class Retention:
         """Whether a series of time means may be created, which then takes no other's place."""
         limit = self._series.limit
         return limit.time_mean_count < limit.series_max < limit.exempt_left
+
+    @property
+    def has_spare_increases(self) -> bool:
+        """Whether the series of a meter's increases fit their own allowance."""
+        return self._series.limit.increases_left >= len(INCREASE_ENDINGS)
 
     @property
     def exempt_series_count(self) -> int:

@@ -13,13 +13,14 @@ import numpy as np
 
 from appliance.state.retention.emptied_windows import Windows
 from appliance.state.retention.roll_up_windows import RollUpWindows
+from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, find
+from appliance.tsdb.query.aggregate import without_nan
+from appliance.tsdb.query.caveats import Caveats
 from appliance.tsdb.query.held import time_mean_steps
-from appliance.tsdb.query.one_series import SeriesQuery
-from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.rhythm import HeldReport
-from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.tsdb.series.view import SeriesView
+from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.silences import held_until_silent, holding
+from appliance.tsdb.query.spec import Aggregation
 
 UNEVEN_FACTOR: Final = 3
 """Readings are uneven if one interval is so many times as long as another."""
@@ -28,24 +29,23 @@ DIFFERENCE_SHARE: Final = 0.02
 
 
 def time_means(
-    view: SeriesView, store: StoredReadings, windows: RollUpWindows, computed: Windows, *, is_begun: bool
+    readings: SeriesReader, windows: RollUpWindows, computed: Windows, *, is_begun: bool, is_power: bool
 ) -> Columns | None:
     """Return the points to write beside the computed windows, or None if there are none."""
     means = computed.get(Aggregation.MEAN)
     if means is None or not len(means.times):
         return None
-    if not is_begun and np.array_equal(computed[Aggregation.MIN].values, computed[Aggregation.MAX].values):
+    is_steady = np.array_equal(computed[Aggregation.MIN].values, computed[Aggregation.MAX].values)
+    if is_steady and not (is_begun or is_power):
         return None
     start = means.times.item(0)
     end = windows.end_of(means.times.item(-1))
-    spec = QuerySpec(view.sensor, view.metric, start=start, end=end, now=end)
-    query = SeriesQuery(view, spec, windows.grid(), store, lambda: None, None)
-    if not is_begun and not _is_uneven(query, start, end):
+    if not is_begun and not _is_uneven(readings, start, end):
         return None
     # The window after the reading before these was not complete in the last round.
-    previous = next(query.held_readings(start, start - 1), None)
-    since = min(start, windows.end_of(previous.times.item(0))) if is_begun and previous else start
-    steps = _steps(query, since, start, end)
+    previous = readings.last_before(start, 1, without_nan).times
+    since = min(start, windows.end_of(previous.item())) if is_begun and len(previous) else start
+    steps = time_means_between(readings, windows, start, end, is_power=is_power, since=since)
     if is_begun or steps is None:
         return steps
     places, is_known = find(means.times, steps.times)
@@ -54,22 +54,28 @@ def time_means(
         return steps if (is_known & (differences > DIFFERENCE_SHARE * np.abs(means.values))).any() else None
 
 
-def earlier_time_means(
-    view: SeriesView, store: StoredReadings, windows: RollUpWindows, start: int, end: int
+def time_means_between(
+    readings: SeriesReader,
+    windows: RollUpWindows,
+    start: int,
+    end: int,
+    *,
+    is_power: bool,
+    since: int | None = None,
 ) -> Columns | None:
-    """Return the points of windows that were rolled up before the series of time means began."""
-    spec = QuerySpec(view.sensor, view.metric, start=start, end=end, now=end)
-    return _steps(SeriesQuery(view, spec, windows.grid(), store, lambda: None, None), start, start, end)
-
-
-def _steps(query: SeriesQuery, since: int, start: int, end: int) -> Columns | None:
-    """Return the means of the windows from `since` on. The readings begin with the last one before `start`."""
-    report = HeldReport()
-    steps = time_mean_steps(query.held_readings(start, end - 1, report), query.grid, since, end)
-    if steps is None or not report.outage_times:
+    """Return the means of the windows from `since`, or else `start`, on. The reading before `start` holds there."""
+    since = start if since is None else since
+    silences = Caveats(TIME_MIN, end - 1, 1)
+    held = held_until_silent(readings, start, end - 1, end, silences, is_power=is_power)
+    steps = time_mean_steps(held, windows.grid(), since, end)
+    if steps is None or not any(silences):
         return steps
-    through = time_mean_steps(query.held_readings(start, end - 1), query.grid, since, end) or steps
-    # A mean stands for its whole window. Without this, a plug that went silent at rest would gain energy.
+    # A mean stands for its whole window. So the silences of a power weigh as 0, or the window would gain energy.
+    filled = holding(readings, start, end - 1, without_nan)
+    if is_power:
+        held = held_until_silent(readings, start, end - 1, end, silences, is_power=True)
+        filled = (Columns(piece.times, np.where(np.isnan(piece.values), 0, piece.values)) for piece in held)
+    through = time_mean_steps(filled, windows.grid(), since, end) or steps
     places, is_known = find(steps.times, through.times)
     others = through.values[places]
     return Columns(
@@ -77,10 +83,10 @@ def _steps(query: SeriesQuery, since: int, start: int, end: int) -> Columns | No
     )
 
 
-def _is_uneven(query: SeriesQuery, start: int, end: int) -> bool:
+def _is_uneven(readings: SeriesReader, start: int, end: int) -> bool:
     times = np.empty(0, np.int64)
     extremes: list[int] = []
-    for piece in query.held_readings(start, end - 1):
+    for piece in holding(readings, start, end - 1, without_nan):
         times = np.concatenate((times[-1:], piece.times))
         if len(lengths := np.diff(times)):
             extremes += [int(lengths.min()), int(lengths.max())]

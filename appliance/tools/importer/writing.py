@@ -23,7 +23,7 @@ from appliance.client.texts import stores_text
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.errors import PermissionDenied
 from appliance.model import ValueType
-from appliance.names.roll_ups import figure_of, rolled_from
+from appliance.names.roll_ups import BASIS_FIGURE, figure_of, rolled_from
 from appliance.names.spelling import composed, is_same_unit
 from appliance.rpc.methods import GET_PRODUCER, LIST_SERIES, SET_SERIES
 from appliance.tools.importer.capacity import check_capacity
@@ -308,7 +308,12 @@ def _value_types(collected: Collected, known: Known, *, is_integer: bool) -> lis
         if series.kind == "roll-up" and series.key not in known:
             # The cluster could not go on with a roll-up whose series have other types than those that it computes.
             of_source = types.get(_source_key(series), types[series.key])
-            wanted = {"count": ValueType.INTEGER, "min": of_source, "max": of_source}
+            wanted = {
+                "count": ValueType.INTEGER,
+                BASIS_FIGURE: ValueType.INTEGER,
+                "min": of_source,
+                "max": of_source,
+            }
             types[series.key] = (
                 wanted.get(figure_of(series.metric), ValueType.FLOAT) if series.is_whole else ValueType.FLOAT
             )

@@ -11,7 +11,7 @@ of the series, COUNT is an integer, the others are floats. A SUM of integers is 
 int64, and `exact_floats` converts it to floats where no precision is lost.
 
 RATE counts from the last reading before the window. Where there is none, a window with one reading has no result.
-INCREASE is not computed here: it is the SUM of a meter's increments (increase.py). Nor are INTEGRAL and TIME_MEAN
+INCREASE is not computed here: it is the SUM of a meter's amounts (totals.py). Nor are INTEGRAL and TIME_MEAN
 (held.py). Vectorized: no Python loop per reading or window.
 """
 
@@ -263,7 +263,7 @@ def _absorb(later: Figures, earlier: Figures) -> None:
     if "squares" in later:
         # Chan et al., parallel variance.
         counts = earlier["count"][0] + later["count"][0]
-        delta = (_differences(later["base"][:1], earlier["base"]) + later["mean"][0] - earlier["mean"])[0]
+        delta = (differences(later["base"][:1], earlier["base"]) + later["mean"][0] - earlier["mean"])[0]
         later["squares"][0] += (
             earlier["squares"][0] + delta * delta * earlier["count"][0] * later["count"][0] / counts
         )
@@ -289,7 +289,7 @@ def _deviations(values: Values, begins: Indexes, counts: Values) -> Figures:
     """
     is_float = values.dtype == np.float64
     bases = np.zeros(len(begins)) if is_float else values[begins]
-    shifted = values if is_float else _differences(values, np.repeat(bases, counts))
+    shifted = values if is_float else differences(values, np.repeat(bases, counts))
     means = np.add.reduceat(shifted, begins) / counts
     deviations = shifted - np.repeat(means, counts)
     return {"base": bases, "mean": means, "squares": np.add.reduceat(deviations * deviations, begins)}
@@ -331,14 +331,15 @@ def _sums(exact: Values, sizes: Values | None) -> Values:
 def _rates(windows: Figures) -> NDArray[np.float64]:
     # The difference of two int64 fits uint64 even where it overflows int64.
     elapsed = (windows["last_time"] - windows["from_time"]).view(np.uint64).astype(np.float64)
-    rates: NDArray[np.float64] = _differences(windows["last"], windows["from"]) / elapsed * NANO
+    rates: NDArray[np.float64] = differences(windows["last"], windows["from"]) / elapsed * NANO
     return rates
 
 
-def _differences(values: Values, bases: Values) -> NDArray[np.float64]:
+def differences(values: Values, bases: Values) -> NDArray[np.float64]:
     """Return values - bases as floats. Integers are subtracted exactly before the conversion."""
     if values.dtype == np.float64:
-        floats: NDArray[np.float64] = values - bases
+        with np.errstate(over="ignore"):
+            floats: NDArray[np.float64] = values - bases
         return floats
     above = (values - bases).view(np.uint64).astype(np.float64)
     below = (bases - values).view(np.uint64).astype(np.float64)

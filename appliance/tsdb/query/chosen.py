@@ -75,7 +75,7 @@ class ChosenSeries:
         self.last_times = array[LAST_TIME][rows]
         self.last_bits = array[LAST_BITS][rows]
         self._written_from = array[WRITTEN_FROM][rows]
-        self._dropped_before = array[DROPPED_BEFORE][rows]
+        self.dropped_before = array[DROPPED_BEFORE][rows]
         self._segment_counts = array[SEGMENT_COUNT][rows]
         self.cuts: dict[int, tuple[Cut, ...]] = {}
         extras = stats.extras
@@ -148,7 +148,7 @@ class ChosenSeries:
             last_time=int(self.last_times[position]),
             dropped=tuple(cut.span for cut in cuts),
             written_from=int(self._written_from[position]),
-            dropped_before=int(self._dropped_before[position]),
+            dropped_before=int(self.dropped_before[position]),
             roll_up=None,
             segment_count=int(self._segment_counts[position]),
         )

@@ -38,6 +38,8 @@ class StoredViews:
     @cached_property
     def narrowed(self) -> dict[Names, SeriesView]:
         """The same views for reading. Each is read several times, which would sort the whole head."""
+        if not self.found:
+            return {}
         head: HeadView = next(iter(self.found.values())).head
         rows = np.unique([view.row for view in self.found.values()])
         head = head.narrowed(rows, TIME_MIN, TIME_MAX, singles_max=_HEAD_READINGS_MAX) or head
@@ -76,13 +78,15 @@ class CorrectedReadings:
     def view(self, own: SeriesView) -> SeriesView:
         """Return the view of the corrected series, given that of the stored one."""
         views = list(self.stored.found.values())
+        if not views:
+            return replace(own, last_time=own.first_time, dropped_before=TIME_MIN, corrected=self)
         return replace(
             own,
             value_type=self.value_type,
             reading_count=sum(view.reading_count for view in views),
             first_time=min(view.first_time for view in views),
             last_time=max(view.last_time for view in views),
-            dropped_before=views[0].dropped_before,
+            dropped_before=max(view.dropped_before for view in views),
             corrected=self,
         )
 

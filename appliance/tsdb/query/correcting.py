@@ -41,7 +41,7 @@ class Correcting:
         self, corrections: Corrections, parse_roll_up: ParseRollUp, row_of: Callable[[SeriesKey], int | None]
     ) -> None:
         self.corrections = corrections
-        self._parse_roll_up = parse_roll_up
+        self.parse_roll_up = parse_roll_up
         self._row_of = row_of
 
     def named(self, sensor: str, metric: str) -> Iterator[Names]:
@@ -88,11 +88,7 @@ class Correcting:
             source, _, ending = old_metric.rpartition("@")
             for sensor, metric in continued_by.get((old_sensor, source), ()):
                 names = sensor, f"{metric}@{ending}"
-                if (
-                    is_wanted(*names)
-                    and self._parse_roll_up(names[1])
-                    and not self._find(stats, False, names)
-                ):
+                if is_wanted(*names) and self.parse_roll_up(names[1]) and not self._find(stats, False, names):
                     found.setdefault(names, row)
         return found
 
@@ -118,10 +114,10 @@ class Correcting:
         if not isinstance(found, SeriesCapture):
             return self
         row_of = _RowsOfCopy(found.stats).row_of if rows is None else rows.get
-        return Correcting(self.corrections, self._parse_roll_up, row_of)
+        return Correcting(self.corrections, self.parse_roll_up, row_of)
 
     def without_any(self) -> Correcting:
-        return Correcting(NO_CORRECTIONS, self._parse_roll_up, self._row_of)
+        return Correcting(NO_CORRECTIONS, self.parse_roll_up, self._row_of)
 
     def concerns(self, key: SeriesKey) -> bool:
         """Return whether a series has corrections, or is a roll-up of one that has."""
@@ -143,7 +139,7 @@ class Correcting:
         sensor, metric = names_of(key)
         if (sensor, metric.rpartition("@")[0]) not in self.corrections.by_names:
             return None
-        return self._parse_roll_up(metric)
+        return self.parse_roll_up(metric)
 
     def _find(self, stats: StatColumns, is_text: bool, names: Names) -> SeriesView | None:
         row = self._row_of(text_key(key_of(*names)) if is_text else key_of(*names))

@@ -8,10 +8,10 @@ others (many.py) or by itself (one_series.py).
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import groupby, islice
+from itertools import chain, groupby, islice, starmap
 from operator import itemgetter
 from typing import Final
 
@@ -26,15 +26,17 @@ from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, names_of
 from appliance.tsdb.format.texts import TextReader
 from appliance.tsdb.query.aggregate import Aggregator, Result, exact_floats
+from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.chosen import ChosenSeries, Positions
 from appliance.tsdb.query.correcting import Correcting
+from appliance.tsdb.query.history import SourceIndex, Sources
 from appliance.tsdb.query.iterator import Helper, one_ahead
 from appliance.tsdb.query.many import HEAD_READINGS_MAX, PIECE_READINGS, LongSeries, read_many
-from appliance.tsdb.query.one_series import AGGREGATED_READINGS, Segment, SeriesQuery, reversed_result
+from appliance.tsdb.query.one_series import Segment, SeriesQuery, reversed_result
 from appliance.tsdb.query.pieces import Piece, changes
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.rhythm import HeldReport
 from appliance.tsdb.query.scan import Scan
+from appliance.tsdb.query.series_reader import AGGREGATED_READINGS, SeriesReader
 from appliance.tsdb.query.spec import (
     HELD_AGGREGATIONS,
     QUERY_CHUNK_READINGS,
@@ -43,6 +45,7 @@ from appliance.tsdb.query.spec import (
     Aggregation,
     QueryChunk,
     QuerySpec,
+    Report,
 )
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 from appliance.tsdb.selector import Selector
@@ -90,6 +93,9 @@ class PreparedQuery:
     views: Found[Series]
     chosen: Iterator[ChosenSeries]
     reader: StoreReader
+    sources_of: Callable[[Names], Sources | None] = lambda _: None
+    """Returns the stored series and roll-ups of a name, if the query goes on with roll-ups."""
+
     _is_abandoned: bool = False
 
     def capture_some(self) -> bool:
@@ -150,22 +156,46 @@ def begin_query(
         rows = None  # Too many to list: the capture copies all.
     elif sources and is_captured:
         rows = table.rows_around(sources)
-    further_rows = None if rows is None else rows.values()
+    # The roll-ups of the series are found in the copy too.
+    further_rows = None if rows is None or spec.from_history else rows.values()
     found = table.begin_matching(
         spec.sensor, spec.metric, take, spec.is_visible, include_text=has_text, further_rows=further_rows
     )
+    stats = found.stats if isinstance(found, SeriesCapture) else table.stats
+    selector = Selector(sensor=spec.sensor, metric=spec.metric, is_visible=spec.is_visible)
     is_corrected = sources is None or bool(sources)
     correcting = correcting.of_capture(found, rows) if is_corrected else correcting.without_any()
-    if is_corrected and spec.include_numbers:
-        stats = found.stats if isinstance(found, SeriesCapture) else table.stats
-        if not is_captured:
-            rows = {one.key: one.row for one in table.roll_ups_of(sources or set())}
-        examined = range(stats.count) if rows is None else rows.values()
-        chosen = _with_inherited(spec, stats, examined, found, correcting)
-    else:
-        chosen = _chosen(found.results, correcting)
-    # Series that were found by name are rows of the live table, so they are taken in this turn.
-    return PreparedQuery(position, spec, found, iter(list(chosen)) if found.is_over else chosen, reader)
+    if not is_captured:
+        around = (sources or set()) | ({(spec.sensor, spec.metric)} if spec.from_history else set())
+        named = (*table.roll_ups_of(around), *filter(None, starmap(table.find, around))) if around else ()
+        rows = {one.key: one.row for one in named}
+    examined = range(stats.count) if rows is None else rows.values()
+    index = None
+    if spec.from_history and spec.include_numbers:
+        matched = table.rows_with_roll_ups(spec.sensor, spec.metric).data if is_captured else ()
+        index = SourceIndex(stats, chain(matched, examined), correcting.parse_roll_up)
+
+    def borrowed_rows() -> dict[Names, int]:
+        """Return the names that have no stored series, but results, each with the row of a series that they read."""
+        gone = index.without_readings(selector) if index else {}
+        if not (is_corrected and spec.include_numbers):
+            return gone
+        return gone | correcting.inherited(
+            stats, examined, correcting.named(spec.sensor, spec.metric), selector
+        )
+
+    prepared = PreparedQuery(
+        position, spec, found, _with_borrowed(stats, borrowed_rows, found, correcting), reader
+    )
+    if index:
+        prepared.sources_of = partial(index.sources, corrections=correcting.corrections)
+    if found.is_over:
+        # Series that were found by name are rows of the live table, so they are taken in this turn.
+        prepared.chosen = iter(list(prepared.chosen))
+        prepared.sources_of = {
+            (spec.sensor, spec.metric): prepared.sources_of((spec.sensor, spec.metric))
+        }.get
+    return prepared
 
 
 def _chosen(found: Callable[[], Iterator[Series]], correcting: Correcting) -> Iterator[ChosenSeries]:
@@ -176,17 +206,18 @@ def _chosen(found: Callable[[], Iterator[Series]], correcting: Correcting) -> It
         yield chosen
 
 
-def _with_inherited(
-    spec: QuerySpec, stats: StatColumns, rows: Iterable[int], found: Found[Series], correcting: Correcting
+def _with_borrowed(
+    stats: StatColumns,
+    borrowed_rows: Callable[[], dict[Names, int]],
+    found: Found[Series],
+    correcting: Correcting,
 ) -> Iterator[ChosenSeries]:
-    """Yield the series and the inherited roll-ups in the order of names. Those come alone, as they borrow a row."""
-    selector = Selector(sensor=spec.sensor, metric=spec.metric, is_visible=spec.is_visible)
-    inherited = correcting.inherited(stats, rows, correcting.named(spec.sensor, spec.metric), selector)
-    if not inherited:
+    """Yield the series in the order of names. Those that borrow a row come alone."""
+    if not (borrowed := borrowed_rows()):
         yield from _chosen(found.results, correcting)
         return
     own = ((one.names, one) for one in found.results())
-    both = heapq.merge(sorted(inherited.items()), own, key=itemgetter(0))
+    both = heapq.merge(sorted(borrowed.items()), own, key=itemgetter(0))
     for is_own, run in groupby(both, lambda pair: isinstance(pair[1], Series)):
         if is_own:
             yield from _chosen(partial(map, itemgetter(1), run), correcting)
@@ -203,6 +234,7 @@ class _Batch:
         if spec.include_text:
             kept = tuple(one for one in spec.aggregations if one in TEXT_AGGREGATIONS)
             self._text_spec = replace(spec, aggregations=kept)
+        self._looks_around = bool(spec.from_history) or not _LOOKING_AROUND.isdisjoint(spec.aggregations)
         self._grid = WindowGrid(spec.step_ns, spec.calendar)
         self._reader = query.reader
         self._check = query.check_wanted
@@ -210,12 +242,13 @@ class _Batch:
         self._helper = helper
         self._store = StoredReadings(query.reader)
         self._texts = TextReader(query.reader)
-        self._reports: dict[Names, HeldReport] = {}
+        self._sources_of = query.sources_of
+        self._reports: dict[int, Report] = {}
 
     def chunks(self) -> Iterator[QueryChunk]:
         spec = self._spec
         positions = np.arange(len(self._chosen))
-        is_plain = len(positions) >= TOGETHER_SERIES_MIN and _LOOKING_AROUND.isdisjoint(spec.aggregations)
+        is_plain = len(positions) >= TOGETHER_SERIES_MIN and not self._looks_around
         if is_plain and not spec.limit:
             begun = (self._aggregates_together if spec.aggregations else self._readings_together)(positions)
         elif is_plain and not spec.aggregations and spec.limit <= QUERY_CHUNK_READINGS:
@@ -225,23 +258,43 @@ class _Batch:
         for position, results in one_ahead(begun) if self._helper else begun:
             self._check()
             yield from self._chunks_of(position, results)
+        if spec.caveats_max and spec.aggregations:
+            yield from self._report_chunks()
+
+    def _report_chunks(self) -> Iterator[QueryChunk]:
+        """Yield the reports that say something. Series that were read together lack only their dropped readings."""
+        spec, chosen = self._spec, self._chosen
+        for position in (
+            set(np.flatnonzero(chosen.dropped_before > spec.first).tolist()) - self._reports.keys()
+        ):
+            report = self._reports[position] = Report(Caveats(spec.first, spec.last, spec.caveats_max))
+            report.caveats.add_span(Reason.DROPPED, TIME_MIN, int(chosen.dropped_before[position]))
+        for position, report in sorted(self._reports.items()):
+            if spec.as_chart or report.rolled or any(report.caveats):
+                names = names_of(chosen.key(position))
+                yield QueryChunk(*names, FLOAT_TYPE, np.empty(0, np.int64), np.empty(0), report=report)
 
     def _one_by_one(self, positions: Positions) -> Begun:
         rows = np.sort(self._chosen.rows[positions])
         head = self._chosen.head.narrowed(rows, TIME_MIN, TIME_MAX, singles_max=HEAD_READINGS_MAX)
         views = ((position, self._chosen.view(position, head)) for position in positions.tolist())
         first, last = self._spec.first, self._spec.last
-        if len(positions) >= TOGETHER_SERIES_MIN and not _LOOKING_AROUND.isdisjoint(self._spec.aggregations):
+        if len(positions) >= TOGETHER_SERIES_MIN and self._looks_around:
             first, last = TIME_MIN, TIME_MAX
         for position, view in self._store.gathered(views, lambda pair: pair[1], first=first, last=last):
-            yield position, self._alone(view)
+            yield position, self._alone(position, view)
 
-    def _alone(self, view: SeriesView) -> Segment:
-        spec = self._text_spec if view.value_type is TEXT_TYPE else self._spec
-        report = None
-        if spec.held and view.value_type is not TEXT_TYPE:
-            report = self._reports[view.sensor, view.metric] = HeldReport()
-        return SeriesQuery(view, spec, self._grid, self._store, self._check, self._helper, report).results()
+    def _alone(self, position: int, view: SeriesView) -> Segment:
+        readings = SeriesReader(view, self._store, self._check, helper=self._helper)
+        if view.value_type is TEXT_TYPE:
+            query = SeriesQuery(readings, self._text_spec, self._grid, None)
+        else:
+            query = SeriesQuery(
+                readings, self._spec, self._grid, self._sources_of((view.sensor, view.metric))
+            )
+        if self._spec.caveats_max:
+            self._reports[position] = query.report
+        return query.results()
 
     def _leading_readings(self, positions: Positions) -> Begun:
         """Begin the first or last few readings of each series."""
@@ -259,7 +312,7 @@ class _Batch:
     def _readings_together(self, positions: Positions) -> Begun:
         for part in self._read_many(positions, RAW_PIECE_READINGS):
             if isinstance(part, LongSeries):
-                yield part.position, self._alone(part.view)
+                yield part.position, self._alone(part.position, part.view)
             else:
                 for position, columns in self._split(part):
                     yield position, self._in_order({Aggregation.RAW: columns})
@@ -277,7 +330,10 @@ class _Batch:
                     found |= results
             for position in sorted(found):
                 one = found.pop(position)
-                yield position, self._alone(one) if isinstance(one, SeriesView) else self._in_order(one)
+                yield (
+                    position,
+                    self._alone(position, one) if isinstance(one, SeriesView) else self._in_order(one),
+                )
 
     def _with_few_results(self, positions: Positions) -> list[Positions]:
         """Cut series into lists that have about WAITING_RESULTS at most."""
@@ -349,8 +405,6 @@ class _Batch:
             yield QueryChunk(
                 sensor, metric, value_type_in(values), columns.times, values, aggregation, is_text
             )
-        if report := self._reports.pop((sensor, metric), None):
-            yield QueryChunk(sensor, metric, FLOAT_TYPE, np.empty(0, np.int64), np.empty(0), report=report)
 
     def _as_texts(self, position: int, columns: Columns) -> Iterator[tuple[Times, Values]]:
         refs = self._chosen.text_refs(position)

@@ -1,34 +1,41 @@
-"""Finds the stretches of a meter's readings that may be glitches. increase.py chooses among them.
+"""Finds the stretches of a meter's readings that may be wrong. meter.py chooses among them.
 
-A glitch lies between two readings: a *total* that is not 0, and one that lies at the total or up to a tenth above.
+A glitch lies between two readings that are right.
 
-    short    up to three readings of any value. It ends with the lowest of the four readings after the total that fits
-    long     a fall or a rise that one step undoes within seven days. The two steps differ by a tenth at most
+    short      up to three readings of any value, after which the meter goes on
+    dropout    a fall from which the meter is back in time, by a step that is too large for real use
+    spike      the same backwards and upside down: a rise, and the fall that undoes it
 
-Invariant: whether a glitch begins at a reading depends only on the readings after it, up to LONG_NS_MAX and
-LONG_READINGS_MAX. Vectorized: no Python loop per reading or per glitch.
+Invariant: whether a glitch begins at a reading depends only on the readings after it, up to the kind's `longest_ns`
+and LONG_READINGS_MAX. Vectorized: no Python loop per reading or per glitch.
 
-Invariant: `apply` uses `short_glitches` from features.METER_ALARMS on, and `long_glitches` from
-features.LONG_GLITCHES on. Other results need a new feature level.
+Invariant: `apply` uses what state/alarms/ imports from here. Other results need a new feature level.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.times.nanoseconds import DAY_NS
-from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate
+from appliance.model import MeterKind
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX
+from appliance.tsdb.encoding.columns import Columns, Times, Values
+from appliance.tsdb.query.aggregate import differences
 
 SHORT_READINGS_MAX: Final = 3
+BRIEF_NS: Final = HOUR_NS
+"""The longest short glitch of a counter that restarts. Later, 0.3, 0, 0.3 may be two showers of rain."""
+
 LONG_NS_MAX: Final = 7 * DAY_NS
 LONG_READINGS_MAX: Final = 7 * 86_400
 """The readings of seven days at one per second. It bounds the memory for faster series."""
 
-UNDONE_SHARE: Final = 0.9
+ONE_STEP_SHARE: Final = 0.9
+"""The part of a step that another must undo to be its opposite. The meter has counted on meanwhile."""
+
 RESTART_BELOW: Final = 0.9
 """A meter restarted at 0 if it shows less than this part of its total. Some meters fall by a little."""
 
@@ -36,8 +43,29 @@ Mask = NDArray[np.bool_]
 Indexes = NDArray[np.intp]
 
 
+class Rule(NamedTuple):
+    """The bounds by which the falls of one kind of meter are judged."""
+
+    step_share: float
+    """The part of a dropout's largest step down that one step up must undo. Real use comes in small steps."""
+
+    longest_ns: int
+    restart_below: float
+
+
+RULES: Final = {
+    # Half, because a logger that averages puts one value between 0 and the total.
+    MeterKind.METER: Rule(0.5, LONG_NS_MAX, RESTART_BELOW),
+    # A tenth, because a sum of inverters comes back one inverter at a time.
+    MeterKind.LIFETIME: Rule(0.1, LONG_NS_MAX, RESTART_BELOW),
+    # Hours, because tomorrow's rain may really reach today's total.
+    MeterKind.RESTARTING: Rule(0.5, 2 * HOUR_NS, 0.5),
+}
+"""The other kinds may fall by right, so they have no glitches."""
+
+
 class Glitches(NamedTuple):
-    """The indexes of the readings before and after each glitch. `begins` rise."""
+    """The indexes of the readings before and after each glitch."""
 
     begins: Indexes
     ends: Indexes
@@ -45,93 +73,52 @@ class Glitches(NamedTuple):
     def where(self, some: Mask | Indexes) -> Glitches:
         return Glitches(self.begins[some], self.ends[some])
 
-    def chosen(self, first: int = 0) -> Glitches:
-        """Return those that a meter meets if it accepts the reading `first`, and skips each glitch that it meets."""
+    def within(self, times: Times, longest_ns: int) -> Glitches:
+        return self.where(lengths_ns(times, self) <= longest_ns)
+
+    def longest(self) -> Glitches:
+        """Return them in order. Of those with the same begin, only the longest."""
+        found = self.where(np.lexsort((-self.ends, self.begins)))
+        return found.where(np.unique(found.begins, return_index=True)[1])
+
+    def chosen(self) -> Glitches:
+        """Return those that a meter meets if it skips each glitch that it meets. `begins` must rise."""
         count = len(self.begins)
         following = np.append(self.begins.searchsorted(self.ends), count)
-        met = self.begins.searchsorted([first])
+        met = np.zeros(1, np.intp)
         # Each round doubles the length of the path.
         while met[-1] < count:
             met = np.concatenate((met, following[met]))
             following = following[following]
         return self.where(met[met < count])
 
-    def covered(self, count: int, *, from_begin: bool = False) -> Mask:
-        """Return which of the first readings lie within a glitch. from_begin: so does the total before it."""
+    def covered(self, count: int) -> Mask:
+        """Return which of the first readings lie within a glitch."""
         if not len(self.begins):
             return np.zeros(count, np.bool_)
-        opened = np.bincount((self.begins + (not from_begin)).clip(0, count), minlength=count + 1)
-        closed = np.bincount(self.ends.clip(0, count), minlength=count + 1)
+        opened = np.bincount(np.minimum(self.begins + 1, count), minlength=count + 1)
+        closed = np.bincount(np.minimum(self.ends, count), minlength=count + 1)
         return (opened - closed)[:count].cumsum() > 0
 
 
 NO_GLITCHES: Final = Glitches(np.empty(0, np.intp), np.empty(0, np.intp))
 
 
-class Judged(NamedTuple):
-    """Readings, of which the first `count` have enough after them to know their glitches.
-
-    The next Judged begins with the others. A glitch that began in an earlier one has a negative begin.
-    """
-
-    readings: Columns
-    count: int  # type: ignore[assignment]
-    glitches: Glitches
-
-    def restart_times(self) -> Times:
-        """Return the times of the totals from which the meter fell by more than a tenth, and not for a glitch."""
-        values = self.readings.values
-        falls = _falls(values[: self.count + 1])
-        falls = falls[is_restart(values[falls], values[falls + 1])]
-        begins, ends = self.glitches
-        is_long_fall = (ends - begins > SHORT_READINGS_MAX + 1) & (values[ends] > values[ends - 1])
-        # Real restarts may lie between a daily total and a like one some days later.
-        falls = falls[~self.glitches.where(~is_long_fall).covered(self.count, from_begin=True)[falls]]
-        is_undone = np.isin(_first_at_least(values, falls + 1, values[falls]), ends[is_long_fall])
-        return self.readings.times[falls[~is_undone]]
-
-
-def judged(pieces: Iterator[Columns]) -> Iterator[Judged]:
-    """Yield finite readings with their glitches. It holds up to twice the readings of the longest glitch."""
-    waiting: list[Columns] = []
-    waiting_count = 0
-    wanted_count = 0
-    earlier = NO_GLITCHES
-    for piece in pieces:
-        if not len(piece.times):
-            continue
-        waiting.append(piece)
-        waiting_count += len(piece.times)
-        is_long = int(piece.times[-1]) - int(waiting[0].times[0]) > 2 * LONG_NS_MAX
-        if waiting_count < wanted_count or not (is_long or waiting_count > 2 * LONG_READINGS_MAX):
-            continue
-        readings = concatenate(waiting)
-        times = readings.times
-        by_time = int(times.searchsorted(max(int(times[-1]) - LONG_NS_MAX, int(times[0])))) - 1
-        count = max(min(by_time, len(times) - SHORT_READINGS_MAX - 1), len(times) - LONG_READINGS_MAX - 1, 0)
-        if count:
-            found = _judge(readings, count, earlier)
-            yield found
-            begins, ends = found.glitches.where(found.glitches.ends > count)
-            earlier = Glitches(begins - count, ends - count)
-        waiting = [Columns(times[count:], readings.values[count:])]
-        waiting_count -= count
-        wanted_count = 2 * waiting_count
-    if waiting:
-        yield _judge(concatenate(waiting), waiting_count, earlier)
-
-
-def _judge(readings: Columns, count: int, earlier: Glitches) -> Judged:
-    long = long_glitches(readings)
-    found = _longest(
-        earlier, short_glitches(readings.values), long.where(long.ends - long.begins > SHORT_READINGS_MAX + 1)
-    )
-    return Judged(readings, count, found.where(found.begins < count))
+def find_glitches(readings: Columns, kind: MeterKind) -> Glitches:
+    """Return all that may be glitches, in any order, if the series ends with the last reading."""
+    times, values = readings.times, readings.values
+    if not len(falls_of(values)):
+        return NO_GLITCHES
+    short = short_glitches(values)
+    if kind is MeterKind.RESTARTING:
+        short = short.within(times, BRIEF_NS)
+    found = short, _dropouts(readings, kind), _spikes(readings, kind)
+    return Glitches(*map(np.concatenate, zip(*found, strict=True)))
 
 
 def short_glitches(values: Values) -> Glitches:
-    """Return the short glitches, if the series ends with the last value."""
-    falls = _falls(values)
+    """Return the short glitches in order. Each ends with the lowest of four readings that continues its total."""
+    falls = falls_of(values)
     if not len(falls):
         return NO_GLITCHES
     is_near = np.zeros(len(values), np.bool_)
@@ -150,28 +137,68 @@ def short_glitches(values: Values) -> Glitches:
     return Glitches(begins, ends).where(ends > begins + 1)
 
 
-def long_glitches(readings: Columns) -> Glitches:
-    """Return the falls and rises that one step undoes in time, of any number of readings."""
-    times, values = readings.times, readings.values
-    falls = _falls(values)
-    if not len(falls):
-        return NO_GLITCHES
+class _Falls:
+    """The falls of some readings, each up to the reading that is as high again, or else as far as it may last."""
+
+    def __init__(self, readings: Columns, rule: Rule) -> None:
+        times, values = readings.times, readings.values
+        self._rule = rule
+        self._values = values
+        self.tops = tops = falls_of(values)
+        latest = np.minimum(times[tops + 1], TIME_MAX - rule.longest_ns) + rule.longest_ns
+        self._limits = np.minimum(times.searchsorted(latest, "right"), tops + 1 + LONG_READINGS_MAX)
+        back = first_at_least(values, tops + 1, values[tops])
+        self.is_back = back < self._limits
+        self.ends = np.minimum(back, self._limits - 1)
+
+    def undone_in_one_step(self) -> Mask:
+        values = self._values
+        fall = differences(values[self.tops], values[self.tops + 1])
+        return differences(values[self.ends], values[self.ends - 1]) >= ONE_STEP_SHARE * fall
+
+    def undone_in_steps(self) -> tuple[Mask, Indexes]:
+        """Return which have a large enough step up, and the reading after the largest of each."""
+        steps = differences(self._values[1:], self._values[:-1])
+        largest = _reduce_ranges(np.maximum, steps, self.tops, self.ends)
+        deepest = -_reduce_ranges(np.minimum, steps, self.tops, self.ends)
+        return largest >= self._rule.step_share * deepest, first_at_least(steps, self.tops, largest) + 1
+
+    def are_deep_and_exceeded(self) -> Mask:
+        totals = self._values[self.tops]
+        depths = differences(totals, _reduce_ranges(np.minimum, self._values, self.tops, self.ends + 1))
+        highest = _reduce_ranges(np.maximum, self._values, self.tops, self._limits)
+        return (depths > np.abs(totals.astype(np.float64)) / 10) & (highest > totals)
+
+
+def _dropouts(readings: Columns, kind: MeterKind) -> Glitches:
+    falls = _Falls(readings, RULES[kind])
+    is_undone, after_largest = falls.undone_in_steps()
+    if kind is MeterKind.LIFETIME:
+        # It may end lower, as a plug does that reports 0 at its start, and then the total that it saved last.
+        return Glitches(falls.tops, np.where(falls.is_back, falls.ends, after_largest)).where(is_undone)
+    if kind is MeterKind.METER:
+        # A plug that fell back a little really counts that again, and so does a pump that runs the same each day.
+        is_undone = np.where(falls.are_deep_and_exceeded(), is_undone, falls.undone_in_one_step())
+        # A meter that comes back much higher may have restarted, and counted all that.
+        is_undone &= goes_on(readings.values[falls.tops], readings.values[falls.ends])
+    return Glitches(falls.tops, falls.ends).where(is_undone & falls.is_back)
+
+
+def _spikes(readings: Columns, kind: MeterKind) -> Glitches:
+    values = readings.values
+    falls = _Falls(Columns(~readings.times[::-1], _mirrored(values)), RULES[kind])
+    # Without a declared kind, a looser test would take days of real use for the beginning of a spike.
+    is_undone = falls.undone_in_one_step() if kind is MeterKind.METER else falls.undone_in_steps()[0]
     last = len(values) - 1
-    # A fall ends with the first reading that is as high as the total. A rise is the same, backwards and upside down.
-    mirrored = -values[::-1] if values.dtype == np.float64 else ~values[::-1].astype(np.int64)
-    rise_begins = last - _first_at_least(mirrored, last - falls, mirrored[last - falls - 1])
-    found = Glitches(
-        np.concatenate((falls, rise_begins)),
-        np.concatenate((_first_at_least(values, falls + 1, values[falls]), falls + 1)),
-    )
-    begins, ends = found = found.where((found.begins >= 0) & (found.ends <= last))
-    with np.errstate(all="ignore"):
-        away = values[begins + 1].astype(np.float64) - values[begins]
-        back = values[ends].astype(np.float64) - values[ends - 1]
-        is_one_step = np.where(away < 0, back >= -away * UNDONE_SHARE, away >= -back * UNDONE_SHARE)
-    fits = (values[begins] != 0) & (values[ends] <= _tenth_above(values[begins]))
-    is_in_time = (lengths_ns(times, found) <= LONG_NS_MAX) & (ends - begins <= LONG_READINGS_MAX + 1)
-    return _longest(found.where(is_one_step & fits & is_in_time))
+    found = Glitches(last - falls.ends, last - falls.tops).where(is_undone & falls.is_back)
+    totals = values[found.begins]
+    fits = goes_on(totals, values[found.ends])
+    return found.where(fits | (totals > 0) if kind is MeterKind.LIFETIME else fits)
+
+
+def _mirrored(values: Values) -> Values:
+    """Return values backwards and upside down. `~` cannot overflow."""
+    return -values[::-1] if values.dtype == np.float64 else ~values[::-1].astype(np.int64)
 
 
 def lengths_ns(times: Times, glitches: Glitches) -> NDArray[np.uint64]:
@@ -179,19 +206,19 @@ def lengths_ns(times: Times, glitches: Glitches) -> NDArray[np.uint64]:
     return (times[glitches.ends] - times[glitches.begins + 1]).view(np.uint64)
 
 
-def is_restart(before: Values, after: Values) -> Mask:
-    return (after < before) & (after < before * RESTART_BELOW)
+def is_restart(before: Values, after: Values, below: float = RESTART_BELOW) -> Mask:
+    return (after < before) & (after < before * below)
 
 
-def _falls(values: Values) -> Indexes:
+def goes_on(totals: Values, later: Values) -> Mask:
+    """Return which readings continue their totals. Nothing continues 0: a return to it is a restart."""
+    is_near: Mask = (later >= totals) & (later <= _tenth_above(totals))
+    return is_near & np.not_equal(totals, 0)
+
+
+def falls_of(values: Values) -> Indexes:
+    """Return the indexes of the readings from which a series falls."""
     return np.flatnonzero(values[1:] < values[:-1])
-
-
-def _longest(*kinds: Glitches) -> Glitches:
-    """Return all in order. Of those with the same begin, only the longest."""
-    found = Glitches(*map(np.concatenate, zip(*kinds, strict=True)))
-    found = found.where(np.lexsort((-found.ends, found.begins)))
-    return found.where(np.unique(found.begins, return_index=True)[1])
 
 
 def _tenth_above(values: Values) -> Values:
@@ -203,7 +230,25 @@ def _tenth_above(values: Values) -> Values:
     return above
 
 
-def _first_at_least(values: Values, starts: Indexes, floors: Values) -> Indexes:
+def _reduce_ranges(
+    extreme: Callable[[Values, Values], Values], values: Values, lows: Indexes, highs: Indexes
+) -> Values:
+    """Return the extreme of each values[low:high], none of which is empty.
+
+    The ranges nest, so reducing each would take quadratic time. This climbs a segment tree for all at once.
+    """
+    found = values[lows]
+    open_ranges = np.arange(len(lows))
+    while len(open_ranges):
+        found[open_ranges] = extreme(found[open_ranges], extreme(values[lows], values[highs - 1]))
+        lows, highs = (lows + 1) // 2, highs // 2
+        is_open = lows < highs
+        open_ranges, lows, highs = open_ranges[is_open], lows[is_open], highs[is_open]
+        values = extreme(values[:-1:2], values[1::2])
+    return found
+
+
+def first_at_least(values: Values, starts: Indexes, floors: Values) -> Indexes:
     """Return the first index from each start on whose value reaches its floor, or len(values) if there is none.
 
     It looks at the start, searches the maxima of pairs for the rest, and then chooses within the pair.
@@ -216,6 +261,6 @@ def _first_at_least(values: Values, starts: Indexes, floors: Values) -> Indexes:
     if len(rest) and count > 1:
         maxima = values[::2].copy()
         maxima[: count // 2] = np.maximum(maxima[: count // 2], values[1::2])
-        lefts = 2 * _first_at_least(maxima, (starts[rest] + 1) // 2, floors[rest])
+        lefts = 2 * first_at_least(maxima, (starts[rest] + 1) // 2, floors[rest])
         found[rest] = np.minimum(lefts + (values[np.minimum(lefts, count - 1)] < floors[rest]), count)
     return found

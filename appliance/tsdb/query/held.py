@@ -12,16 +12,14 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import HOUR_NS
 from appliance.tsdb.encoding.columns import Columns, Times, concatenate
 from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
 WINDOWS_AT_ONCE: Final = 8_192
-HELD_WINDOWS_MAX: Final = 1_000_000
-"""The most windows of one series for which a value is held. They need no readings, so nothing else bounds them."""
-
-HOUR_NS: Final = 3_600 * SECOND_NS
+EMPTY_WINDOWS_MAX: Final = 1_000_000
+"""The most windows of one series that get a result without readings of their own. Nothing else bounds them."""
 
 Floats = NDArray[np.float64]
 
@@ -84,7 +82,7 @@ def time_mean_steps(pieces: Iterator[Columns], grid: WindowGrid, start: int, end
     Each holds until the next, so the others need none. Return None if there are no windows, or too many.
     """
     numbering = Numbering(grid, start, end - 1)
-    if numbering.count > HELD_WINDOWS_MAX:
+    if numbering.count > EMPTY_WINDOWS_MAX:
         return None
     is_wanted = np.zeros(numbering.count + 1, np.bool_)
     is_wanted[0] = True

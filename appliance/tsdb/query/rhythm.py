@@ -1,5 +1,7 @@
 """Tells a sensor's own pauses from its outages, so that a value holds through the first and not through the second.
 
+It decides where a line is cut, and when Home calls a sensor silent. No total depends on it: see silences.py.
+
 A plug reports every few seconds while something runs, and once an hour at rest. So a series has two rhythms, one for
 *idle* values and one for the others. Each is judged from the intervals between the readings of the days around.
 
@@ -9,16 +11,18 @@ Memory: one interval per TICK_NS of about a month.
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from itertools import chain
 from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
-from appliance.tsdb.encoding.columns import Columns, Times, Values
+from appliance.tsdb.encoding.columns import Columns, Times
+from appliance.tsdb.query.iterator import mean_distance
+from appliance.tsdb.query.series_reader import SeriesReader, only_finite
+from appliance.tsdb.query.windows import Indexes
 
 Floats = NDArray[np.float64]
 
@@ -41,7 +45,8 @@ HEARTBEAT_SHARE: Final = 0.98
 BUSY_PAUSE_NS: Final = 300 * SECOND_NS
 """A sensor that pauses longer in one rhythm may pause so long in the other."""
 
-OUTAGES_MAX: Final = 2_001
+FAST_DISTANCE_NS: Final = SECOND_NS // 4
+"""A week of readings so close together is too much to read for each query, so each day is judged by itself."""
 
 
 class Rhythm(NamedTuple):
@@ -52,41 +57,13 @@ class Rhythm(NamedTuple):
     busy_ns: float = DAY_NS
 
 
-class Holding(NamedTuple):
-    """The options of a query in which values do not hold through outages.
-
-    least_ns: the time for which a value holds before an outage, such as the width of a roll-up.
-    """
-
-    least_ns: int = 1
-    wants_rhythm: bool = False
-
-
-@dataclass(slots=True)
-class HeldReport:
-    """What such a query found in one series."""
-
-    window_hours: list[float] = field(default_factory=list)
-    """The time for which a value held in each window."""
-
-    opening: float = math.nan
-    """The value that holds at the start."""
-
-    outage_times: list[int] = field(default_factory=list)
-    """The beginnings of the first OUTAGES_MAX outages."""
-
-    rhythm: Rhythm | None = None
-    """The rhythm at the last reading, if it is wanted."""
-
-
 class Rhythms:
-    """The rhythm of a series on each day.
+    """The rhythm of a series on each day, for a read that ends at `until`."""
 
-    read: yields the readings between two times, and the next one. is_fast: each day is judged by itself.
-    """
-
-    def __init__(self, read: Callable[[int, int], Iterator[Columns]], *, is_fast: bool) -> None:
-        self._read = read
+    def __init__(self, readings: SeriesReader, until: int) -> None:
+        self._readings = readings
+        self._last_day = until // DAY_NS
+        is_fast = mean_distance(readings.view) < FAST_DISTANCE_NS
         self._days_before = 0 if is_fast else DAYS_BEFORE
         self._days_after = 0 if is_fast else DAYS_AFTER
         self._days = range(0)
@@ -95,12 +72,25 @@ class Rhythms:
         self._lengths: Floats = np.empty(0)
         self._sizes: Floats = np.empty(0)
 
-    def on(self, day: int, last_day: int) -> Rhythm:
-        """Return the rhythm of a day since the epoch. Later calls may ask for the days up to `last_day`."""
+    def outages_among(self, edges: Times, values: Floats) -> Indexes:
+        """Return the indexes of the outages among the intervals between rising times, given the value of each."""
+        lengths = np.diff(edges).view(np.uint64)
+        places = np.flatnonzero((lengths > TICK_NS) & ~np.isnan(values))
+        if not len(places):
+            return places
+        days, of_day = np.unique(edges[places] // DAY_NS, return_inverse=True)
+        idle_max, idle_ns, busy_ns = np.array([self.on(day) for day in days.tolist()])[of_day].T
+        outages: Indexes = places[
+            lengths[places] > np.where(np.abs(values[places]) <= idle_max, idle_ns, busy_ns)
+        ]
+        return outages
+
+    def on(self, day: int) -> Rhythm:
+        """Return the rhythm of a day since the epoch."""
         if self._latest and self._latest[0] == day:
             return self._latest[1]
         if day not in self._days:
-            self._sample(range(day, min(day + DAYS_AT_ONCE, max(last_day, day) + 1)))
+            self._sample(range(day, min(day + DAYS_AT_ONCE, max(self._last_day, day) + 1)))
         near = slice(
             *self._begins.searchsorted([day - self._days_before, day + self._days_after + 1]).tolist()
         )
@@ -110,10 +100,12 @@ class Rhythms:
     def _sample(self, days: range) -> None:
         self._days = days
         found = [(self._begins[:0], self._lengths[:0], self._sizes[:0])]
-        pieces = self._read(
-            (days.start - self._days_before) * DAY_NS, (days.stop + self._days_after) * DAY_NS - 1
+        end = (days.stop + self._days_after) * DAY_NS
+        pieces = chain(
+            self._readings.between((days.start - self._days_before) * DAY_NS, end - 1),
+            [self._readings.first_from(end, 1, only_finite)],
         )
-        for times, values in _overlapping(pieces):
+        for times, values in overlapping(self._readings.checked(pieces)):
             ticks = times // TICK_NS
             places = (ticks[1:] != ticks[:-1]).nonzero()[0]
             places = places[np.isfinite(values[places])]
@@ -145,43 +137,7 @@ def _silence_max_ns(lengths: Floats) -> float:
     return min(5 * usual, 2 * usual + 2 * HOUR_NS)
 
 
-def with_outages(
-    pieces: Iterator[Columns], rhythms: Rhythms, holding: Holding, report: HeldReport, *, until: int
-) -> Iterator[Columns]:
-    """Yield readings as floats, with a NaN where each outage begins. The silence after the last ends at `until`."""
-    last: Columns | None = None
-    for times, values in _overlapping(pieces):
-        last = Columns(times[-1:], values[-1:])
-        yield _marked(times, values[:-1], rhythms, holding.least_ns, report, until)
-    if last is not None:
-        time = last.times.item()
-        yield _marked(
-            np.array([time, max(time, until)]), last.values, rhythms, holding.least_ns, report, until
-        )
-        if holding.wants_rhythm:
-            report.rhythm = rhythms.on(time // DAY_NS, time // DAY_NS)
-
-
-def _marked(
-    edges: Times, values: Values, rhythms: Rhythms, least_ns: int, report: HeldReport, until: int
-) -> Columns:
-    lengths = np.diff(edges).view(np.uint64)
-    places = np.flatnonzero((lengths > max(TICK_NS, least_ns)) & ~np.isnan(values))
-    if not len(places):
-        return Columns(edges[:-1], values)
-    days, of_day = np.unique(edges[places] // DAY_NS, return_inverse=True)
-    idle_max, idle_ns, busy_ns = np.array([rhythms.on(day, until // DAY_NS) for day in days.tolist()])[
-        of_day
-    ].T
-    places = places[lengths[places] > np.where(np.abs(values[places]) <= idle_max, idle_ns, busy_ns)]
-    if not len(places):
-        return Columns(edges[:-1], values)
-    begins = edges[places] + least_ns
-    report.outage_times += begins[: OUTAGES_MAX - len(report.outage_times)].tolist()
-    return Columns(np.insert(edges[:-1], places + 1, begins), np.insert(values, places + 1, np.nan))
-
-
-def _overlapping(pieces: Iterator[Columns]) -> Iterator[tuple[Times, Floats]]:
+def overlapping(pieces: Iterator[Columns]) -> Iterator[tuple[Times, Floats]]:
     """Yield the pieces as floats, each with the last reading of the one before."""
     times: Times = np.empty(0, np.int64)
     values: Floats = np.empty(0)

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
-from typing import Final
+from typing import Final, NamedTuple
 
-from appliance.model import ValueType
+from appliance.model import MeterKind, ValueType
 from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections
 from appliance.tsdb.encoding.columns import Times, Values
-from appliance.tsdb.query.rhythm import HeldReport, Holding
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.query.caveats import Caveats
+from appliance.tsdb.query.rhythm import Rhythm
 
 QUERY_CHUNK_READINGS: Final = 8_192
 QUERY_CHUNK_TEXTS: Final = 256
@@ -45,6 +48,17 @@ TEXT_AGGREGATIONS: Final = frozenset({Aggregation.FIRST, Aggregation.LAST, Aggre
 """The aggregations that a series of text has."""
 
 
+CHART_AGGREGATIONS: Final = HELD_AGGREGATIONS | {Aggregation.MIN, Aggregation.MAX, Aggregation.LAST}
+"""The aggregations that `as_chart` changes."""
+
+
+class SeriesKind(NamedTuple):
+    """What the description of a series says about its totals. `meter` is None unless it is one."""
+
+    meter: MeterKind | None = None
+    is_power: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class QuerySpec:
     """The parameters of a query.
@@ -57,8 +71,13 @@ class QuerySpec:
     allows all. The numbers of a name come before its text.
 
     For HELD_AGGREGATIONS, the last value of a series holds until the end of the range, but not beyond `now`, which the
-    node sets. A range with neither start nor end ends at the last reading. With `held`, an ascending query
-    lets no value hold through an outage or a NaN, and ends each series with an empty chunk that has a `report`.
+    node sets. A range with neither start nor end ends at the last reading.
+
+    INCREASE goes on with roll-ups where the readings are gone. With `as_chart`, so do CHART_AGGREGATIONS, and no value
+    holds through a silence or a NaN. The node sets `kinds` for these.
+
+    With `caveats_max`, the aggregates of some series are followed by an empty chunk with the `report` of each that
+    has something to say. It has so many caveats for each reason at most.
 
     `corrections` replace those of the state, as for a preview. With NO_CORRECTIONS, the query is raw.
     """
@@ -77,7 +96,10 @@ class QuerySpec:
     include_text: bool = False
     include_numbers: bool = True
     now: int | None = None
-    held: Holding | None = None
+    as_chart: bool = False
+    kinds: Mapping[Names, SeriesKind] = field(default_factory=dict)
+    caveats_max: int = 0
+    wants_rhythm: bool = False
     corrections: Corrections | None = None
 
     def raw(self) -> QuerySpec:
@@ -97,6 +119,48 @@ class QuerySpec:
     def has_steps(self) -> bool:
         return bool(self.step_ns) or self.calendar is not None
 
+    @property
+    def from_history(self) -> tuple[Aggregation, ...]:
+        """The aggregations that go on with roll-ups where the readings are gone."""
+        return tuple(
+            one
+            for one in self.aggregations
+            if one is Aggregation.INCREASE or (self.as_chart and one in CHART_AGGREGATIONS)
+        )
+
+
+class RolledSpan(NamedTuple):
+    """The span [start, end) in which a roll-up stands in for the readings."""
+
+    start: int
+    end: int
+    width_ns: int
+
+
+@dataclass(slots=True)
+class Report:
+    """What a query found in one series beside its results. The fields after `rolled` are for `as_chart`."""
+
+    caveats: Caveats
+    rolled: list[RolledSpan] = field(default_factory=list)
+    """All roll-ups of the series' history, also outside the range. The oldest is first."""
+
+    opening: float = math.nan
+    """The value that holds at the start."""
+
+    area: float = 0.0
+    """The integral of the whole range, in value times hours."""
+
+    hours: float = 0.0
+    """The time for which a value held."""
+
+    rhythm: Rhythm | None = None
+    """The rhythm at the last reading, with `wants_rhythm`."""
+
+    @property
+    def time_mean(self) -> float | None:
+        return self.area / self.hours if self.hours and math.isfinite(self.area) else None
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class QueryChunk:
@@ -113,4 +177,4 @@ class QueryChunk:
     values: Values
     aggregation: Aggregation = Aggregation.RAW
     is_text: bool = False
-    report: HeldReport | None = None
+    report: Report | None = None

@@ -1,7 +1,8 @@
 """The limit on the number of series, the allowance that roll-ups have beside it, and the reserve for small families.
 
 The allowance is four times the limit: the roll-ups of all series to one width. Roll-ups beyond it count like other
-series. Series of time means enlarge it, by the limit at most.
+series. Series of time means enlarge it, by the limit at most. The two series of a meter's increases have an allowance
+of their own, of twice the limit.
 
 The reserve is a tenth of the limit. A family (names/families.py) gets a place in it only while it has fewer series
 than places are left, so no family takes the last ones. Series of text have limit and reserve once more, for themselves.
@@ -21,7 +22,7 @@ from zlib import crc32
 from appliance import features, limits
 from appliance.errors import SeriesLimitReached, TextSeriesLimitReached
 from appliance.names.families import family_of
-from appliance.names.roll_ups import TIME_MEAN_ENDING, is_roll_up
+from appliance.names.roll_ups import INCREASE_ENDINGS, TIME_MEAN_ENDING, is_roll_up
 from appliance.tsdb.encoding.series_keys import SeriesKey, encoded_names_of, is_text_key, names_of
 
 SAMPLED_MAX: Final = 6_000
@@ -38,6 +39,8 @@ class SeriesLimit:
         self._plain_allowance = 0
         self._time_mean_allowance = 0
         self.time_mean_count = 0
+        self._increase_allowance = 0
+        self._increase_count = 0
         self._count = 0
         self._roll_up_count = 0
         self.text_count = 0
@@ -50,13 +53,20 @@ class SeriesLimit:
         is_allowed = level >= features.ROLL_UP_ALLOWANCE
         self._plain_allowance = limits.EXEMPT_SERIES_PER_SERIES * self.series_max if is_allowed else 0
         self._time_mean_allowance = self.series_max if level >= features.TIME_MEAN_ROLL_UPS else 0
+        has_increases = level >= features.INCREASE_ROLL_UPS
+        self._increase_allowance = len(INCREASE_ENDINGS) * self.series_max if has_increases else 0
         self.reserve = (
             self.series_max // limits.SERIES_PER_RESERVED if level >= features.SERIES_RESERVE else 0
         )
 
     @property
     def _allowance(self) -> int:
-        return self._plain_allowance + min(self.time_mean_count, self._time_mean_allowance)
+        time_means = min(self.time_mean_count, self._time_mean_allowance)
+        return self._plain_allowance + time_means + min(self._increase_count, self._increase_allowance)
+
+    @property
+    def increases_left(self) -> int:
+        return max(self._increase_allowance - self._increase_count, 0)
 
     @property
     def exempt_count(self) -> int:
@@ -90,6 +100,7 @@ class SeriesLimit:
         rolled = [key for key in keys if at_sign in key and is_roll_up_key(key)]
         self._roll_up_count += sign * len(rolled)
         self.time_mean_count += sign * sum(names_of(key)[1].endswith(TIME_MEAN_ENDING) for key in rolled)
+        self._increase_count += sign * sum(map(_is_increase_key, rolled))
         self.text_count += sign * text_count
         weight = self._sample_weight
         for key in filterfalse(is_roll_up_key, [key for key in keys if not crc32(key) % weight]):
@@ -128,6 +139,7 @@ class NewSeries:
     def __init__(self, limit: SeriesLimit) -> None:
         self._limit = limit
         self._exempt_left = limit.exempt_left
+        self._increases_left = limit.increases_left
         self._counts = [limit.counted(is_text=False), limit.counted(is_text=True)]
         self._family_sizes: Counter[bytes] = Counter()
 
@@ -141,6 +153,9 @@ class NewSeries:
             if left <= 0 and limit.family_sizes[family] + self._family_sizes[family] >= left + limit.reserve:
                 return False
             self._family_sizes[family] += 1
+        elif self._increases_left and _is_increase_key(key):
+            self._increases_left -= 1
+            return True
         elif self._exempt_left:
             self._exempt_left -= 1
             return True
@@ -153,6 +168,10 @@ class NewSeries:
 def family_key(key: SeriesKey) -> bytes:
     """Return the family of a series. The numbers and the texts of a name are in different families."""
     return key[:1] + family_of(*encoded_names_of(key))
+
+
+def _is_increase_key(roll_up: SeriesKey) -> bool:
+    return names_of(roll_up)[1].endswith(INCREASE_ENDINGS)
 
 
 def is_roll_up_key(key: SeriesKey) -> bool:

@@ -17,13 +17,13 @@ from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
 from appliance.model import ValueType
 from appliance.names.globs import check_name, check_pattern, is_pattern
-from appliance.names.roll_ups import figure_of, is_roll_up
+from appliance.names.roll_ups import is_roll_up
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Columns, Times, decode_columns, value_type_of
 from appliance.tsdb.encoding.kinds import DELETED, FLOAT_KIND, INTEGER_KIND, NO_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, is_text_key, key_of, names_of, text_key
-from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, bits_of
+from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.capture import Found, FoundSeries, SeriesCapture
@@ -180,6 +180,10 @@ class SeriesTable:
             return None
         own = (one for names in sources for one in self.unsorted(*names, include_text=True))
         return {one.key: one.row for one in (*own, *self.roll_ups_of(sources))}
+
+    def rows_with_roll_ups(self, sensor: str, metric: str) -> Rows:
+        """Return at least the rows of the series that two globs match, and those of their roll-ups."""
+        return self._name_index.candidates(sensor, f"{metric}*")
 
     def match(self, sensor: str, metric: str, *, include_text: bool = False) -> list[Series]:
         """Find the series that two patterns mean, sorted by (sensor, metric), numbers before text."""
@@ -402,7 +406,7 @@ class SeriesTable:
         extras, deleted = self.stats.extras, set(keys)
         units = {names_of(key): unit for key in keys if (unit := extras[self.rows[key]].unit)}
         for one in self.roll_ups_of(units.keys()):
-            if one.key not in deleted and figure_of(one.metric) != "count":
+            if one.key not in deleted and not one.metric.endswith(".count"):
                 sensor, metric = one.names
                 self.replace_attributes(one, units[sensor, metric.rpartition("@")[0]], one.labels or {})
 

@@ -1,18 +1,17 @@
 """Answers requests for the points of a chart, and for the bars of a meter.
 
 Invariant: an answer has at most POINTS_MAX points, whatever is stored. A span with more readings is drawn as the
-minimum, mean and maximum of windows, which are computed in the readers' pool. The answer comes from this node's own
-state. No other node is asked.
+minimum, mean and maximum of windows. All figures are those of the query engine, which also joins roll-ups to readings.
+The answer comes from this node's own state. No other node is asked.
 """
 
 from __future__ import annotations
 
 import math
-from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import Final
+from typing import Any, Final, Literal, cast
 from zoneinfo import ZoneInfo
 
 from msgspec import UNSET, Struct, UnsetType
@@ -20,30 +19,20 @@ from starlette.requests import Request
 
 from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
-from appliance.devices.quantities import KILOWATTS, counted_unit, in_base_unit
+from appliance.devices.quantities import KILOWATTS, counted_unit, in_base_unit, series_kind
 from appliance.errors import InvalidArgument
-from appliance.names.roll_ups import rolled_from, usual_ns
+from appliance.model import MeterKind
+from appliance.names.roll_ups import rolled_from
 from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, TIME_MAX, TIME_MIN, WEEK_NS
-from appliance.tsdb.query.glitches import LONG_NS_MAX
-from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, WEEK_NS
+from appliance.tsdb.query.caveats import Caveat, Caveats, Reason
+from appliance.tsdb.query.spec import Aggregation, QuerySpec, Report, RolledSpan
+from appliance.tsdb.query.windows import WindowGrid
 from appliance.web.views.alarms import AlarmIndex, AlarmJson
 from appliance.web.views.costs import MeterCosts, costs_of
-from appliance.web.views.held import HeldSpan, has_plain_means, read_held, with_held_means
-from appliance.web.views.history import (
-    History,
-    WindowPoint,
-    add_points,
-    add_rolled_points,
-    counted_earlier,
-    find_history,
-    with_glitch,
-)
-from appliance.web.views.names import Name
 from appliance.web.views.parameters import milliseconds, series_part, time_zone, whole
-from appliance.web.views.rolled_meters import with_new_meters
-from appliance.web.views.store_reads import ReadSlots, corrections_of, read_columns
+from appliance.web.views.store_reads import Columns, ReadSlots, corrections_of, read_columns, read_reported
 from appliance.web.views.timeline import Timeline, timeline
 from appliance.web.views.values import SAFE_INTEGER_MAX, DescribedSeries, described
 
@@ -59,10 +48,6 @@ WINDOWS_MS: Final = (
 """Widths of windows, in units that people use."""
 
 WINDOWED: Final = (Aggregation.MIN, Aggregation.MEAN, Aggregation.MAX, Aggregation.LAST)
-
-METER_UNITS: Final = frozenset({"Wh", "kWh", "MWh", "m³", "ft³"})
-METER_ENDINGS: Final = ("_total", "_wh", "_watt_hours", "_kwh", "_kilowatt_hours")
-"""A measurement with such a unit or metric may be a meter, so its chart tells the increase too."""
 
 BARS_MAX: Final = 1_000
 BAR_STEPS: Final = {"hour": Step(HOUR_NS), "day": Step(DAY_NS), "month": Step(months=1)}
@@ -89,47 +74,21 @@ def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> Calend
     return CalendarWindows(step, zone or find_zone("UTC"))
 
 
-def _edges_ms(start: int, end: int, windows: CalendarWindows) -> list[float]:
-    later = islice(windows.begins(start, end - 1), 1, None)
-    return [edge / MILLISECOND_NS for edge in (start, *later, end)]
+class ChartCaveat(Struct):
+    """A span in which a total is incomplete or uncertain. The times are milliseconds."""
 
+    reason: Literal["dropped", "estimated", "silence", "restart", "skipped"]
+    start: float
+    end: float
+    text: str
+    hours: float | UnsetType = UNSET
+    """The hours that a silence leaves out."""
 
-async def energy_bars(
-    node: AnyNode, spec: QuerySpec, windows: CalendarWindows, history: History, kilowatts: float
-) -> MeterBars:
-    """Return the kWh of a power in each bar of a span. kilowatts: the unit of the power."""
-    edges_ms = _edges_ms(spec.first, spec.last + 1, windows)
-    held = await read_held(node, replace(spec, calendar=windows), history)
-    # The first window may begin before the span.
-    found = {max(time_ms, edges_ms[0]): one for time_ms, one in held.windows.items() if one.mean is not None}
-    return MeterBars(
-        edges_ms, [found[edge].area * kilowatts if edge in found else None for edge in edges_ms[:-1]], []
-    )
-
-
-async def bars(
-    node: AnyNode, name: Name, start: int, end: int, windows: CalendarWindows, history: History
-) -> MeterBars:
-    """Return the bars of the span [start, end). They add up to its increase."""
-    edges_ms = _edges_ms(start, end, windows)
-    times_ms, increases = await _increases(node, QuerySpec(*name, start, end, calendar=windows), history)
-    # The first window may begin before the span.
-    found = {max(time_ms, edges_ms[0]): each for time_ms, each in zip(times_ms, increases, strict=True)}
-    counted = [found.get(edge) for edge in edges_ms[:-1]]
-    for time_ms, amount in await counted_earlier(node, history, start, end, windows):
-        place = max(bisect_right(edges_ms, time_ms, hi=len(counted)) - 1, 0)
-        counted[place] = (counted[place] or 0) + amount
-    before = QuerySpec(*name, end=start, descending=True, limit=1)
-    last_ms, _ = (await read_columns(node, before))[Aggregation.RAW]
-    is_heard = bool(last_ms)
-    is_gap = is_heard and last_ms[0] * MILLISECOND_NS < windows.begin_of(start - 1)
-    after_gap = []
-    for place, each in enumerate(counted):
-        if each and is_gap:
-            after_gap.append(place)
-        is_gap = is_heard and each is None
-        is_heard = is_heard or each is not None
-    return MeterBars(edges_ms, counted, after_gap)
+    @classmethod
+    def of(cls, caveat: Caveat) -> ChartCaveat:
+        hours = caveat.hours if caveat.reason is Reason.SILENCE else UNSET
+        reason = cast(Any, caveat.reason.name.lower())
+        return cls(reason, caveat.start / MILLISECOND_NS, caveat.end / MILLISECOND_NS, caveat.text, hours)
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +111,19 @@ class ChartRequest:
     """Whether a power is drawn as bars too."""
 
     step_min_ns: int = 0
-    is_meter: bool = False
+
+    def query(self, *aggregations: Aggregation, calendar: CalendarWindows | None = None) -> QuerySpec:
+        """Return a query of the span."""
+        return QuerySpec(
+            self.sensor,
+            self.metric,
+            self.start,
+            self.end,
+            aggregations=aggregations,
+            calendar=calendar,
+            as_chart=True,
+            caveats_max=POINTS_MAX + 1,
+        )
 
     @property
     def step_ns(self) -> int:
@@ -189,7 +160,10 @@ class ExactNumbers(Struct):
 
 
 class ChartAnswer(DescribedSeries, kw_only=True):
-    """The points of a span: the `values` of few readings, or else `min`, `mean`, `max` and `last` of windows."""
+    """The points of a span: the `values` of few readings, or else `min`, `mean`, `max` and `last` of windows.
+
+    Beside its bars, a meter has only its last reading.
+    """
 
     base_unit: str
     """The unit that all units of its quantity have in common, such as kWh."""
@@ -242,11 +216,8 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     energy_kwh: float | UnsetType | None = UNSET
     """A power has it. None if no value held."""
 
-    has_plain_means: bool = False
-    """Whether plain means of uneven readings stand in, so that the energy and its cost are estimates."""
-
-    new_meters_ms: Sequence[float] = ()
-    """The times of new meters within windows of roll-ups. The increase of these windows may be too low."""
+    caveats: Sequence[ChartCaveat] = ()
+    """Those of the increase or the energy."""
 
     exact: ExactNumbers | UnsetType = UNSET
     increase: float | UnsetType | None = UNSET
@@ -268,58 +239,41 @@ async def get_chart(request: Request) -> ChartAnswer:
     node: AnyNode = request.app.state.node
     charts: ReadSlots = request.app.state.charts
     name = (asked.sensor, asked.metric)
-    description = Descriptions(node.state).describe(*name)
+    descriptions = Descriptions(node.state)
+    description = descriptions.describe(*name)
     is_state = description.kind is Kind.STATE
+    kind = series_kind(description)
+    kilowatts = KILOWATTS[description.unit] if kind.is_power else None
+    if not (kind.meter or (kilowatts and asked.wants_energy)):
+        asked = replace(asked, bars=None)
     exists = node.state.find_series(*name) is not None
     alarms: AlarmIndex = request.app.state.alarms
     await alarms.look()
     async with charts.taken():
-        asked = replace(asked, is_meter=description.kind is Kind.METER)
-        kilowatts = KILOWATTS.get(description.unit) if description.kind is Kind.MEASUREMENT else None
-        if not (asked.is_meter or (kilowatts and asked.wants_energy)):
-            asked = replace(asked, bars=None)
-        history = History() if is_state else await _history(node, asked)
-        parts = history.parts_in(asked.start, asked.end)
+        history = [] if is_state else await _history(node, asked)
+        rolled = [span for span in history if span.start < asked.end and asked.start < span.end]
         base_unit, unit_size = in_base_unit(description.unit)
         answer = ChartAnswer(
             **described(description),
             base_unit=base_unit,
             unit_size=unit_size,
-            exists=exists or bool(history.parts),
-            has_kind=Descriptions(node.state).layer(asked.sensor, rolled_from(asked.metric)[0]).kind
-            is not None,
+            exists=exists or bool(history),
+            has_kind=descriptions.layer(asked.sensor, rolled_from(asked.metric)[0]).kind is not None,
             limits=alarms.limits_of(name),
-            rolled_ms=[usual_ns(part.width) / MILLISECOND_NS for part in parts],
-            rolled_from_ms=history.parts[0].start / MILLISECOND_NS if history.parts else None,
-            kept_from_ms=_kept_from_ms(node, asked, history),
+            rolled_ms=list(dict.fromkeys(span.width_ns / MILLISECOND_NS for span in rolled)),
+            rolled_from_ms=history[0].start / MILLISECOND_NS if history else None,
+            kept_from_ms=_kept_from_ms(node, asked, history if rolled else []),
         )
-        span = QuerySpec(*name, start=asked.start, end=asked.end)
-        if not parts and (readings := await _readings(node, asked)):
-            answer.times_ms, answer.values = readings
-            held = HeldSpan() if is_state else await read_held(node, span, history)
-            _add_held_readings(answer, asked, held, now=node.cluster_clock.wall_ns())
+        if kind.meter:
+            await _add_increase(answer, node, asked)
+        if kind.meter and asked.bars:
+            await _add_last_reading(answer, node, asked)
         else:
-            held = await _add_windows(answer, node, asked, history, is_held=not is_state)
-        answer.time_mean = held.whole.mean
-        if kilowatts:
-            answer.energy_kwh = None if held.whole.mean is None else held.whole.area * kilowatts
-            answer.has_plain_means = await has_plain_means(node, span, history)
-            answer.bars = (
-                await energy_bars(node, span, asked.bars, history, kilowatts) if asked.bars else UNSET
-            )
-        if (
-            asked.is_meter
-            or asked.metric.endswith(METER_ENDINGS)
-            or (description.unit or asked.metric) in METER_UNITS
-        ):
-            history = await with_new_meters(node, history, asked.start, asked.end)
-            answer.new_meters_ms = [time / MILLISECOND_NS for time in history.estimated_times]
-            if asked.is_meter and asked.bars:
-                answer.bars = await bars(node, name, asked.start, asked.end, asked.bars, history)
-                answer.increase = _sum(answer.bars.counted)
-            else:
-                answer.increase = await _increase(node, asked, history)
-        answer.costs = await _costs(node, asked, history, answer.bars, counted_unit(description), kilowatts)
+            held = await _add_points(answer, node, asked, rolled, is_state=is_state)
+            answer.time_mean = held.time_mean
+            if kilowatts:
+                await _add_energy(answer, node, asked, held, kilowatts)
+        answer.costs = await _costs(node, asked, answer.bars, counted_unit(description), kilowatts)
         if (is_state and exists) or node.state.find_series(*name, is_text=True):
             # Nothing is known of the future.
             held_until = min(asked.end, node.cluster_clock.wall_ns())
@@ -329,59 +283,113 @@ async def get_chart(request: Request) -> ChartAnswer:
     return answer
 
 
+async def _history(node: AnyNode, asked: ChartRequest) -> list[RolledSpan]:
+    """Return the roll-ups that stand in for the series' readings. The report of any span has them all."""
+    spec = replace(asked.query(Aggregation.LAST), end=asked.start)
+    return (await read_reported(node, spec))[1].rolled
+
+
+def _kept_from_ms(node: AnyNode, asked: ChartRequest, history: list[RolledSpan]) -> float | None:
+    both = (node.state.find_series(asked.sensor, asked.metric, is_text=each) for each in (False, True))
+    dropped_before = [series.dropped_before for series in both if series]
+    kept_from = history[-1].end if history and dropped_before else max(dropped_before, default=asked.start)
+    return kept_from / MILLISECOND_NS if kept_from > asked.start else None
+
+
+def _bars_of(asked: ChartRequest, times_ms: list[float], amounts: Column) -> MeterBars:
+    assert asked.bars is not None
+    later = islice(asked.bars.begins(asked.start, asked.end - 1), 1, None)
+    edges_ms = [edge / MILLISECOND_NS for edge in (asked.start, *later, asked.end)]
+    # The first window may begin before the span.
+    found = {max(time_ms, edges_ms[0]): each for time_ms, each in zip(times_ms, amounts, strict=True)}
+    return MeterBars(edges_ms, [found.get(edge) for edge in edges_ms[:-1]], [])
+
+
+async def _add_increase(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> None:
+    columns, report = await read_reported(node, asked.query(Aggregation.INCREASE, calendar=asked.bars))
+    times_ms, amounts = columns[Aggregation.INCREASE]
+    counted = [each for each in amounts if each is not None]
+    answer.increase = sum(counted) if counted else None
+    answer.caveats = list(map(ChartCaveat.of, report.caveats))
+    if asked.bars:
+        answer.bars = _bars_of(asked, times_ms, amounts)
+        if answer.meter_kind is not MeterKind.AMOUNT:
+            answer.bars.after_gap = await _bars_after_gaps(
+                node, asked, answer.bars.counted, answer.meter_kind
+            )
+
+
+async def _bars_after_gaps(node: AnyNode, asked: ChartRequest, counted: Column, kind: MeterKind) -> list[int]:
+    """Return the places of the bars that follow empty ones, in which a counter that restarts was silent."""
+    assert asked.bars is not None
+    before = QuerySpec(asked.sensor, asked.metric, end=asked.start + 1, descending=True, limit=1)
+    last_ms, _ = (await read_columns(node, before))[Aggregation.RAW]
+    is_heard = bool(last_ms)
+    is_gap = (
+        is_heard
+        and kind is MeterKind.RESTARTING
+        and last_ms[0] * MILLISECOND_NS <= asked.bars.begin_of(asked.start - 1)
+    )
+    places = []
+    for place, each in enumerate(counted):
+        if each and is_gap:
+            places.append(place)
+        is_gap = is_heard and each is None
+        is_heard = is_heard or each is not None
+    return places
+
+
+async def _add_last_reading(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> None:
+    """Add what a meter showed at the end of the span. Its bars may come from a gap, or from roll-ups."""
+    start = asked.start if answer.increase is None else None
+    spec = QuerySpec(asked.sensor, asked.metric, start, asked.end, limit=1, descending=True)
+    times_ms, values = (await read_columns(node, spec))[Aggregation.RAW]
+    if answer.rolled_ms and not (times_ms and times_ms[0] * MILLISECOND_NS >= asked.start):
+        times_ms, values = (await read_columns(node, asked.query(Aggregation.LAST)))[Aggregation.LAST]
+    answer.times_ms, answer.values = times_ms, values
+
+
+async def _add_energy(
+    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, held: Report, kilowatts: float
+) -> None:
+    answer.energy_kwh = None if held.time_mean is None else held.area * kilowatts
+    answer.caveats = list(map(ChartCaveat.of, held.caveats))
+    if asked.bars:
+        spec = asked.query(Aggregation.INTEGRAL, Aggregation.TIME_MEAN, calendar=asked.bars)
+        columns = await read_columns(node, spec)
+        (times_ms, areas), (_, means) = columns.values()
+        # A bar in which no value held is empty, and not 0.
+        amounts = [
+            None if area is None or mean is None else area * kilowatts
+            for area, mean in zip(areas, means, strict=True)
+        ]
+        answer.bars = _bars_of(asked, times_ms, amounts)
+
+
 async def _costs(
     node: AnyNode,
     asked: ChartRequest,
-    history: History,
     counted: MeterBars | UnsetType,
     unit: str | None,
     kilowatts: float | None,
 ) -> MeterCosts | UnsetType:
-    name = (asked.sensor, asked.metric)
     prices = node.state.descriptions.prices.by_names
     meters = [
         (link, prices[link.series.names])
-        for link in corrections_of(node).links(name)
+        for link in corrections_of(node).links((asked.sensor, asked.metric))
         if link.series.names in prices
     ]
-    windows = asked.bars
-    if not meters or windows is None or unit is None or counted is UNSET:
+    if not meters or unit is None or counted is UNSET:
         return UNSET
 
     async def count(start_ms: float, end_ms: float) -> float:
-        start, end = round(start_ms) * MILLISECOND_NS, round(end_ms) * MILLISECOND_NS
-        if kilowatts:
-            part = await energy_bars(node, QuerySpec(*name, start, end), windows, history, kilowatts)
-        else:
-            part = await bars(node, name, start, end, windows, history)
-        return _sum(part.counted) or 0
+        part = replace(asked, start=round(start_ms) * MILLISECOND_NS, end=round(end_ms) * MILLISECOND_NS)
+        aggregation = Aggregation.INTEGRAL if kilowatts else Aggregation.INCREASE
+        _, amounts = (await read_columns(node, part.query(aggregation)))[aggregation]
+        return sum(filter(None, amounts)) * (kilowatts or 1)
 
     zone = asked.zone or find_zone("UTC")
     return await costs_of(meters, unit, zone, counted.edges_ms, counted.counted, count)
-
-
-async def _history(node: AnyNode, asked: ChartRequest) -> History:
-    name = (asked.sensor, asked.metric)
-    if not asked.is_meter:
-        return await find_history(node, name, asked.start, _width_max_ns(asked))
-    # A glitch may reach into the span from before the first kept reading.
-    since = max(asked.start - LONG_NS_MAX, TIME_MIN)
-    return await with_glitch(node, await find_history(node, name, since, _width_max_ns(asked)))
-
-
-def _width_max_ns(asked: ChartRequest) -> int:
-    """Return the width of the widest roll-up that can be drawn. One that is wider than a bar cannot be divided."""
-    if asked.bars:
-        return asked.bars.step.nano or MONTH_MS * MILLISECOND_NS
-    return TIME_MAX
-
-
-def _kept_from_ms(node: AnyNode, asked: ChartRequest, history: History) -> float | None:
-    both = (node.state.find_series(asked.sensor, asked.metric, is_text=each) for each in (False, True))
-    kept_from = max((series.dropped_before for series in both if series), default=asked.start)
-    if history.first and history.parts_in(asked.start, asked.end):
-        kept_from = history.first.time
-    return kept_from / MILLISECOND_NS if kept_from > asked.start else None
 
 
 def _exact(answer: ChartAnswer) -> ExactNumbers | UnsetType:
@@ -399,88 +407,81 @@ def _is_large(value: object) -> bool:
     return isinstance(value, int) and abs(value) > SAFE_INTEGER_MAX
 
 
-async def _readings(node: AnyNode, asked: ChartRequest) -> tuple[list[float], Column] | None:
-    """Return times and values. None if there are more than `asked.points`; no more than one beyond that is read."""
-    spec = QuerySpec(asked.sensor, asked.metric, start=asked.start, end=asked.end, limit=asked.points + 1)
-    times, values = (await read_columns(node, spec))[Aggregation.RAW]
-    return None if len(times) > asked.points else (times, values)
-
-
-def _add_held_readings(answer: ChartAnswer, asked: ChartRequest, held: HeldSpan, *, now: int) -> None:
-    """Add how the values hold before, between and after the readings."""
-    report = held.report
-    # A millisecond is later than the reading also after JavaScript's rounding.
-    answer.gaps_ms = [time / MILLISECOND_NS + 1 for time in report.outage_times if time > asked.start]
-    if math.isfinite(report.opening):
-        answer.opening = asked.start / MILLISECOND_NS, report.opening
-    if held.whole.hours:
-        answer.held_until_ms = min(asked.end, now) / MILLISECOND_NS
-
-
-async def _add_windows(
-    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, history: History, *, is_held: bool
-) -> HeldSpan:
-    """Add the windows of the readings, and before them those of the history. Return their held values."""
-    parts = history.parts_in(asked.start, asked.end)
-    asked = replace(asked, step_min_ns=max((usual_ns(part.width) for part in parts), default=0))
-    step_ns = asked.step_ns
-    windows = asked.windows
-    start = windows.begin_of(asked.start) if windows else asked.start // step_ns * step_ns
-    spec = QuerySpec(
-        asked.sensor,
-        asked.metric,
-        start=start,
-        end=asked.end,
-        aggregations=WINDOWED,
-        step_ns=0 if windows else step_ns,
-        calendar=windows,
-        limit=POINTS_MAX + 1,
+async def _add_points(
+    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, rolled: list[RolledSpan], *, is_state: bool
+) -> Report:
+    """Add the readings of the span, or windows if they are too many. Return the report of the values that held."""
+    # A state holds for ever, and its timeline tells for how long.
+    weighted: tuple[Aggregation, ...] = () if is_state else (Aggregation.TIME_MEAN,)
+    if answer.kind is Kind.MEASUREMENT and answer.unit in KILOWATTS:
+        weighted = (Aggregation.TIME_MEAN, Aggregation.INTEGRAL)
+    held = Report(Caveats(asked.start, asked.end, 0))
+    if not rolled:
+        few = QuerySpec(asked.sensor, asked.metric, asked.start, asked.end, limit=asked.points + 1)
+        times_ms, values = (await read_columns(node, few))[Aggregation.RAW]
+        if len(times_ms) <= asked.points:
+            answer.times_ms, answer.values = times_ms, values
+            if weighted:
+                _, held = await read_reported(node, asked.query(*weighted))
+            _add_held_readings(answer, asked, held, now=node.cluster_clock.wall_ns())
+            return held
+    asked = replace(asked, step_min_ns=max((span.width_ns for span in rolled), default=0))
+    step_ns, windows = asked.step_ns, asked.windows
+    spec = replace(
+        asked.query(*WINDOWED, calendar=windows), step_ns=0 if windows else step_ns, as_chart=not is_state
     )
-    points: dict[float, WindowPoint] = {}
-    for part in parts:
-        await add_rolled_points(points, node, spec, part, is_meter=asked.is_meter)
-    columns = await read_columns(node, spec)
-    times = columns[Aggregation.MIN][0]
-    since = max(start, parts[-1].end) if parts else start
-    add_points(points, times, [columns[each][1] for each in WINDOWED], since, step_ns)
-    held = await read_held(node, replace(spec, start=asked.start), history) if is_held else HeldSpan()
-    points = with_held_means(points, held)
-    if is_held:
-        ends_ms = (
-            (
-                windows.end_of(round(each) * MILLISECOND_NS)
-                if windows
-                else round(each) * MILLISECOND_NS + step_ns
-            )
-            / MILLISECOND_NS
-            for each in list(points)[:-1]
-        )
-        answer.gaps_ms = [each for each in ends_ms if each not in points]
+    grid = WindowGrid(spec.step_ns, windows)
+    # The first window is whole, so that it is the same in the chart before.
+    columns = await read_columns(node, replace(spec, start=grid.begin_of(asked.start), limit=POINTS_MAX + 1))
+    if weighted:
+        means, held = await read_reported(node, replace(spec, aggregations=weighted))
+        columns |= means
+    points = _window_points(columns)
+    if weighted:
+        begins = (round(time_ms) * MILLISECOND_NS for time_ms in list(points)[:-1])
+        ends_ms = ((begin + grid.width_at(begin)) / MILLISECOND_NS for begin in begins)
+        answer.gaps_ms = [end_ms for end_ms in ends_ms if end_ms not in points]
     answer.step_ms = step_ns / MILLISECOND_NS
     answer.times_ms = list(points)
-    answer.min = [point.low for point in points.values()]
-    answer.mean = [point.mean for point in points.values()]
-    answer.max = [point.high for point in points.values()]
-    answer.last = [point.last for point in points.values()]
+    answer.min, answer.mean, answer.max, answer.last = (
+        [point[at] for point in points.values()] for at in range(4)
+    )
     return held
 
 
-async def _increase(node: AnyNode, asked: ChartRequest, history: History) -> float | None:
-    """Return how much a meter rose from start to end, which is None if there are too few readings."""
-    _, values = await _increases(node, QuerySpec(asked.sensor, asked.metric, asked.start, asked.end), history)
-    values += [amount for _, amount in await counted_earlier(node, history, asked.start, asked.end)]
-    return _sum(values)
+def _add_held_readings(answer: ChartAnswer, asked: ChartRequest, held: Report, *, now: int) -> None:
+    """Add how the values hold before, between and after the readings."""
+    silences = (one.start for one in held.caveats if one.reason is Reason.SILENCE)
+    # A millisecond is later than the reading also after JavaScript's rounding.
+    answer.gaps_ms = [time / MILLISECOND_NS + 1 for time in silences if time > asked.start]
+    if math.isfinite(held.opening):
+        answer.opening = asked.start / MILLISECOND_NS, held.opening
+    if held.hours:
+        answer.held_until_ms = min(asked.end, now) / MILLISECOND_NS
 
 
-async def _increases(node: AnyNode, spec: QuerySpec, history: History) -> tuple[list[float], Column]:
-    """Return what the kept readings count in the windows of a query."""
-    spec = replace(spec, start=history.counted_from(spec.first), aggregations=(Aggregation.INCREASE,))
-    return (await read_columns(node, spec))[Aggregation.INCREASE] if spec.first <= spec.last else ([], [])
-
-
-def _sum(amounts: Column) -> float | None:
-    counted = [each for each in amounts if each is not None]
-    return sum(counted) if counted else None
+def _window_points(columns: Columns) -> dict[float, Column]:
+    """Return the figures of WINDOWED by time, with means weighted by time. An empty window has the value that held."""
+    figures = {aggregation: dict(zip(*column, strict=True)) for aggregation, column in columns.items()}
+    time_means = {
+        time: mean for time, mean in figures.get(Aggregation.TIME_MEAN, {}).items() if mean is not None
+    }
+    points: dict[float, Column] = {}
+    last = None
+    for time in sorted(figures[Aggregation.MIN].keys() | time_means.keys()):
+        if time in figures[Aggregation.MIN]:
+            low, mean, high, last = (figures[aggregation].get(time) for aggregation in WINDOWED)
+            points[time] = [
+                low,
+                mean if low is None or high is None else time_means.get(time, mean),
+                high,
+                last,
+            ]
+        else:
+            # An integer stays one.
+            value = last if last is not None and math.isclose(last, time_means[time]) else time_means[time]
+            points[time] = [value, value, value, value if last is None else last]
+    return points
 
 
 def _chart_request(request: Request) -> ChartRequest:

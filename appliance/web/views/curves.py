@@ -23,7 +23,7 @@ from appliance.devices.descriptions import Descriptions
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.corrections import Corrections
-from appliance.tsdb.query.rhythm import Holding, Rhythm
+from appliance.tsdb.query.rhythm import Rhythm
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.views.names import Name
 from appliance.web.views.parameters import series_names, whole
@@ -208,13 +208,16 @@ class Curves:
             end=(begin_ms + WINDOW_COUNT * WINDOW_MS) * MILLISECOND_NS,
             aggregations=tuple(columns),
             step_ns=WINDOW_MS * MILLISECOND_NS,
-            held=Holding(wants_rhythm=True),
+            as_chart=True,
+            caveats_max=1,
+            wants_rhythm=True,
         )
-        chunks, report = await read_reported(self._node, spec)
-        for chunk in chunks:
-            indexes = (chunk.times // MILLISECOND_NS - begin_ms) // WINDOW_MS
-            for index, value in zip(indexes.tolist(), chunk.values.tolist(), strict=True):
-                columns[chunk.aggregation][index] = value
+        found, report = await read_reported(self._node, spec)
+        for aggregation, (times_ms, values) in found.items():
+            for time_ms, value in zip(times_ms, values, strict=True):
+                columns[aggregation][round((time_ms - begin_ms) / WINDOW_MS)] = (
+                    math.nan if value is None else value
+                )
         switches = is_switch(columns[Aggregation.MEAN], columns[Aggregation.COUNT])
         means = columns[Aggregation.MEAN if switches else Aggregation.TIME_MEAN]
         rises = zip(columns.get(Aggregation.INCREASE, ()), columns[Aggregation.TIME_MEAN], strict=False)

@@ -55,6 +55,7 @@ PARAMETERS: Final = (
     "format",
     "text",
     "raw",
+    "as_chart",
 )
 AGGREGATES: Final = {each.name.lower(): each for each in Aggregation if each is not Aggregation.RAW}
 LIMIT_MAX: Final = 2**32 - 1
@@ -82,7 +83,7 @@ Rows = Callable[[QueryChunk, slice], list[str]]
 async def get_readings(request: Request) -> Response:
     """Answer GET /api/v1/readings with the time, sensor, metric and value of each reading.
 
-    The parameters are ?sensor&metric&start&end&aggregate&step&timezone&limit&format&text&raw.
+    The parameters are ?sensor&metric&start&end&aggregate&step&timezone&limit&format&text&raw&as_chart.
     With text=true each row has the type of its value too.
     """
     sessions: Sessions = request.app.state.sessions
@@ -272,6 +273,7 @@ def _query_of(request: Request, node: AnyNode, caller: Caller) -> tuple[QuerySpe
         calendar=CalendarWindows(step, zone or ZoneInfo("UTC")) if step and not is_plain else None,
         is_visible=search.is_visible,
         include_text=_choice(request, "text", ("true", "false")) == "true",
+        as_chart=_choice(request, "as_chart", ("true", "false")) == "true",
     )
     if _choice(request, "raw", ("true", "false")) == "true":
         spec = spec.raw()

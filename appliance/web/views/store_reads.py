@@ -14,8 +14,8 @@ from appliance.errors import Overloaded
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.corrections import Corrections
-from appliance.tsdb.query.rhythm import HeldReport
-from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
+from appliance.tsdb.query.caveats import Caveats
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec, Report
 
 CHARTS_AT_ONCE: Final = 1
 """The number of charts that are read at once. The readers' pool has two threads."""
@@ -70,31 +70,32 @@ class ReadSlots:
             self._free.release()
 
 
-async def read_columns(
-    node: AnyNode, spec: QuerySpec
-) -> dict[Aggregation, tuple[list[float], list[float | None]]]:
-    """Return the times in milliseconds and the values of each aggregation. NaN and infinities are None."""
-    found: dict[Aggregation, tuple[list[float], list[float | None]]] = {
-        each: ([], []) for each in spec.aggregations or (Aggregation.RAW,)
-    }
+Columns = dict[Aggregation, tuple[list[float], list[float | None]]]
+"""The times in milliseconds and the values of each aggregation. NaN and infinities are None."""
+
+
+async def read_columns(node: AnyNode, spec: QuerySpec) -> Columns:
+    return (await read_reported(node, spec))[0]
+
+
+async def read_reported(node: AnyNode, spec: QuerySpec) -> tuple[Columns, Report]:
+    """Return the result of a query of one series, and its report if the query has `caveats_max`."""
+    found: Columns = {each: ([], []) for each in spec.aggregations or (Aggregation.RAW,)}
+    report = Report(Caveats(spec.first, spec.last, 0))
     for chunk in await read_chunks(node, spec):
+        if chunk.report:
+            report = chunk.report
+            continue
         times, values = found[chunk.aggregation]
         times.extend((chunk.times / MILLISECOND_NS).tolist())
         values.extend(_values(chunk))
-    return found
+    return found, report
 
 
 async def read_chunks(node: AnyNode, spec: QuerySpec) -> list[QueryChunk]:
     """Return the whole result of a query. Its limit or its windows must keep it small."""
     async with aclosing(await node.query(as_previewed(spec))) as result:
         return [chunk async for chunks in result for chunk in chunks]
-
-
-async def read_reported(node: AnyNode, spec: QuerySpec) -> tuple[list[QueryChunk], HeldReport]:
-    """Return the result of a query of one series with `held`, and its report."""
-    chunks = await read_chunks(node, spec)
-    report = chunks[-1].report if chunks else None
-    return (chunks[:-1], report) if report else (chunks, HeldReport())
 
 
 def _values(chunk: QueryChunk) -> Sequence[float | None]:

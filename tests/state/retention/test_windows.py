@@ -1,6 +1,7 @@
 """The parts of a round of roll-ups: which windows differ, were emptied, may be written, and get a mean by time."""
 
 import math
+from functools import partial
 
 import numpy as np
 import pytest
@@ -15,6 +16,7 @@ from appliance.state.retention.shorter_keeping import describe_shorter_keeping, 
 from appliance.state.retention.time_means import time_means
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.series.view import view_series
 from tests.state.fakes import Cluster, write
@@ -115,9 +117,10 @@ def test_means_by_time_begin_if_an_interval_is_over_three_times_another_and_they
     computed = {
         figure: columns({100: of(values)}) for figure, of in ((MEAN, np.mean), (MIN, min), (MAX, max))
     }
-    found = time_means(view, store, WINDOWS, computed, is_begun=False)
+    means = partial(time_means, SeriesReader(view, store), WINDOWS, computed, is_power=False)
+    found = means(is_begun=False)
     assert (found and found.values.item(0)) == pytest.approx(mean)
-    assert time_means(view, store, WINDOWS, computed, is_begun=True).times.item(0) == 100
+    assert means(is_begun=True).times.item(0) == 100
 
 
 def policy(sensor, days, *roll_up_days):

@@ -13,10 +13,10 @@ import pytest
 from appliance.errors import InvalidArgument
 from appliance.model import ValueType
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
-from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
-from appliance.tsdb.query import held, one_series
-from appliance.tsdb.query.held import HOUR_NS
-from appliance.tsdb.query.rhythm import Holding
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX, TIME_MIN
+from appliance.tsdb.query import held, one_series, series_reader, silences
+from appliance.tsdb.query.caveats import Reason
+from appliance.tsdb.query.iterator import rechunk
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from tests.state.fakes import Cluster, seeds, write
 from tests.tsdb.query.test_engine import readings
@@ -38,7 +38,7 @@ def holding(times: list[int], values: list[float], value_type: ValueType = Value
 @pytest.mark.parametrize("seed", seeds(15, 30))
 def test_both_agree_with_a_count_of_each_instant(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(held, "WINDOWS_AT_ONCE", 3)
-    monkeypatch.setattr(one_series, "AGGREGATED_READINGS", 4)
+    monkeypatch.setattr(silences, "rechunk", lambda pieces, _: rechunk(pieces, 4))
     monkeypatch.setattr(one_series, "SEGMENT_READINGS_MAX", 16)
     random = Random(seed)
     times = random.sample(range(-50, 50), random.choice([1, 3, 30]))
@@ -78,8 +78,8 @@ def meter_with_outages(seed: int) -> Cluster:
 
 
 def curve_spec(day: int, *, wants_rhythm: bool) -> QuerySpec:
-    held = Holding(wants_rhythm=wants_rhythm)
-    return QuerySpec("s", "m", day * DAY_NS + HOUR_NS, (day + 1) * DAY_NS, step_ns=HOUR_NS, held=held)
+    asked = {"step_ns": HOUR_NS, "as_chart": True, "caveats_max": 100, "wants_rhythm": wants_rhythm}
+    return QuerySpec("s", "m", day * DAY_NS + HOUR_NS, (day + 1) * DAY_NS, **asked)
 
 
 @pytest.mark.parametrize("readings_max", [100, one_series.COARSE_READINGS])
@@ -88,14 +88,13 @@ def curve_spec(day: int, *, wants_rhythm: bool) -> QuerySpec:
 def test_asking_for_the_rhythm_changes_no_result(
     day: int, readings_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(one_series, "AGGREGATED_READINGS", 500)
     monkeypatch.setattr(one_series, "COARSE_READINGS", readings_max)
     node = meter_with_outages(day)
     wanted = (*BOTH, Aggregation.COUNT, Aggregation.INCREASE)
 
     def found(*, wants_rhythm: bool) -> str:
         chunks = node.query(replace(curve_spec(day, wants_rhythm=wants_rhythm), aggregations=wanted))
-        outages = [chunk.report.outage_times for chunk in chunks if chunk.report]
+        outages = [list(chunk.report.caveats) for chunk in chunks if chunk.report]
         return repr([outages, *(readings(chunks, one) for one in wanted)])
 
     assert found(wants_rhythm=True) == found(wants_rhythm=False)
@@ -106,8 +105,8 @@ def test_a_query_of_the_rhythm_reads_the_store_once_unless_the_readings_are_many
     spare: int, is_once: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = holding([hour * HOUR_NS for hour in range(100)], [1.0] * 100)
-    read = Mock(wraps=one_series.read_ascending)
-    monkeypatch.setattr(one_series, "read_ascending", read)
+    read = Mock(wraps=series_reader.read_ascending)
+    monkeypatch.setattr(series_reader, "read_ascending", read)
     monkeypatch.setattr(one_series, "COARSE_READINGS", 100 + spare)
     node.query(replace(curve_spec(4, wants_rhythm=True), aggregations=(*BOTH, Aggregation.INCREASE)))
     assert (read.call_count == 1) == is_once
@@ -117,16 +116,65 @@ def test_a_query_of_the_rhythm_decodes_nothing_in_vain_for_a_frequent_series(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     node = holding([hour * HOUR_NS for hour in range(100)], [1.0] * 100)
-    read = Mock(wraps=one_series.read_ascending)
-    monkeypatch.setattr(one_series, "read_ascending", read)
+    read = Mock(wraps=series_reader.read_ascending)
+    monkeypatch.setattr(series_reader, "read_ascending", read)
     monkeypatch.setattr(one_series, "COARSE_READINGS", 50)
     spec = replace(curve_spec(4, wants_rhythm=True), aggregations=BOTH)
     node.query(spec)
     read_count = read.call_count
     read.reset_mock()
-    monkeypatch.setattr(one_series.SeriesQuery, "_decode_rhythm_days", lambda *_: None)
+    monkeypatch.setattr(series_reader.SeriesReader, "with_decoded", lambda self, *_: self)
     node.query(spec)
     assert read_count == read.call_count
+
+
+MINUTE_NS = HOUR_NS // 60
+
+
+@pytest.mark.parametrize(
+    ("busy_minutes", "pause_ns", "silence_ns", "is_left_out"),
+    [
+        (0, 0, 12 * HOUR_NS, False),
+        (0, 0, 12 * HOUR_NS + 1, True),
+        (60, 0, HOUR_NS, False),
+        (60, 0, HOUR_NS + 1, True),
+        (59, 0, HOUR_NS + 1, False),
+        (90, 5 * MINUTE_NS - 1, HOUR_NS + 1, True),
+        (90, 5 * MINUTE_NS, HOUR_NS + 1, False),
+    ],
+)
+def test_the_rule_for_power_has_its_bounds_wherever_the_span_begins(
+    busy_minutes, pause_ns, silence_ns, is_left_out
+) -> None:
+    times = [
+        -minute * MINUTE_NS - pause_ns * (minute > 30) + MINUTE_NS * (pause_ns and minute > 30)
+        for minute in range(busy_minutes + 1)
+    ]
+    node = holding([*reversed(times), silence_ns], [60.0] * (len(times) + 1))
+    for start in (-DAY_NS, -MINUTE_NS, 0, MINUTE_NS):
+        spec = QuerySpec("s", "m", start, silence_ns, aggregations=BOTH, caveats_max=1, now=DAY_NS)
+        whole = (silence_ns - max(start, times[-1])) / MINUTE_NS
+        silent = (silence_ns - max(start, 0)) / MINUTE_NS * is_left_out
+        for as_chart, reason in ((False, Reason.HELD), (True, Reason.SILENCE)):
+            chunks = node.query(replace(spec, as_chart=as_chart))
+            assert readings(chunks, Aggregation.INTEGRAL) == [
+                (start, pytest.approx(whole - silent * as_chart, abs=1e-6))
+            ]
+            said = [
+                (one.reason, one.hours * 60)
+                for chunk in chunks
+                if chunk.report
+                for one in chunk.report.caveats
+            ]
+            assert said == [(reason, pytest.approx(silent))] * is_left_out
+
+
+@pytest.mark.parametrize(("silence_ns", "hours"), [(DAY_NS, []), (DAY_NS + 1, [24])])
+def test_a_power_of_0_holds_for_a_day(silence_ns: int, hours: list[float]) -> None:
+    chunks = holding([0, silence_ns], [0.0, 9.0]).query(
+        QuerySpec("s", "m", aggregations=BOTH, as_chart=True, caveats_max=1)
+    )
+    assert [round(one.hours) for one in chunks[-1].report.caveats] == hours
 
 
 def test_watts_become_watt_hours_in_days_of_any_length() -> None:
@@ -153,7 +201,7 @@ def test_a_value_holds_through_all_of_time() -> None:
 
 
 def test_the_number_of_windows_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(one_series, "HELD_WINDOWS_MAX", 10)
+    monkeypatch.setattr(one_series, "EMPTY_WINDOWS_MAX", 10)
     node = holding([0], [1.0])
     for end in (9, 10):
         assert len(results(node, QuerySpec("s", "m", 0, end, step_ns=1))[0]) == end

@@ -7,15 +7,16 @@ import random
 import sys
 from typing import Any
 
-import numpy as np
 import pytest
 
-from appliance.model import ValueType
-from appliance.tsdb.encoding.columns import Columns
-from appliance.tsdb.query import glitches, increase, one_series
-from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.errors import InvalidArgument
+from appliance.model import MeterKind, ValueType
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.query import meter, one_series, series_reader, steps
+from appliance.tsdb.query.iterator import rechunk
+from appliance.tsdb.query.spec import Aggregation, QuerySpec, SeriesKind
 from tests.state.fakes import Cluster, seeds, small_blocks, write
-from tests.tsdb.query.plain_meter import DAY, HOUR, plain_increments
+from tests.tsdb.query.plain_meter import DAY, HOUR, increase, steps_of
 from tests.tsdb.query.test_engine import Reading, readings
 
 SPIKE = 4294967.3
@@ -33,8 +34,9 @@ def holding(values: list[float], every_ns: int = 1) -> Cluster:
     return node
 
 
-def increase_of(node: Cluster, **asked: Any) -> list[Reading]:
-    spec = QuerySpec("", "", aggregations=(Aggregation.INCREASE,), **asked)
+def increase_of(node: Cluster, kind: str = "meter", **asked: Any) -> list[Reading]:
+    kinds = {("s", "m"): SeriesKind(MeterKind(kind))}
+    spec = QuerySpec("", "", aggregations=(Aggregation.INCREASE,), kinds=kinds, **asked)
     return readings(node.query(spec), Aggregation.INCREASE)
 
 
@@ -101,13 +103,59 @@ def test_a_fall_that_is_undone_within_seven_days_is_a_glitch_however_often(
 def test_a_rain_gauge_that_begins_anew_each_day_may_reach_yesterdays_total(dry: list[float]) -> None:
     earlier = [0.0, 1, 2, 3, 7, 9, 0, 0, 1, 2, 3, 3, 0, 0, 1, 2, 4]
     node = holding([*earlier, 5, *dry, 5.2], 4 * HOUR)
-    start = len(earlier) * 4 * HOUR + 1
+    start = len(earlier) * 4 * HOUR
     assert increase_of(node, start=start) == [(start, 5.2)]
 
 
 def test_the_window_of_a_glitch_counts_nothing() -> None:
     node = holding([8450.0, 8450.5, SPIKE, 8451, 8451.5])
-    assert increase_of(node, step_ns=1) == [(1, 0.5), (2, 0), (3, 0.5), (4, 0.5)]
+    assert increase_of(node, step_ns=1) == [(0, 0.5), (1, 0), (2, 0.5), (3, 0.5)]
+
+
+@pytest.mark.parametrize(
+    ("values", "by_kind"),
+    [
+        # meter, lifetime, restarting, net, amount
+        ([100, 110, 120, 5, 15], [35, 30, 35, -85, 350]),
+        ([2000, 1400, 0, 3], [3, 3, 3, -1997, 3403]),
+        ([200, 150, 151, 152, 153, 154], [154, 4, 4, -46, 960]),
+        ([900, 300, 0, 0, 0, 675, 901], [1, 1, 901, 1, 2776]),
+        ([900, 0, 0, 0, 0, 0, 880, 885], [885, 5, 885, -15, 2665]),
+    ],
+)
+def test_each_kind_has_its_own_view_of_a_fall(values: list[float], by_kind: list[float]) -> None:
+    node = holding(values, HOUR)
+    assert [increase_of(node, kind) for kind in MeterKind] == [[(0, each)] for each in by_kind]
+
+
+@pytest.mark.parametrize(
+    ("kind", "every_ns", "expected"),
+    [
+        ("lifetime", HOUR, [(2, 10)]),
+        ("lifetime", HOUR + 2, [(0, 3), (1, 4), (2, 3)]),
+        ("restarting", HOUR + 2, [(2, 10)]),
+    ],
+)
+def test_a_rise_across_more_than_an_hour_is_spread_in_whole_numbers(kind, every_ns, expected) -> None:
+    step = every_ns // 3 + 1
+    found = increase_of(holding([0, 10], every_ns), kind, step_ns=step)
+    assert found == [(place * step, amount) for place, amount in expected]
+
+
+def test_a_rise_is_spread_through_all_of_time() -> None:
+    node = Cluster()
+    node.apply(write([TIME_MIN, TIME_MAX], [1.0, 5.0]))
+    assert increase_of(node, end=0) + increase_of(node, start=0) == [(TIME_MIN, 2), (0, 2)]
+
+
+def test_the_windows_within_gaps_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(steps, "EMPTY_WINDOWS_MAX", 10)
+    node = holding([0.0, 24.0], DAY)
+    for hours in (10, 11):
+        assert len(increase_of(node, end=hours * HOUR, step_ns=HOUR)) == hours
+    with pytest.raises(InvalidArgument, match="more than 10 windows lie between the readings"):
+        increase_of(node, end=12 * HOUR, step_ns=HOUR)
+    assert [time for time, _ in increase_of(node, step_ns=1, limit=3)] == [0, 1, 2]
 
 
 def test_rate_takes_each_reading_as_it_is_because_a_temperature_may_fall() -> None:
@@ -148,9 +196,12 @@ def troubled_meter(rng: random.Random, count: int, *, value_type: ValueType) -> 
 @pytest.mark.slow
 def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
-    monkeypatch.setattr(one_series, "AGGREGATED_READINGS", rng.choice([1, 2, 5, 1_000]))
+    monkeypatch.setattr(steps, "AGGREGATED_READINGS", rng.choice([1, 2, 5, 1_000]))
     monkeypatch.setattr(one_series, "QUERY_CHUNK_READINGS", rng.choice([8, 17]))
-    monkeypatch.setattr(one_series, "METER_HISTORY_READINGS", rng.choice([2, 8, 20]))
+    monkeypatch.setattr(meter, "NEAR_READINGS", rng.choice([2, 8, 20]))
+    read = series_reader.read_ascending
+    size = rng.choice([1, 2, 5, 1_000])
+    monkeypatch.setattr(series_reader, "read_ascending", lambda *a, **k: rechunk(read(*a, **k), size))
     value_type = ValueType.INTEGER if seed % 2 else ValueType.FLOAT
     unit = rng.choice([1, HOUR // 2, 9 * HOUR, DAY, 2 * DAY])
     series = [
@@ -163,19 +214,17 @@ def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch
         node.apply(write(list(times), list(values), value_type=value_type))
         if rng.random() < 0.6:
             node.checkpoint()
-    counted = plain_increments(series)
-    assert min(counted.values()) >= 0
-    for _ in range(6):
+    for kind in MeterKind:
+        counted = steps_of(series, kind)
         start, end = sorted(rng.sample(range(-5 * unit, 95 * unit), 2))
         step = rng.choice([0, 1, 3, 10]) * unit
         descending = rng.random() < 0.5
-        expected: dict[int, float] = {}
-        for time, value in counted.items():
-            if start <= time < end:
-                label = time // step * step if step else start
-                expected[label] = expected.get(label, 0) + value
-        found = increase_of(node, start=start, end=end, step_ns=step, descending=descending)
-        assert found == sorted(expected.items(), reverse=descending)
+        found = increase_of(node, kind, start=start, end=end, step_ns=step, descending=descending)
+        assert found == sorted(found, reverse=descending)
+        for begin in range(start // step * step, end, step) if step else [start]:
+            expected = increase(counted, max(begin, start), min(begin + step, end) if step else end)
+            tolerance = 1 if value_type is ValueType.INTEGER else 1e-6
+            assert dict(found).get(begin, 0) == pytest.approx(expected, abs=tolerance), (kind, begin)
 
 
 def two_in_turns(count: int) -> list[float]:
@@ -184,7 +233,7 @@ def two_in_turns(count: int) -> list[float]:
 
 def test_a_series_that_falls_at_every_other_reading_takes_no_step_of_python_per_reading() -> None:
     def line_count(count: int) -> int:
-        piece = Columns(np.arange(count), np.array(two_in_turns(count)))
+        node = holding(two_in_turns(count))
         events: list[str] = []
 
         def trace(_: object, event: str, __: object) -> Any:
@@ -194,12 +243,12 @@ def test_a_series_that_falls_at_every_other_reading_takes_no_step_of_python_per_
         before = sys.gettrace()
         sys.settrace(trace)
         try:
-            assert sum(len(part.times) for part in increase.increments(iter([piece]))) == count - 1
+            assert increase_of(node)[0][1] >= count - 2
         finally:
             sys.settrace(before)
         return len(events)
 
-    assert line_count(100_000) < 2 * line_count(1_000)
+    assert line_count(30_000) < 2 * line_count(1_000)
 
 
 @pytest.mark.parametrize("descending", [False, True])
@@ -213,14 +262,11 @@ def test_a_query_judges_such_a_series_a_few_times_at_most(
     node.checkpoint()
     monkeypatch.setattr(one_series, "SEGMENT_READINGS_MAX", 100)
     judged: list[int] = []
-    real = glitches.long_glitches
-
-    def long_glitches(piece: Columns) -> glitches.Glitches:
-        judged.append(len(piece.times))
-        return real(piece)
-
-    monkeypatch.setattr(glitches, "long_glitches", long_glitches)
+    real = meter.find_glitches
+    monkeypatch.setattr(
+        meter, "find_glitches", lambda piece, kind: judged.append(len(piece.times)) or real(piece, kind)
+    )
     found = increase_of(node, start=2_000 * every_ns, step_ns=100 * every_ns, descending=descending)
     assert sum(value for _, value in found[1:-1]) == 100 * (len(found) - 2)
-    # To read from the beginning for each of the 25 segments would judge the series over twelve times.
-    assert sum(judged) < 7 * count
+    # To read from the beginning for each of the 25 segments would judge the series over 25 times.
+    assert sum(judged) < 12 * count

@@ -51,7 +51,8 @@ async def test_a_meters_day_comes_from_its_curve_if_the_windows_fit(
     node, day_after_ms: int, last_after_ms: int, query_count: int
 ) -> None:
     meter = ("s", "energy_kwh_total")
-    await store(node, meter, {BEGIN_MS - 2 * WINDOW_MS: 100, BEGIN_MS + 3 * WINDOW_MS + last_after_ms: 110})
+    last_ms = BEGIN_MS + 4 * WINDOW_MS + last_after_ms
+    await store(node, meter, {BEGIN_MS - 2 * WINDOW_MS: 100, last_ms - 2: 100, last_ms - 1: 110})
     specs = spy_on_queries(node)
     (curve,) = await Curves(node, ReadSlots()).find([meter], BEGIN_MS, BEGIN_MS + day_after_ms)
     assert (curve.today.increase, curve.today.last, len(specs)) == (10, 110, query_count)

@@ -48,7 +48,7 @@ def thermometer() -> dict[int, float]:
 
 
 def inverter() -> dict[int, float]:
-    day = {minute: 3_000 * math.sin(minute / 600 * math.pi) for minute in range(0, 601, 5)}
+    day = {minute: round(3_000 * math.sin(minute / 600 * math.pi)) for minute in range(0, 601, 5)}
     return {BEGIN + each * DAY + minute * MINUTE: watts for each in range(9) for minute, watts in day.items()}
 
 

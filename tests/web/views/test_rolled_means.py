@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from appliance import features
-from appliance.names.roll_ups import is_roll_up
+from appliance.errors import SeriesLimitReached
+from appliance.names.roll_ups import INCREASE_ENDINGS, ROLL_UP_FIGURES, is_roll_up
 from appliance.node.retention import roll_ups
 from appliance.node.retention.roll_up_refusals import RollUpRefusals
 from appliance.state import StateMachine
@@ -46,10 +47,11 @@ async def test_mean_and_energy_stay_when_the_readings_go(node, http, sender, wid
     assert after["gaps_ms"] == []
 
 
-def test_below_their_level_the_name_of_time_means_has_an_unknown_zone() -> None:
+@pytest.mark.parametrize("metric", ["power@1h-Weighted.mean", "gas@1h-Increase.count", "gas@1h-Basis.count"])
+def test_below_their_level_the_names_of_later_figures_have_an_unknown_zone(metric: str) -> None:
     policies = StateMachine().retention.policies
-    assert policies.rolled_from("power@1h-Weighted.mean") == ("power@1h-Weighted.mean", None)
-    assert is_roll_up("power@1h-Weighted.mean")
+    assert policies.rolled_from(metric) == (metric, None)
+    assert is_roll_up(metric)
 
 
 @pytest.mark.parametrize(("level", "left"), [(12, 39), (features.TIME_MEAN_ROLL_UPS, 40)])
@@ -58,6 +60,25 @@ def test_time_means_take_nothing_from_the_allowance(level: int, left: int) -> No
     limit.set_feature_level(level)
     limit.add([key_of("plug", "power@1h-Weighted.mean")])
     assert (limit.exempt_left, limit.roll_ups_left, limit.counted(is_text=False)) == (left, left + 10, 0)
+
+
+@pytest.mark.parametrize(("level", "fitting_count"), [(13, 0), (features.INCREASE_ROLL_UPS, 4)])
+def test_increases_have_an_allowance_of_their_own(level: int, fitting_count: int) -> None:
+    limit = SeriesLimit(2)
+    limit.set_feature_level(level)
+    limit.add(
+        [
+            key_of(sensor, f"gas{end}")
+            for sensor in "ab"
+            for end in ("", *(f"@1h.{one}" for one in ROLL_UP_FIGURES))
+        ]
+    )
+    keys = [key_of(sensor, f"gas@1h{ending}") for sensor in "abc" for ending in INCREASE_ENDINGS]
+    limit.check(keys[:fitting_count])
+    limit.add(keys[:fitting_count])
+    assert limit.counted(is_text=False) == 2
+    with pytest.raises(SeriesLimitReached):
+        limit.check(keys[-1:])
 
 
 @pytest.mark.slow
@@ -74,15 +95,10 @@ async def test_windows_of_an_older_version_get_time_means(node, http, monkeypatc
     assert (await chart(http))["energy_kwh"] == pytest.approx(2.1, rel=0.01)
 
 
-@pytest.mark.parametrize("is_even", [True, False])
-async def test_energy_from_plain_means_of_uneven_readings_is_an_estimate(
-    node, http, monkeypatch, is_even: bool
-) -> None:
-    monkeypatch.setattr(features, "TIME_MEAN_ROLL_UPS", features.LEVEL + 1)
-    await store(
-        node, NAME, {BEGIN + n * 10 * MINUTE: n % 7.0 for n in range(8 * 144)} if is_even else kettle()
-    )
+async def test_energy_from_means_is_an_estimate(node, http) -> None:
+    await store(node, NAME, kettle())
     await node.commit(set_policy(Policy("*", "*", 0, (RollUp(HOUR * MS, 0),))))
     await roll_up(node, BEGIN + 8 * DAY)
     await node.commit(drop_readings([(*NAME, (BEGIN + 6 * DAY) * MS)]))
-    assert (await chart(http))["has_plain_means"] is not is_even
+    said = [(one["reason"], one["start"], one["end"]) for one in (await chart(http))["caveats"]]
+    assert said == [("estimated", BEGIN, BEGIN + 6 * DAY)]

@@ -1,0 +1,54 @@
+"""Decides whether the roll-up of a meter gets increases, and captures what they are computed from. Loop thread."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance import features, limits
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, MeterKind
+from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE, Width, roll_up_metric, usual_ns
+from appliance.state import StateMachine
+from appliance.state.retention.increase_rows import IncreaseRows
+from appliance.tsdb.query.glitches import RULES
+from appliance.tsdb.query.history import SourceIndex
+from appliance.tsdb.series.row import Series
+
+TYPES: Final = {INCREASE_FIGURE: FLOAT_TYPE, BASIS_FIGURE: INTEGER_TYPE}
+
+EARLIER_WINDOWS_MAX: Final = 16_000
+"""The most windows before a round's own that it computes again. The comparison before a drop finds the others."""
+
+
+def has_increases(state: StateMachine, series: Series, width: Width) -> bool:
+    return state.find_series(series.sensor, roll_up_metric(series.metric, width, BASIS_FIGURE)) is not None
+
+
+def prepare(
+    state: StateMachine, series: Series, kind: MeterKind, width: Width, kept_from: int
+) -> IncreaseRows | None:
+    """Capture a meter. Return None if its roll-up cannot have increases.
+
+    kept_from: the first window that the roll-up keeps.
+    """
+    if state.feature_level < features.INCREASE_ROLL_UPS:
+        return None
+    for figure, value_type in TYPES.items():
+        metric = roll_up_metric(series.metric, width, figure)
+        if found := state.find_series(series.sensor, metric):
+            if found.value_type not in (None, value_type):
+                return None
+        elif len(metric.encode()) > limits.NAME_BYTES_MAX or not state.retention.has_spare_increases:
+            return None
+    corrections = state.corrections.present.of_series(series.names).alone
+    rolled = state.corrections.roll_ups_of([series.names]).get(series.names, ())
+    index = SourceIndex(series.stats, [one.row for one in (series, *rolled)], state.corrections.parse_roll_up)
+    longest_ns = RULES[kind].longest_ns if kind in RULES else 0
+    windows = state.retention.policies.zones.windows_of(width)
+    return IncreaseRows(
+        index.sources(series.names, corrections),
+        kind,
+        width,
+        windows,
+        kept_from,
+        earlier_ns=min(longest_ns, EARLIER_WINDOWS_MAX * usual_ns(width)),
+    )

@@ -1,0 +1,109 @@
+"""The spans in which an answer is incomplete or uncertain, each with its reason.
+
+Invariant: memory is bounded. Beyond `count_max` caveats of one reason, the last one grows to cover the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.times.nanoseconds import HOUR_NS, TIME_MAX
+from appliance.tsdb.encoding.columns import Times
+
+
+class Reason(IntEnum):
+    """The numbers of raftberry.v1.Caveat.Reason."""
+
+    DROPPED = 1
+    ESTIMATED = 2
+    SILENCE = 3
+    HELD = 4
+    RESTART = 5
+    SKIPPED = 6
+
+
+_TEXTS: Final = {
+    Reason.DROPPED: "Readings were dropped, and are missing from this result.",
+    Reason.ESTIMATED: "The readings are gone, so this is an estimate from their roll-ups.",
+    Reason.SILENCE: "It leaves out {hours} in which the sensor was silent.",
+    Reason.HELD: "It counts the last value through {hours} in which the sensor was silent.",
+    Reason.RESTART: "The meter fell{times}, which was taken for a restart.",
+    Reason.SKIPPED: "Readings that do not fit the meter were skipped{times}.",
+}
+
+
+class Caveat(NamedTuple):
+    """One span [start, end), or `span_count` spans within it that last `duration_ns` together."""
+
+    reason: Reason
+    start: int
+    end: int
+    span_count: int
+    duration_ns: int
+
+    @property
+    def hours(self) -> float:
+        return self.duration_ns / HOUR_NS
+
+    @property
+    def text(self) -> str:
+        hours = f"{self.hours:,.1f}".removesuffix(".0")
+        return _TEXTS[self.reason].format(
+            hours="1 hour" if hours == "1" else f"{hours} hours",
+            times=f" {self.span_count:,} times" if self.span_count > 1 else "",
+        )
+
+    def with_other(self, other: Caveat) -> Caveat:
+        return Caveat(
+            self.reason,
+            min(self.start, other.start),
+            max(self.end, other.end),
+            self.span_count + other.span_count,
+            self.duration_ns + other.duration_ns,
+        )
+
+
+class Caveats:
+    """Collects the caveats of one series within first <= time <= last."""
+
+    def __init__(self, first: int, last: int, count_max: int) -> None:
+        self._first = first
+        self._end = min(last + 1, TIME_MAX)
+        self._count_max = count_max
+        self._by_reason: dict[Reason, list[Caveat]] = {}
+
+    def __iter__(self) -> Iterator[Caveat]:
+        return (one for reason in sorted(self._by_reason) for one in self._by_reason[reason])
+
+    def add_span(self, reason: Reason, start: int, end: int) -> None:
+        self.add(reason, np.array([start]), np.array([min(end, TIME_MAX)]))
+
+    def add(self, reason: Reason, starts: Times, ends: Times) -> None:
+        """Add the parts of some spans that lie in the collector's. They ascend. Those that touch count as one."""
+        starts, ends = np.maximum(starts, self._first), np.minimum(ends, self._end)
+        starts, ends = starts[starts < ends], ends[starts < ends]
+        if not len(starts):
+            return
+        is_apart = starts[1:] > ends[:-1]
+        starts, ends = starts[np.append(True, is_apart)], ends[np.append(is_apart, True)]
+        # The difference of two times fits 64 bits without a sign.
+        durations = (ends - starts).view(np.uint64)
+        single_count = min(self._count_max - len(self._by_reason.get(reason, ())), len(starts))
+        for at in range(single_count):
+            self.put(Caveat(reason, starts.item(at), ends.item(at), 1, durations.item(at)))
+        if rest_count := len(starts) - single_count:
+            duration_ns = int(durations[single_count:].sum())
+            self.put(Caveat(reason, starts.item(single_count), ends.item(-1), rest_count, duration_ns))
+
+    def put(self, caveat: Caveat) -> None:
+        known = self._by_reason.setdefault(caveat.reason, [])
+        if known and known[-1].end == caveat.start:
+            known[-1] = known[-1].with_other(caveat._replace(span_count=caveat.span_count - 1))
+        elif len(known) < self._count_max:
+            known.append(caveat)
+        elif known:
+            known[-1] = known[-1].with_other(caveat)

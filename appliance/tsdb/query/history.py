@@ -1,0 +1,289 @@
+"""The whole history of a series: its readings, and before them the roll-ups that have outlived theirs.
+
+Invariant: each time is taken from the finest source that reaches back to it: the readings, then ever wider roll-ups.
+Each series of a chain (corrections.py) has its own, because each has its own policy. Roll-ups are found by their
+names, because they outlive their policy too. Any thread, one at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import NamedTuple
+
+import numpy as np
+
+from appliance.model import ValueType
+from appliance.names.roll_ups import roll_up_metric, usual_ns
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.corrections import Correction, Corrections, Link
+from appliance.tsdb.encoding.chunks import clip
+from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, find, value_dtype
+from appliance.tsdb.encoding.series_keys import Names, is_text_key, names_of
+from appliance.tsdb.query.caveats import Caveats, Reason
+from appliance.tsdb.query.corrected import CorrectedReadings, StoredViews, common_type
+from appliance.tsdb.query.corrected_roll_ups import CorrectedRollUp, RollUpName
+from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.windows import Numbering
+from appliance.tsdb.selector import Selector
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import StatColumns
+from appliance.tsdb.series.view import ReadStored, view_series
+
+
+class Sources(NamedTuple):
+    """The stored series of a name's chain with their roll-ups, at one moment. `widths` has the finest first."""
+
+    names: Names
+    corrections: Corrections
+    views: StoredViews
+    widths: dict[Names, list[RollUpName]]
+
+    @property
+    def own_corrections(self) -> Sequence[Correction]:
+        return self.corrections.of_series(self.names).corrections
+
+
+class SourceIndex:
+    """Finds the sources of names among some rows. With the live stats, use it within one turn of the loop."""
+
+    def __init__(
+        self, stats: StatColumns, rows: Iterable[int], parse_roll_up: Callable[[str], RollUpName | None]
+    ) -> None:
+        self._stats = stats
+        self._rows = rows
+        self._parse_roll_up = parse_roll_up
+
+    @cached_property
+    def _rows_by_name(self) -> dict[Names, int]:
+        keys = self._stats.keys
+        stored = (row for row in self._rows if Series(self._stats, row).value_type is not None)
+        return {names_of(keys[row]): row for row in stored if not is_text_key(keys[row])}
+
+    @cached_property
+    def _roll_ups(self) -> dict[Names, list[Names]]:
+        found: dict[Names, list[Names]] = {}
+        for sensor, metric in self._rows_by_name:
+            if "@" in metric:
+                found.setdefault((sensor, metric.rpartition("@")[0]), []).append((sensor, metric))
+        return found
+
+    def without_readings(self, selector: Selector) -> dict[Names, int]:
+        """Return the selected names of which only roll-ups are left, each with the row of one of these."""
+        is_wanted = selector.names_test() or (lambda *_: True)
+        return {
+            names: self._rows_by_name[rolled[0]]
+            for names, rolled in self._roll_ups.items()
+            if names not in self._rows_by_name and is_wanted(*names) and self._widths(names)
+        }
+
+    def sources(self, names: Names, corrections: Corrections) -> Sources:
+        chain = [link.names for link in corrections.chain(names)]
+        widths = {one: self._widths(one) for one in chain}
+        wanted = (each for one in chain for each in (one, *self._roll_ups.get(one, ())))
+        rows = {one: self._rows_by_name[one] for one in wanted if one in self._rows_by_name}
+        views = StoredViews({one: view_series(Series(self._stats, row)) for one, row in rows.items()})
+        return Sources(names, corrections, views, widths)
+
+    def _widths(self, names: Names) -> list[RollUpName]:
+        maxima = (metric for _, metric in self._roll_ups.get(names, ()) if metric.endswith(".max"))
+        return sorted(filter(None, map(self._parse_roll_up, maxima)), key=lambda one: usual_ns(one.width))
+
+
+class Windows(NamedTuple):
+    """Windows [begin, end) of a roll-up, with a column for each figure that was asked for."""
+
+    begins: Times
+    ends: Times
+    figures: list[Values]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Part:
+    """The span [start, end) in which one roll-up stands in for the readings of one series of a chain.
+
+    The next finer source begins at `end`, which may lie within a window.
+    """
+
+    link: Link
+    roll_up: RollUpName
+    start: int
+    end: int
+    _sources: Sources
+    _reader: SeriesReader
+
+    def stored(self, figure: str) -> SeriesReader | None:
+        """Return a figure as it is stored, if the roll-up has it."""
+        sensor, metric = self.link.series.names
+        view = self._sources.views.narrowed.get((sensor, roll_up_metric(metric, self.roll_up.width, figure)))
+        return self._reader.of(view) if view else None
+
+    def corrected(self, figure: str) -> SeriesReader | None:
+        """Return a figure after the corrections of its own series. `start` and `end` stand for a `continue`."""
+        stored, own = self.stored(figure), self.link.series.alone
+        if stored is None or not own:
+            return stored
+        name = self.roll_up._replace(figure=figure)
+        return stored.of(CorrectedRollUp(stored.view, name, own, self._sources.views.found.get).view)
+
+    def windows(self, figures: Sequence[str], first: int, last: int) -> Iterator[Windows]:
+        """Yield the corrected windows that have all these figures, and hold some of first <= time <= last.
+
+        They are clipped to the series' span in its chain.
+        """
+        readers = [reader for reader in map(self.corrected, figures) if reader]
+        first, last = max(first, self.start), min(last, self.end - 1)
+        if len(readers) < len(figures) or first > last:
+            return
+        for piece in readers[0].between(self.roll_up.windows.begin_of(first), last):
+            times, columns = piece.times, [piece.values]
+            for reader in readers[1:]:
+                if not len(times) or not (others := list(reader.between(times.item(0), times.item(-1)))):
+                    break
+                other = concatenate(others)
+                places, is_known = find(times, other.times)
+                columns = [*(column[is_known] for column in columns), other.values[places[is_known]]]
+                times = times[is_known]
+            if len(columns) == len(figures) and len(times):
+                ends = np.minimum(self.window_ends(times), min(self.link.end, TIME_MAX))
+                yield Windows(np.maximum(times, self.link.start), ends, columns)
+
+    def window_ends(self, begins: Times, counts: Values | int = 1) -> Times:
+        """Return the end of each window, or that of `counts` windows from it on."""
+        width_ns = usual_ns(self.roll_up.width)
+        # Months and days differ in length, but by less than a factor of two.
+        reach = min(begins.item(-1) + 2 * int(np.max(counts)) * width_ns, TIME_MAX)
+        numbering = Numbering(self.roll_up.windows.grid(), begins.item(0), reach)
+        numbers = numbering.numbers(begins) + np.asarray(counts, np.uint64)
+        return np.where(numbers < numbering.count, numbering.starts(numbers), reach)
+
+
+StandIns = Callable[[Part, int, int], Iterator[Columns]]
+"""Yields made-up readings for a part, at least those with first <= time <= last."""
+
+
+class History:
+    """The corrected readings of a series, and the parts that stand in for those that are gone, the oldest first."""
+
+    def __init__(self, readings: SeriesReader, sources: Sources | None = None) -> None:
+        self.readings = readings
+        self.parts: list[Part] = []
+        self._oldest = [(readings, TIME_MIN, TIME_MAX)]
+        """The source that reaches furthest back for each series of the chain, and the span of that series."""
+
+        self.value_type = readings.view.value_type
+        if sources is None or not any(sources.widths.values()):
+            return
+        stored = sources.views.narrowed
+        corrected = CorrectedReadings(sources.names, sources.corrections, stored.get)
+        if sources.names not in stored:
+            # The view is that of a roll-up, which has lent the name its row.
+            self.readings = readings.of(corrected.view(readings.view))
+        self._oldest = []
+        for link in reversed(list(sources.corrections.links(sources.names))):
+            self._add_parts(link, sources)
+        maxima = [reader.view for part in self.parts if (reader := part.stored("max"))]
+        self.value_type = common_type(
+            [*corrected.stored.found.values(), *maxima], converts=corrected.converts
+        )
+
+    def _add_parts(self, link: Link, sources: Sources) -> None:
+        own = sources.views.narrowed.get(link.series.names)
+        finer = self.readings.of(own) if own else None
+        parts: list[Part] = []
+        for roll_up in sources.widths[link.series.names]:
+            whole = Part(link, roll_up, link.start, link.end, sources, self.readings)
+            maxima = whole.stored("max")
+            assert maxima is not None, "its width was found by it"
+            windows = roll_up.windows
+            if finer is None:
+                end = windows.end_of(maxima.view.last_time)
+            # A roll-up adds nothing if its first window is that of the first reading, unless this has lost some.
+            elif maxima.view.first_time < max(
+                windows.begin_of(finer.view.first_time), finer.view.dropped_before
+            ):
+                end = _first_time(finer)
+            else:
+                continue
+            if (start := _first_time(maxima)) < end:
+                parts.insert(0, replace(whole, start=max(start, link.start), end=min(end, link.end)))
+                finer = maxima
+        self.parts += [part for part in parts if part.start < part.end]
+        if finer:
+            self._oldest.append((finer, link.start, link.end))
+
+    def add_missing(self, caveats: Caveats) -> None:
+        """Add the spans of which nothing is left. The step to the first reading that is kept is lost too."""
+        for source, start, end in self._oldest:
+            if (dropped_before := source.view.dropped_before) > start:
+                kept_from = int(source.first_from(dropped_before, 1).times.max(initial=dropped_before))
+                caveats.add_span(Reason.DROPPED, start, min(kept_from, end))
+
+    def spans(self, first: int, last: int) -> Iterator[tuple[Part | None, int, int]]:
+        """Cut first <= time <= last into the spans of the parts, and those of the readings between them."""
+        for part in self.parts:
+            if part.end <= first or part.start > last:
+                continue
+            if first < part.start:
+                yield None, first, part.start - 1
+            yield part, max(first, part.start), min(last, part.end - 1)
+            first = part.end
+        if first <= last:
+            yield None, first, last
+
+    def joined(self, stand_ins: StandIns, value_type: ValueType | None = None) -> SeriesReader:
+        """Return the readings, with made-up ones in the parts."""
+        view = self.readings.view
+        if not self.parts:
+            return self.readings
+        value_type = value_type or self.value_type
+        assert value_type is not None
+        return self.readings.of(
+            replace(
+                view,
+                value_type=value_type,
+                first_time=min(view.first_time, self.parts[0].start),
+                last_time=max(view.last_time, min(self.parts[-1].end, TIME_MAX)),
+                corrected=_Joined(self, stand_ins, value_type),
+            )
+        )
+
+
+def figure_as_readings(figure: str) -> StandIns:
+    """Return stand-ins that are one figure of each window, at its beginning."""
+
+    def stand_ins(part: Part, first: int, last: int) -> Iterator[Columns]:
+        return (Columns(some.begins, some.figures[0]) for some in part.windows([figure], first, last))
+
+    return stand_ins
+
+
+class _Joined:
+    """See `Corrected` in series/view.py."""
+
+    def __init__(self, history: History, stand_ins: StandIns, value_type: ValueType) -> None:
+        view = history.readings.view
+        self.series_refs = [view.series_ref]
+        self.new_meters = view.corrected.new_meters if view.corrected else ()
+        self._history = history
+        self._stand_ins = stand_ins
+        self._dtype = value_dtype(value_type)
+
+    def read(self, read_stored: ReadStored, first: int, last: int) -> Iterator[Columns]:
+        for part, low, high in self._history.spans(first, last):
+            pieces: Iterator[Columns]
+            if part:
+                pieces = (
+                    clip(piece, low, high) for piece in self._stand_ins(part, low, high) if len(piece.times)
+                )
+            else:
+                pieces = read_stored(self._history.readings.view, first=low, last=high)
+            for piece in pieces:
+                if len(piece.times):
+                    yield Columns(piece.times, piece.values.astype(self._dtype, copy=False))
+
+
+def _first_time(reader: SeriesReader) -> int:
+    """Return the time of a stored series' first reading. After a drop, its view has only a bound."""
+    return reader.first_from(reader.view.first_time, 1).times.item(0)

@@ -1,0 +1,288 @@
+"""The rule for meters: the steps that the readings of one meter count, without its glitches.
+
+The first reading is *accepted*. If a glitch (glitches.py) begins at an accepted reading, the meter goes on with the
+reading that ends it. Otherwise the next reading is accepted. Each step between two accepted readings counts:
+
+    net           its rise or its fall
+    lifetime      its rise
+    the others    its rise, or after a restart the new value, unless the next reading is lower still
+
+The only inference is for meters without a declared kind: one that restarts regularly is treated as a counter that
+restarts, whose gaps are not spread, and which may return to yesterday's total by right.
+
+Invariant: the steps depend on the series alone, not on the span that is asked for. Time is linear in the span and its
+margins, and memory is bounded by LONG_READINGS_MAX. Any thread, one at a time.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right, insort
+from collections.abc import Iterator
+from itertools import chain
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.model import MeterKind
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate
+from appliance.tsdb.query.glitches import (
+    BRIEF_NS,
+    LONG_READINGS_MAX,
+    RULES,
+    SHORT_READINGS_MAX,
+    Glitches,
+    Indexes,
+    Mask,
+    falls_of,
+    find_glitches,
+    is_restart,
+    lengths_ns,
+)
+from appliance.tsdb.query.series_reader import SeriesReader, only_finite
+from appliance.tsdb.query.steps import Steps
+
+GAP_NS: Final = HOUR_NS
+"""A rise across a longer gap is spread. A meter that is read once a month was used all month."""
+
+REGULAR_RESTARTS: Final = 2
+REGULAR_WITHIN_DAYS: Final = 30
+"""A series restarts regularly if it does on REGULAR_RESTARTS days that are at most so many days away."""
+
+NEAR_READINGS: Final = 512
+"""The readings before a span that are first searched for one that lies in no glitch."""
+
+_SHORT_REACH: Final = SHORT_READINGS_MAX + 1
+_NONE: Final = np.empty(0, np.int64)
+
+
+class Counted(NamedTuple):
+    """Consecutive steps, and the indexes of those that are restarts, and of those that skip readings."""
+
+    steps: Steps
+    restarts: Indexes
+    skips: Indexes
+    skipped_times: Times
+
+
+class Meter:
+    """One meter, whose readings are those of a series in [since, until).
+
+    infers: an undeclared kind is judged by its restarts. The search for these restarts must not be.
+    """
+
+    def __init__(
+        self, readings: SeriesReader, kind: MeterKind, since: int, until: int, *, infers: bool = True
+    ) -> None:
+        self._readings = readings
+        self._kind = kind
+        self._since = since
+        self._until = until
+        self._longest_ns = RULES[kind].longest_ns if kind in RULES else 0
+        self._restarts = None
+        if kind is MeterKind.METER and infers:
+            self._restarts = _Restarts(Meter(readings, kind, since, until, infers=False))
+        self._accepted_times: list[int] = []
+        """The times of some accepted readings, which spare a later span the search for one."""
+
+    def count(self, first: int, last: int) -> Iterator[Counted]:
+        """Yield the steps that reach into first <= time <= last, and some around them."""
+        if self._kind is MeterKind.NET:
+            yield from self._differences(first, last)
+            return
+        blocks = self._blocks_from_accepted(first, last)
+        while not blocks.is_spent:
+            readings, decided_count = blocks.grow()
+            skipped = self._skipped(readings, decided_count)
+            # A glitch ends with an accepted reading, and so does a block.
+            count = min(max(decided_count, int(skipped.ends.max(initial=0))) + 1, len(readings.times))
+            times, values = readings.times[:count], readings.values[:count]
+            skipped_times = times[:0]
+            if len(skipped.begins):
+                is_accepted = ~skipped.covered(count)
+                skipped_times = times[~is_accepted]
+                times, values = times[is_accepted], values[is_accepted]
+            amounts, restarts = self._amounts(values)
+            # What a restart counts depends on the reading after it, so the last step waits for the next block.
+            step_count = len(amounts) if blocks.is_spent else len(amounts) - 1
+            if step_count <= 0:
+                continue
+            skips = times.searchsorted(readings.times[skipped.begins])
+            steps = Steps(times[:step_count], times[1 : step_count + 1], amounts[:step_count])
+            reached = times.item(step_count)
+            skipped_times = skipped_times[skipped_times < reached]
+            yield Counted(steps, restarts[restarts < step_count], skips[skips < step_count], skipped_times)
+            insort(self._accepted_times, reached)
+            if reached > last:
+                return
+            blocks.drop_before(reached)
+
+    def is_spread(self, gaps: Steps) -> Mask:
+        """Return which gaps are spread. A rain gauge that was silent was dry, so a counter that restarts has none."""
+        if self._restarts:
+            return ~self._restarts.are_regular(gaps.ends)
+        return np.full(len(gaps.ends), self._kind is not MeterKind.RESTARTING)
+
+    def _amounts(self, values: Values) -> tuple[Values, Indexes]:
+        """Return what each accepted reading but the first counted, and the steps that are restarts."""
+        with np.errstate(over="ignore"):
+            amounts = values[1:] - values[:-1]
+        falls = falls_of(values)
+        amounts[falls] = 0
+        restarts = falls[is_restart(values[falls], values[falls + 1], RULES[self._kind].restart_below)]
+        if self._kind is not MeterKind.LIFETIME:
+            # A value on the way down to 0 is what is left of the old total, and no new use.
+            bottoms = restarts[~np.isin(restarts + 1, falls)]
+            amounts[bottoms] = np.maximum(values[bottoms + 1], 0)
+        # The rise from one int64 to another fits uint64 even where it overflows int64.
+        return amounts if amounts.dtype == np.float64 else amounts.view(np.uint64), restarts
+
+    def _differences(self, first: int, last: int) -> Iterator[Counted]:
+        earlier = self._before(first + 1, 1)
+        for piece in self._after(first, last):
+            both = concatenate([earlier, piece])
+            with np.errstate(over="ignore"):
+                steps = Steps(both.times[:-1], both.times[1:], np.diff(both.values))
+            yield Counted(steps, _NONE, _NONE, _NONE)
+            if both.times.item(-1) > last:
+                return
+            earlier = Columns(both.times[-1:], both.values[-1:])
+
+    def _skipped(self, readings: Columns, decided_count: int) -> Glitches:
+        """Return the glitches that the meter skips, of those that begin among the decided readings."""
+        found = find_glitches(readings, self._kind)
+        found = found.where(found.begins < decided_count)
+        if self._restarts and len(found.begins):
+            is_real = _may_be_restarts(readings, found)
+            is_real[is_real] = self._restarts.are_regular(readings.times[found.begins[is_real]])
+            found = found.where(~is_real)
+        return found.longest().chosen()
+
+    def _blocks_from_accepted(self, time: int, last: int) -> _Blocks:
+        """Return the readings from an accepted one at or before a time, or from the meter's first.
+
+        A reading that no glitch could cover is accepted. One of the last few nearly always is, unless two sequences
+        take turns in one series.
+        """
+        count = NEAR_READINGS
+        while True:
+            near = self._before(time + 1, count)
+            if len(near.times) < count:
+                return _Blocks(near, self._after(time, last), self._longest_ns, last)
+            oldest = near.times.item(0)
+            margin = self._before(oldest, LONG_READINGS_MAX, since=oldest - self._longest_ns)
+            further = self._before(margin.times.item(0) if len(margin.times) else oldest, _SHORT_REACH)
+            blocks = _Blocks(
+                concatenate([further, margin, near]), self._after(time, last), self._longest_ns, last
+            )
+            near_end = len(further.times) + len(margin.times) + count
+            readings, decided_count = blocks.grow()
+            while decided_count < near_end:
+                readings, decided_count = blocks.grow()
+            is_free = ~find_glitches(readings, self._kind).covered(near_end)[-count:]
+            if is_free.any():
+                blocks.drop_before(near.times[is_free].item(-1), is_judged=False)
+                return blocks
+            if place := bisect_right(self._accepted_times, time):
+                known = self._accepted_times[place - 1]
+                return _Blocks(self._before(known + 1, 1), self._after(known, last), self._longest_ns, last)
+            time = oldest - 1
+            count = min(count * 8, LONG_READINGS_MAX)
+
+    def _before(self, time: int, count: int, since: int = TIME_MIN) -> Columns:
+        return self._readings.last_before(min(time, self._until), count, only_finite, max(since, self._since))
+
+    def _after(self, time: int, last: int) -> Iterator[Columns]:
+        """Yield the readings after a time. Those beyond the margin after `last` are seldom needed."""
+        first = max(time + 1, self._since)
+        needed = max(min(last + self._longest_ns, self._until - 1), first - 1)
+        pieces = chain(
+            self._readings.between(first, needed), self._readings.gradually(needed + 1, self._until - 1)
+        )
+        return (piece for piece in map(only_finite, self._readings.checked(pieces)) if len(piece.times))
+
+
+class _Blocks:
+    """A growing block of readings. One is *decided* if enough follow it to know the glitches that begin there."""
+
+    def __init__(self, readings: Columns, pieces: Iterator[Columns], longest_ns: int, last: int) -> None:
+        self._readings = readings
+        self._pieces = pieces
+        self._longest_ns = longest_ns
+        self._enough_from = last + longest_ns
+        self._has_ended = False
+        self._is_judged = False
+        self.is_spent = False
+        """Whether the block ends with the meter's last reading, and has been returned."""
+
+    def grow(self) -> tuple[Columns, int]:
+        """Return a block with more decided readings, and their number."""
+        if self._is_judged:
+            self._read_on()
+        self._is_judged = True
+        self.is_spent = self._has_ended
+        times = self._readings.times
+        if self._has_ended or not len(times):
+            return self._readings, len(times)
+        by_time = int(times.searchsorted(max(times.item(-1) - self._longest_ns, TIME_MIN))) - 1
+        by_count = len(times) - LONG_READINGS_MAX - 2
+        return self._readings, max(min(by_time, len(times) - _SHORT_REACH), by_count, 0)
+
+    def drop_before(self, time: int, *, is_judged: bool = True) -> None:
+        """Let the block begin at a time. is_judged: the next block needs further readings."""
+        begin = self._readings.times.searchsorted(time)
+        self._readings = Columns(self._readings.times[begin:], self._readings.values[begin:])
+        self._is_judged = is_judged
+        self.is_spent &= is_judged
+
+    def _read_on(self) -> None:
+        """Double the block, so that judging its undecided end again and again takes linear time."""
+        parts = [self._readings]
+        missing = len(self._readings.times)
+        for piece in self._pieces:
+            parts.append(piece)
+            missing -= len(piece.times)
+            if piece.times.item(-1) > self._enough_from:
+                # The caller's span is probably decided now.
+                self._enough_from = TIME_MAX
+                break
+            if missing <= 0:
+                break
+        else:
+            self._has_ended = True
+        self._readings = concatenate(parts)
+
+
+class _Restarts:
+    """The days on which a meter restarted. They are read only when a glitch or a gap is in doubt."""
+
+    def __init__(self, meter: Meter) -> None:
+        self._meter = meter
+        self._scanned = range(0)
+        self._days: Times = np.empty(0, np.int64)
+
+    def are_regular(self, times: Times) -> Mask:
+        days = times // DAY_NS
+        if len(days):
+            self._scan(
+                range(int(days.min()) - REGULAR_WITHIN_DAYS, int(days.max()) + REGULAR_WITHIN_DAYS + 1)
+            )
+        ends = self._days.searchsorted(days + REGULAR_WITHIN_DAYS, side="right")
+        return ends - self._days.searchsorted(days - REGULAR_WITHIN_DAYS) >= REGULAR_RESTARTS
+
+    def _scan(self, days: range) -> None:
+        known = self._scanned
+        if days.start > known.stop or days.stop < known.start or not known:
+            known = range(days.start, days.start)
+        for missing in filter(None, (range(days.start, known.start), range(known.stop, days.stop))):
+            for steps, restarts, _, _ in self._meter.count(missing.start * DAY_NS - 1, missing.stop * DAY_NS):
+                self._days = np.union1d(self._days, steps.ends[restarts] // DAY_NS)
+        self._scanned = range(min(known.start, days.start), max(known.stop, days.stop))
+
+
+def _may_be_restarts(readings: Columns, glitches: Glitches) -> Mask:
+    """Return which glitches a counter that restarts may really have made: 0.3, 0, 0.3 can be two showers."""
+    is_brief = glitches.ends - glitches.begins <= _SHORT_REACH
+    is_brief &= lengths_ns(readings.times, glitches) <= BRIEF_NS
+    restarts = np.flatnonzero(is_restart(readings.values[:-1], readings.values[1:]))
+    return ~is_brief & (restarts.searchsorted(glitches.begins) < restarts.searchsorted(glitches.ends))

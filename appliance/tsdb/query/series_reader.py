@@ -1,0 +1,160 @@
+"""Reads one series by spans, and finds its readings before and after a time. Any thread, one at a time."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.model import FLOAT_TYPE
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import clip
+from appliance.tsdb.encoding.columns import Columns, concatenate, value_dtype
+from appliance.tsdb.query.iterator import Helper, mean_distance, read_ascending, read_descending
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.series.view import SeriesView
+
+AGGREGATED_READINGS: Final = 32_000
+"""The most readings that are decoded and aggregated at once."""
+
+SEARCHED_READINGS: Final = 1_024
+"""The first span of a search for earlier readings, in mean distances. A block has several times as many."""
+
+Usable = Callable[[Columns], Columns]
+"""Returns those readings of a piece that count."""
+
+
+def only_finite(piece: Columns) -> Columns:
+    """Return the readings that are neither NaN nor infinite."""
+    if piece.values.dtype != np.float64:
+        return piece
+    is_finite = np.isfinite(piece.values)
+    return piece if is_finite.all() else Columns(piece.times[is_finite], piece.values[is_finite])
+
+
+def all_of(piece: Columns) -> Columns:
+    return piece
+
+
+class DecodedSpan(NamedTuple):
+    """All readings of a series with first <= time <= last."""
+
+    first: int
+    last: int
+    pieces: list[Columns]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class SeriesReader:
+    """A series, and the means to read it. `check`, `at_once` and `helper` are those of `read_ascending`."""
+
+    view: SeriesView
+    store: StoredReadings
+    check: Callable[[], None] = lambda: None
+    at_once: int = AGGREGATED_READINGS
+    helper: Helper | None = None
+    decoded: DecodedSpan | None = None
+    """Readings that several parts of a query need."""
+
+    def of(self, view: SeriesView) -> SeriesReader:
+        """Return a like reader of another series."""
+        return replace(self, view=view, decoded=None)
+
+    def between(self, first: int, last: int) -> Iterator[Columns]:
+        """Return the readings with first <= time <= last, for a caller that takes them all."""
+        return self._read(first, last, self.at_once, self.helper)
+
+    def gradually(self, first: int, last: int = TIME_MAX) -> Iterator[Columns]:
+        """Return the same readings for a caller that may stop early. Nothing is decoded ahead."""
+        return self._read(first, last, 0, None)
+
+    def first_from(self, time: int, count: int, usable: Usable = all_of) -> Columns:
+        """Return the first `count` usable readings at or after a time, or all there are."""
+        found = [self._nothing]
+        for piece in map(usable, self.gradually(time)):
+            found.append(Columns(piece.times[:count], piece.values[:count]))
+            count -= len(piece.times)
+            if count <= 0:
+                break
+        return concatenate(found)
+
+    def last_before(self, time: int, count: int, usable: Usable = all_of, since: int = TIME_MIN) -> Columns:
+        """Return the last `count` usable readings in [since, time), or all there are. Searches ever longer spans."""
+        since = max(since, self.view.first_time)
+        high = min(time - 1, self.view.last_time)
+        width = max(count, SEARCHED_READINGS) * mean_distance(self.view)
+        found: list[Columns] = []
+        missing = count
+        while high >= since and missing > 0:
+            low = max(high - width, since)
+            if self.decoded and low < self.decoded.first <= high:
+                low = self.decoded.first
+            earlier = _last_pieces(map(usable, self._read(low, high, self.at_once, None)), missing)
+            missing -= sum(len(piece.times) for piece in earlier)
+            found[:0] = earlier
+            high = low - 1
+            width *= 4
+        joined = concatenate([self._nothing, *found])
+        return Columns(joined.times[-count:], joined.values[-count:])
+
+    def ends(self) -> tuple[int, int] | None:
+        """Return the times of the first and the last reading. The view has only bounds for them."""
+        view = self.view
+        times = [
+            piece.times.item(0)
+            for read in (read_ascending, read_descending)
+            for piece in islice(
+                read(view, self.store, first=view.first_time, last=view.last_time, check=self.check), 1
+            )
+        ]
+        return (times[0], times[1]) if times else None
+
+    def with_decoded(self, first: int, last: int, count_max: int) -> SeriesReader:
+        """Return a reader that holds the readings of a span in memory, unless they are more than `count_max`."""
+        first = max(first, self.view.first_time)
+        if (min(last, self.view.last_time) - first) // mean_distance(self.view) > count_max:
+            return self
+        pieces = []
+        for piece in self._read(first, last, self.at_once, None):
+            pieces.append(piece)
+            count_max -= len(piece.times)
+            if count_max < 0:
+                return self
+        return replace(self, decoded=DecodedSpan(first, last, pieces))
+
+    @property
+    def _nothing(self) -> Columns:
+        return Columns(np.empty(0, np.int64), np.empty(0, value_dtype(self.view.value_type or FLOAT_TYPE)))
+
+    def _read(self, first: int, last: int, at_once: int, helper: Helper | None) -> Iterator[Columns]:
+        first, last = max(first, self.view.first_time), min(last, self.view.last_time)
+        if first > last:
+            return iter(())
+        if self.decoded and self.decoded.first <= first and last <= self.decoded.last:
+            clipped = (clip(piece, first, last) for piece in self.decoded.pieces)
+            return (piece for piece in clipped if len(piece.times))
+        return read_ascending(
+            self.view, self.store, first=first, last=last, check=self.check, at_once=at_once, helper=helper
+        )
+
+    def checked(self, pieces: Iterator[Columns]) -> Iterator[Columns]:
+        """Yield the pieces, with a check before each. Runs that overlap are one piece, of any length."""
+        for piece in pieces:
+            self.check()
+            yield piece
+
+
+def _last_pieces(pieces: Iterator[Columns], count: int) -> deque[Columns]:
+    """Return the fewest pieces from the end that have `count` readings."""
+    kept: deque[Columns] = deque()
+    kept_count = 0
+    for piece in pieces:
+        kept.append(piece)
+        kept_count += len(piece.times)
+        while kept_count - len(kept[0].times) >= count:
+            kept_count -= len(kept.popleft().times)
+    return kept

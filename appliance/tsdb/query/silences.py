@@ -1,0 +1,167 @@
+"""The silences of a sensor, through which its last value does not hold.
+
+The rule for power: a value holds until the next reading. A silence counts nothing if it exceeds twelve hours, or
+exceeds one hour after a full hour without a pause of five minutes. A value of 0 counts nothing anyway,
+so it holds for a day: a lamp that is off, or an inverter at night, leaves no gap and has its weight in a mean.
+
+The lines of other series have no total to get wrong, and many are read once a day. So their silences are judged by
+their reporting interval (rhythm.py).
+
+Invariant: whether an interval is a silence depends on the series alone, not on the span or the windows of a query.
+Any thread, one at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Final
+
+import numpy as np
+
+from appliance.names.roll_ups import TIME_MEAN_FIGURE
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
+from appliance.tsdb.encoding.columns import Columns, Times
+from appliance.tsdb.query.aggregate import without_nan
+from appliance.tsdb.query.caveats import Caveats, Reason
+from appliance.tsdb.query.history import History, Part
+from appliance.tsdb.query.iterator import rechunk
+from appliance.tsdb.query.rhythm import Floats, Rhythms, overlapping
+from appliance.tsdb.query.series_reader import SeriesReader, Usable, all_of
+from appliance.tsdb.query.windows import Indexes
+
+SILENCE_NS: Final = 12 * HOUR_NS
+"""A plug that reports only changes may be steady for a night, but seldom for longer."""
+
+BUSY_NS: Final = HOUR_NS
+PAUSE_NS: Final = 300 * SECOND_NS
+"""A sensor that has reported for BUSY_NS without such a pause reports by the clock. It is out after another BUSY_NS."""
+
+
+class PowerSilences:
+    """The rule for power. Each call goes on where the one before has ended."""
+
+    def __init__(self, readings: SeriesReader) -> None:
+        self._readings = readings
+        self._busy_since: int | None = None
+        """The end of the last pause, once one has been seen."""
+
+    def among(self, edges: Times, values: Floats) -> Indexes:
+        """Return the indexes of the silences among the intervals between rising times, given the value of each."""
+        lengths = np.diff(edges).view(np.uint64)
+        pauses = np.flatnonzero(lengths >= PAUSE_NS)
+        if not len(pauses):
+            return pauses
+        if self._busy_since is None:
+            is_in_doubt = BUSY_NS < lengths.item(pauses[0]) <= SILENCE_NS
+            time = edges.item(pauses[0])
+            self._busy_since = self._last_pause_before(time) if is_in_doubt else time
+        busy_since = np.append(self._busy_since, edges[pauses[:-1] + 1])
+        self._busy_since = edges.item(pauses[-1] + 1)
+        was_busy = (edges[pauses] - busy_since).view(np.uint64) >= BUSY_NS
+        longest_ns = np.where(values[pauses] == 0, DAY_NS, np.where(was_busy, BUSY_NS, SILENCE_NS))
+        return pauses[lengths[pauses] > longest_ns]
+
+    def _last_pause_before(self, time: int) -> int:
+        """Return the end of the last pause before a reading, or a time that is more than BUSY_NS before it."""
+        found = None
+        for times, _ in overlapping(self._readings.between(time - BUSY_NS - PAUSE_NS, time)):
+            ends = times[1:][np.diff(times) >= PAUSE_NS]
+            found = ends.item(-1) if len(ends) else times.item(0) if found is None else found
+        return time if found is None else found
+
+
+def holding(readings: SeriesReader, first: int, last: int, usable: Usable = all_of) -> Iterator[Columns]:
+    """Return the readings whose values hold within first <= time <= last."""
+    pieces = readings.checked(rechunk(readings.between(first, last), readings.at_once))
+    return chain([readings.last_before(first, 1, usable)], map(usable, pieces))
+
+
+def held_through(
+    readings: SeriesReader, first: int, last: int, until: int, caveats: Caveats
+) -> Iterator[Columns]:
+    """Yield the readings that hold in a span, without NaN. Note the silences that they are held through.
+
+    until: the end of the interval after the series' last reading.
+    """
+    find = PowerSilences(readings).among
+    for edges, values in _intervals(holding(readings, first, last, without_nan), readings, last, until):
+        silent = find(edges, values)
+        caveats.add(Reason.HELD, edges[silent], edges[silent + 1])
+        yield Columns(edges[:-1], values)
+
+
+def held_until_silent(
+    readings: SeriesReader,
+    first: int,
+    last: int,
+    until: int,
+    caveats: Caveats,
+    *,
+    is_power: bool,
+    part: Part | None = None,
+) -> Iterator[Columns]:
+    """Yield the readings that hold in a span, as floats, with a NaN where each silence begins.
+
+    part: the readings are the means of its windows, each of which holds to the end of its own.
+    """
+    find = PowerSilences(readings).among if is_power else Rhythms(readings, until).outages_among
+    # A line's lone reading holds for an instant, so that its window has a mean.
+    instant_ns = 0 if is_power else 1
+    for edges, values in _intervals(holding(readings, first, last), readings, last, until):
+        silent = find(edges, values)
+        begins = part.window_ends(edges[silent]) if part and len(silent) else edges[silent] + instant_ns
+        is_left_out = (begins < edges[silent + 1]) & ~np.isnan(values[silent])
+        silent, begins = silent[is_left_out], begins[is_left_out]
+        caveats.add(Reason.SILENCE, np.maximum(begins, first), np.minimum(edges[silent + 1] - 1, last) + 1)
+        times, values = np.insert(edges[:-1], silent + 1, begins), np.insert(values, silent + 1, np.nan)
+        count = times.searchsorted(last, "right")
+        yield Columns(times[:count], values[:count])
+
+
+def held_in_history(
+    history: History, first: int, last: int, until: int, caveats: Caveats, *, is_power: bool
+) -> Iterator[Columns]:
+    """Yield the same for a whole history. The mean of a window stands in for its readings."""
+    for part, low, high in history.spans(first, last):
+        if part:
+            sources = list(_means_of(part, low, high))
+            end = min(part.end, TIME_MAX)
+        else:
+            sources = [(history.readings, low, high)]
+            end = next((one.start for one in history.parts if one.start > high), until)
+        for readings, since, through in sources:
+            pieces = held_until_silent(readings, since, through, end, caveats, is_power=is_power, part=part)
+            yield from _from(pieces, since) if history.parts else pieces
+
+
+def _means_of(part: Part, first: int, last: int) -> Iterator[tuple[SeriesReader, int, int]]:
+    """Yield the plain means of a part until its means weighted by time begin, and then those."""
+    stored = part.stored(TIME_MEAN_FIGURE)
+    change = stored.first_from(stored.view.first_time, 1).times.item(0) if stored else TIME_MAX + 1
+    for figure, since, through in (
+        ("mean", first, min(last, change - 1)),
+        (TIME_MEAN_FIGURE, max(first, change), last),
+    ):
+        if since <= through and (means := part.corrected(figure)):
+            yield means, since, through
+
+
+def _from(pieces: Iterator[Columns], time: int) -> Iterator[Columns]:
+    """Yield held values so that they follow those of another source, which end at a time."""
+    yield Columns(np.array([time]), np.full(1, np.nan))
+    yield from (Columns(np.maximum(piece.times, time), piece.values) for piece in pieces)
+
+
+def _intervals(
+    pieces: Iterator[Columns], readings: SeriesReader, last: int, until: int
+) -> Iterator[tuple[Times, Floats]]:
+    """Yield rising times, and the value between each two. The last interval ends at the next reading, or at `until`."""
+    newest: tuple[Times, Floats] | None = None
+    for times, values in overlapping(pieces):
+        newest = times[-1:], values[-1:]
+        yield times, values[:-1]
+    if newest is not None:
+        following = readings.first_from(last + 1, 1).times
+        end = following.item() if len(following) else max(until, newest[0].item())
+        yield np.append(newest[0], end), newest[1]
