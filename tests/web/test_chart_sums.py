@@ -24,7 +24,7 @@ PRELUDE = """
   const at = (text) => new Date(text.length > 10 ? text : `${text}T00:00`).getTime();
   const clock = (time) => localTime(time).slice(0, 16).replace(" 00:00", "");
   const meter = (edges, counted, more) => ({
-    title: "M", unit: "kWh", base_unit: "kWh", unit_size: 1, limits: [], increase: 1,
+    title: "M", unit: "kWh", base_unit: "kWh", unit_size: 1, limits: [], caveats: [], increase: 1,
     bars: { edges_ms: edges.map(at), counted, after_gap: [] }, ...more,
   });
   const charged = (edges, charge, { connection = "", ...more } = {}) => meter(edges, edges.slice(1).map(() => 0), {

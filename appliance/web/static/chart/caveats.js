@@ -4,9 +4,8 @@ import * as format from "../format.js";
 import { plainColour } from "../plot.js";
 
 /**
- * @import { ChartAnswer } from "#api"
+ * @import { ChartAnswer, ChartCaveat as Caveat } from "#api"
  * @import { Drawn, Panel } from "./lines.js"
- * @typedef {{ reason: string, start: number, end: number, text: string, hours?: number }} Caveat
  */
 
 /** @type {Record<Caveat["reason"], string>} */
@@ -21,9 +20,6 @@ const COLOUR = "var(--warn)";
 const MARK_PX = 4;
 const TINT = 0.1;
 
-/** @param {ChartAnswer} answer @returns {Caveat[]} */
-export const caveatsOf = (answer) => /** @type {{ caveats?: Caveat[] }} */ (answer).caveats ?? [];
-
 /** Tell whether the node had to guess, so that a correction or a declared kind may help. @param {Caveat} caveat */
 export const isDoubt = ({ reason }) => VERDICTS[reason] === "uncertain";
 
@@ -32,15 +28,14 @@ export const verdictOf = (caveats) => [...new Set(caveats.map(({ reason }) => VE
 
 /** Return the line below a total, or "". @param {ChartAnswer[]} answers */
 export function warningOf(answers) {
-  const caveats = answers.flatMap(caveatsOf);
+  const caveats = answers.flatMap((each) => each.caveats);
   const hours = caveats.reduce((sum, each) => sum + (each.hours ?? 0), 0);
   const leftOut = hours ? `: ${format.value(hours, 2)}\u00a0h left out` : "";
   return caveats.length ? `⚠\u00a0${format.sentenceCase(verdictOf(caveats))}${leftOut}` : "";
 }
 
 /** Return the caveats that touch a half-open span. @param {ChartAnswer} answer @param {number} begin @param {number} end */
-export const caveatsIn = (answer, begin, end) =>
-  caveatsOf(answer).filter((each) => each.start < end && (each.end > begin || each.start >= begin));
+export const caveatsIn = (answer, begin, end) => answer.caveats.filter((each) => each.start < end && begin < each.end);
 
 /** Return the caveats of the bar at a time, or of a line within reach. @param {Drawn} drawn @param {number} time @param {number} reach */
 export function caveatsAt({ answer }, time, reach) {
@@ -53,7 +48,7 @@ export function caveatsAt({ answer }, time, reach) {
 /** Return the spans to mark: whole bars, or the caveats' own. @param {Drawn} drawn */
 function markedSpans({ answer }) {
   const edges = answer.bars?.edges_ms;
-  if (!edges) return caveatsOf(answer).map(({ start, end }) => [start, end]);
+  if (!edges) return answer.caveats.map(({ start, end }) => [start, end]);
   const bars = edges.slice(1).map((end, place) => [edges[place], end]);
   return bars.filter(([begin, end]) => caveatsIn(answer, begin, end).length);
 }

@@ -4,12 +4,23 @@ import * as format from "../format.js";
 import { isOwner } from "../session.js";
 import { Button } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { caveatsAt, caveatsOf, isDoubt } from "./caveats.js";
+import { spanText } from "./caption.js";
+import { caveatsAt, isDoubt } from "./caveats.js";
 import { hasLostProbe, LOST, probeRange } from "./correcting/probe.js";
 
 /** @import { Drawn } from "./lines.js" */
 
 const SHOWN_MAX = 3;
+
+/**
+ * Return the span of the readings in doubt. A caveat begins at the last good reading. It ends at the next good one, or
+ * at the one that has fallen.
+ * @param {import("#api").ChartCaveat} caveat
+ */
+const doubtedSpan = ({ reason, start, end }) => [
+  Math.floor(start) + 1,
+  Math.floor(end) + (reason === "restart" ? 1 : 0),
+];
 
 /**
  * Show the caveats of the tapped window, or else the chart's first one.
@@ -31,13 +42,15 @@ export function Findings({ chart, tapped }) {
         values: { kind: "KIND_RANGE", ...probeRange(drawn.answer, LOST) },
       }),
     );
-  const all = chart.drawn.flatMap((drawn) => caveatsOf(drawn.answer).map((caveat) => ({ drawn, caveat })));
+  const all = chart.drawn.flatMap((drawn) => drawn.answer.caveats.map((caveat) => ({ drawn, caveat })));
   const touched = tapped ? chart.drawn.flatMap((drawn) => caveatsAt(drawn, ...tapped)) : [];
   const shown = touched.length
     ? all.filter(({ caveat }) => touched.includes(caveat)).slice(0, SHOWN_MAX)
     : all.slice(0, 1);
   const caveats = shown.map(({ drawn, caveat }) =>
-    notice(drawn, caveat.text, isDoubt(caveat) && "Correct this…", { span: [caveat.start, caveat.end] }),
+    notice(drawn, `${spanText([caveat.start, caveat.end])}: ${caveat.text}`, isDoubt(caveat) && "Correct this…", {
+      span: doubtedSpan(caveat),
+    }),
   );
   const restCount = all.length - shown.length;
   return html`<div class="findings" role="status">

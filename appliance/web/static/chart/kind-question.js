@@ -5,7 +5,7 @@ import { kindOf, KINDS } from "../kinds.js";
 import { isOwner } from "../session.js";
 import { Button } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { caveatsOf, isDoubt } from "./caveats.js";
+import { isDoubt } from "./caveats.js";
 
 /** @import { ChartAnswer } from "#api" */
 
@@ -22,7 +22,7 @@ const EXAMPLES = [
 function needsKind(answer) {
   // A roll-up has the kind of its source.
   if (!answer.exists || !["kWh", "m³"].includes(answer.base_unit) || answer.metric.includes("@")) return false;
-  return !answer.has_kind || (kindOf(answer) === "meter" && caveatsOf(answer).some(isDoubt));
+  return !answer.has_kind || (kindOf(answer) === "meter" && answer.caveats.some(isDoubt));
 }
 
 /** Ask about one series at a time. @param {{ chart: import("./load.js").Chart, onChange: () => unknown }} props */

@@ -17,7 +17,7 @@ function sourceOf({ title: name, rolled_ms, kept_from_ms, bars, kind }) {
   const kept = kept_from_ms ? `Readings of ${name} are kept from ${moments.format(kept_from_ms)}.` : "";
   if (!rolled_ms?.length) return kept;
   const rhythms = rolled_ms.map((width) => RHYTHMS[width] ?? `${width / 60e3}-minute`).join(" and ");
-  const figures = `its ${rhythms} ${bars && kind === "meter" ? "maxima" : "averages"}`;
+  const figures = `its ${rhythms} ${bars && kind === "meter" ? "roll-ups" : "averages"}`;
   return kept ? `${kept} Before that, the chart uses ${figures}.` : `${name} has only ${figures} left.`;
 }
 

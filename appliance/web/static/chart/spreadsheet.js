@@ -3,7 +3,7 @@
 import { download } from "../ui/parts.js";
 import { earlierAt, stacksOf, sumAt, sumName } from "./bars.js";
 import { spanText, ZONE } from "./caption.js";
-import { caveatsIn, caveatsOf, verdictOf } from "./caveats.js";
+import { caveatsIn, verdictOf } from "./caveats.js";
 import { billOf, sumOf } from "./costs.js";
 import { hasTimeline, statesOf } from "./timeline.js";
 import { ofBars } from "./units.js";
@@ -101,7 +101,7 @@ function* ownColumns(drawn, chart) {
   const { answer, look, earlier } = drawn;
   if (look === "line") {
     const values = answer.step_ms ? answer.mean?.map(rounded) : (answer.exact?.values?.map(BigInt) ?? answer.values);
-    const words = [answer.title, answer.step_ms && "mean", verdictOf(caveatsOf(answer))];
+    const words = [answer.title, answer.step_ms && "mean", verdictOf(answer.caveats)];
     const name = withUnit(words.filter(Boolean).join(", "), answer.unit);
     yield { name, times: [...answer.times_ms], cells: values ?? [] };
   }

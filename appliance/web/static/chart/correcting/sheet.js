@@ -49,7 +49,7 @@ function Sheet({ drawn, chart, span, values }) {
   const close = useClose();
   const form = useForm({ ...BLANK, ...values });
   const [mark, setMark] = useState(
-    /** @type {Mark | undefined} */ (span && { start: nanoOf(span[0]), end: nanoOf(Math.max(span[1], span[0] + 1)) }),
+    /** @type {Mark | undefined} */ (span && { start: nanoOf(span[0]), end: nanoOf(span[1]) }),
   );
   const [old, setOld] = useState(/** @type {ListedSeries | undefined} */ (undefined));
   const [wanted, setWanted] = useState(chart.range);
