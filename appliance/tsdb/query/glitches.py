@@ -107,12 +107,16 @@ NO_GLITCHES: Final = Glitches(np.empty(0, np.intp), np.empty(0, np.intp))
 def find_glitches(readings: Columns, kind: MeterKind) -> Glitches:
     """Return all that may be glitches, in any order, if the series ends with the last reading."""
     times, values = readings.times, readings.values
-    if not len(falls_of(values)):
+    if not len(tops := falls_of(values)):
         return NO_GLITCHES
     short = short_glitches(values)
     if kind is MeterKind.RESTARTING:
         short = short.within(times, BRIEF_NS)
-    found = short, _dropouts(readings, kind), _spikes(readings, kind)
+    # Only a fall that some step up could undo is worth the search. A daily counter seldom has one.
+    steps = differences(values[1:], values[:-1])
+    if not len(tops := tops[-steps[tops] * RULES[kind].step_share <= steps.max()]):
+        return short
+    found = short, _dropouts(readings, tops, kind), _spikes(readings, tops, kind)
     return Glitches(*map(np.concatenate, zip(*found, strict=True)))
 
 
@@ -138,13 +142,13 @@ def short_glitches(values: Values) -> Glitches:
 
 
 class _Falls:
-    """The falls of some readings, each up to the reading that is as high again, or else as far as it may last."""
+    """Some falls, from the readings `tops`, each up to the reading that is as high again, or else as far as it may last."""
 
-    def __init__(self, readings: Columns, rule: Rule) -> None:
+    def __init__(self, readings: Columns, tops: Indexes, rule: Rule) -> None:
         times, values = readings.times, readings.values
         self._rule = rule
         self._values = values
-        self.tops = tops = falls_of(values)
+        self.tops = tops
         latest = np.minimum(times[tops + 1], TIME_MAX - rule.longest_ns) + rule.longest_ns
         self._limits = np.minimum(times.searchsorted(latest, "right"), tops + 1 + LONG_READINGS_MAX)
         back = first_at_least(values, tops + 1, values[tops])
@@ -170,8 +174,8 @@ class _Falls:
         return (depths > np.abs(totals.astype(np.float64)) / 10) & (highest > totals)
 
 
-def _dropouts(readings: Columns, kind: MeterKind) -> Glitches:
-    falls = _Falls(readings, RULES[kind])
+def _dropouts(readings: Columns, tops: Indexes, kind: MeterKind) -> Glitches:
+    falls = _Falls(readings, tops, RULES[kind])
     is_undone, after_largest = falls.undone_in_steps()
     if kind is MeterKind.LIFETIME:
         # It may end lower, as a plug does that reports 0 at its start, and then the total that it saved last.
@@ -184,12 +188,12 @@ def _dropouts(readings: Columns, kind: MeterKind) -> Glitches:
     return Glitches(falls.tops, falls.ends).where(is_undone & falls.is_back)
 
 
-def _spikes(readings: Columns, kind: MeterKind) -> Glitches:
+def _spikes(readings: Columns, tops: Indexes, kind: MeterKind) -> Glitches:
     values = readings.values
-    falls = _Falls(Columns(~readings.times[::-1], _mirrored(values)), RULES[kind])
+    last = len(values) - 1
+    falls = _Falls(Columns(~readings.times[::-1], _mirrored(values)), last - 1 - tops[::-1], RULES[kind])
     # Without a declared kind, a looser test would take days of real use for the beginning of a spike.
     is_undone = falls.undone_in_one_step() if kind is MeterKind.METER else falls.undone_in_steps()[0]
-    last = len(values) - 1
     found = Glitches(last - falls.ends, last - falls.tops).where(is_undone & falls.is_back)
     totals = values[found.begins]
     fits = goes_on(totals, values[found.ends])
