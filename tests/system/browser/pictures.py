@@ -57,13 +57,13 @@ def take_house(build: Path) -> list[str]:
             page.set_viewport_size({"width": 1200, "height": 900})
             expect(page.locator(".cluster-line")).to_have_text("All 3 nodes work.")
             keep("home", home(page))
-            page.set_viewport_size({"width": 1200, "height": 830})
+            page.set_viewport_size({"width": 1200, "height": 890})
             card_of(page, "Gas meter").get_by_role("link").click()
             expect(page.locator(".series-card")).to_contain_text("m³")
             page.wait_for_timeout(DRAWING_MS)
             keep("chart", shot(page))
         with tour.owner_page("#/home", "phone") as page:
-            page.set_viewport_size({"width": 390, "height": 760})
+            page.set_viewport_size({"width": 390, "height": 844})
             screens = [home(page)]
             press(page, "All of Washing machine")
             expect(sheet(page)).to_contain_text("today")
