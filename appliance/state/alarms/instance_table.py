@@ -147,7 +147,8 @@ class InstanceTable:
         new_meters = self._new_meters(*instance.key[1:])
         if self.has_long_glitches:
             instance.meter.keep_steps()
-        if self.has_meter_kinds:
+        # Without a number the window is not added up again, and a node that restarts would count it by the new kind.
+        if self.has_meter_kinds and np.isfinite(values).any():
             instance.meter.kind = self.meter_kind(*instance.key[1:])
         instance.meter.add(
             times, values, new_meters, horizon=self._present.horizon, elapsed_ns=now.elapsed_ns

@@ -1,10 +1,10 @@
 """Turns the readings of a meter into the amounts that they counted, by the meter's kind and its earlier steps.
 
 `apply` cannot read stored readings. So it keeps the largest step that is not undone yet, and puts its two readings
-before the new ones, to know a long glitch (meter_glitches.py) at its end. Unlike a reader, it knows only the restarts
-before a glitch.
+before the new ones, to know a long glitch at its end: a fall or rise that one step undoes. Readers see both sides of a
+glitch, and have a wider rule and bounds of their own (tsdb/query/glitches.py), which may improve with any version.
 
-Invariant: it holds two readings and RESTARTS_KEPT times. Immutable.
+Invariant: it holds two readings and RESTARTS_KEPT times. Immutable. Other results need a new feature level.
 """
 
 from __future__ import annotations
@@ -16,14 +16,19 @@ import numpy as np
 
 from appliance.model import MeterKind
 from appliance.state.alarms.changes import Floats
-from appliance.state.alarms.meter_glitches import long_glitches
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.glitches import (
     LONG_NS_MAX,
+    LONG_READINGS_MAX,
+    NO_GLITCHES,
+    ONE_STEP_SHARE,
     RESTART_BELOW,
     Glitches,
     Mask,
+    falls_of,
+    first_at_least,
+    goes_on,
     is_restart,
     short_glitches,
 )
@@ -127,7 +132,7 @@ class MeterSteps:
         restart_times = np.union1d(np.array(self.restart_times, np.int64), times[:-1][is_step & may_restart])
 
         longest_ns = RESTARTING_GLITCH_NS_MAX if kind is MeterKind.RESTARTING else LONG_NS_MAX
-        found = long_glitches(times, values, longest_ns)
+        found = _long_glitches(times, values, longest_ns)
         found = found.where(is_step[found.begins] & (found.ends > first))
         restart_days = _first_of_each_day(_outside(restart_times, times, found.chosen()))
         begins = times[found.begins]
@@ -160,6 +165,28 @@ class MeterSteps:
         with np.errstate(over="ignore"):
             distances = (highest - values)[:-1]
             return (distances > 0) & (np.diff(values) >= distances * RETURN_SHARE), highest
+
+
+def _long_glitches(times: Times, values: Floats, longest_ns: int) -> Glitches:
+    """Return the falls and rises that one step undoes in time. Of those with the same begin, only the longest."""
+    falls = falls_of(values)
+    if not len(falls):
+        return NO_GLITCHES
+    last = len(values) - 1
+    # A fall ends with the first reading that is as high as the total. A rise is the same, backwards and upside down.
+    mirrored = -values[::-1]
+    rise_begins = last - first_at_least(mirrored, last - falls, mirrored[last - falls - 1])
+    found = Glitches(
+        np.concatenate((falls, rise_begins)),
+        np.concatenate((first_at_least(values, falls + 1, values[falls]), falls + 1)),
+    )
+    begins, ends = found = found.where((found.begins >= 0) & (found.ends <= last))
+    with np.errstate(all="ignore"):
+        away = values[begins + 1] - values[begins]
+        back = values[ends] - values[ends - 1]
+        is_one_step = np.where(away < 0, back >= -away * ONE_STEP_SHARE, away >= -back * ONE_STEP_SHARE)
+    fits = goes_on(values[begins], values[ends]) & (ends - begins <= LONG_READINGS_MAX + 1)
+    return found.where(is_one_step & fits).within(times, longest_ns).longest()
 
 
 def _outside(some: Times, times: Times, glitches: Glitches) -> Times:

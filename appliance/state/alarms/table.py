@@ -242,6 +242,7 @@ class AlarmTable:
             key[1:]
             for key, instance in self.instances.items()
             if instance.meter
+            and not instance.meter.is_empty
             and (instance.meter.kind or MeterKind.METER) != self._instances.meter_kind(*key[1:])
         }
         for names in sorted(changed):

@@ -1,5 +1,6 @@
 """The counts of alarms on each kind of meter, against a plain model of the readers' rule."""
 
+import math
 import random
 from dataclasses import replace
 from itertools import accumulate, pairwise
@@ -149,6 +150,24 @@ def test_a_count_goes_on_when_the_level_rises_and_then_takes_the_whole_rise_of_a
     home.wait(HOUR)
     home.commit(write([NOW + HOUR], [125.0]))
     assert counts(home) == [60]
+
+
+def test_a_restart_keeps_the_count_if_the_first_reading_of_the_new_level_is_infinite():
+    home = Home(TAP, level=features.METER_KINDS - 1)
+    home.commit(write([NOW - HOUR - MINUTE], [0.0]), write([NOW - MINUTE], [60.0]))
+    home.commit(raise_feature_level(features.METER_KINDS), write([NOW], [math.inf]))
+    before = counts(home)
+    home.reopen()
+    assert counts(home) == before == [10]
+
+
+def test_an_alarm_without_a_reading_does_not_make_an_edit_restart_another_alarm():
+    home = Home(TAP)
+    home.commit(own([("s", "m")], Layer(kind=Kind.METER, meter_kind=NET)))
+    home.commit(write([NOW - 2, NOW - 1, NOW], [0.0, 5.0, math.nan]))
+    home.commit(set_alarm(replace(TAP, name="tap2")))
+    home.commit(own([("s", "m")], Layer(name="Grid")))
+    assert counts(home)[0] == 5
 
 
 @pytest.mark.parametrize(("kind", "expected"), [(NET, [-3, 6, -3]), (AMOUNT, [15, 6, 6])])
