@@ -94,8 +94,9 @@ class CorrectionTable:
             inheritances = []
             for (sensor, metric), old in olds:
                 for one in rolled.get(old, ()):
-                    key = key_of(sensor, metric + one.metric.removeprefix(old[1]))
-                    inheritances.append(Inheritance(key, series.rows.get(key), one.row))
+                    if self.parse_roll_up(one.metric):
+                        key = key_of(sensor, metric + one.metric.removeprefix(old[1]))
+                        inheritances.append(Inheritance(key, series.rows.get(key), one.row))
             self._continued = version, ContinuedRows(rows, inheritances)
         return self._continued[1]
 
