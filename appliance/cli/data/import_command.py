@@ -103,7 +103,7 @@ def import_files(
     with closing(collected):
         # A connection calls no node before a source asks what is stored.
         with nullcontext() if dry_run else connect(endpoints, timeout) as early:
-            destination = Destination(early, replaces=again)
+            destination = Destination(early, replaces=again, has_other_sources=len(files) > 1)
             summaries = [read_source(file, collected, options, policy, destination) for file in files]
         # A backup is older than what the cluster has stored since.
         keeps_stored = any(summary.is_backup for summary in summaries)

@@ -21,7 +21,6 @@ from urllib.parse import quote
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.errors import PermissionDenied
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant_fields import (
@@ -70,11 +69,14 @@ class HistoryReport:
     left_out: Counter[str] = field(default_factory=Counter)
     """For each meter, the states that are left out, because shifted statistics are stored for their time."""
 
-    jumps: list[tuple[str, int, float]] = field(default_factory=list)
-    """The meters that keep a jump which `sum` lacks, with the end of its hour and its size."""
+    jumps: dict[str, list[tuple[int, float]]] = field(default_factory=dict)
+    """For each meter, the jumps that it keeps though `sum` lacks them: the end of the hour, and the size."""
 
-    may_read: bool = True
-    """Whether the stored readings are known. If not, nothing is shifted."""
+    unshifted: list[str] = field(default_factory=list)
+    """The meters that get the values that they showed, because unknown readings may lie among their statistics."""
+
+    unchecked: Counter[str] = field(default_factory=Counter)
+    """For each meter, the statistics that are left out, because an earlier import may have stored other values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,25 +316,33 @@ class _HistoryReader:
                 self._read_meter(self._series_of(number), statistics)
 
     def _read_meter(self, series: int, statistics: Statistics) -> None:
-        report, name = self.report, self._collected.series[series].name
+        report, destination, name = self.report, self._destination, self._collected.series[series].name
         first_s, first_state = self._first_states.get(series, _NO_STATE)
         is_early = statistics.ends / 1e9 < first_s
-        stored = self._stored(series, statistics)
+        known = destination.stored(self._collected.series[series], statistics.ends)
+        stored = known or Stored.nothing(len(is_early))
         stored.has_readings[~is_early] = True
         values = statistics.readings(stored, first_state)
         # Beside the statistics of a newer database, these would be shifted by another amount.
         if name not in report.left_out:
-            anew = statistics.readings(
-                Stored.nothing(len(values))._replace(has_readings=stored.has_readings), first_state
-            )
-            if self._destination.replaces:
+            anew = statistics.readings(stored._replace(values=np.full(len(values), math.nan)), first_state)
+            if destination.replaces:
                 values = anew
             elif count := int(statistics.differ(stored.values, anew)[is_early].sum()):
                 report.kept[name] = count
-        if statistics.differ(values, statistics.states)[is_early].any():
+        is_shifted = is_early & statistics.differ(values, statistics.states)
+        is_new_shift = is_shifted & (np.isnan(stored.values) | destination.replaces)
+        if is_shifted.any() and known is None and not destination.replaces:
+            # Versions and databases differ in these values, so either form could replace the other.
+            values[is_shifted] = math.nan
+            report.unchecked[name] = int(is_shifted.sum())
+        elif is_new_shift.any() and (known is None or destination.has_other_sources):
+            values[is_new_shift] = statistics.states[is_new_shift]
+            report.unshifted.append(name)
+        elif is_shifted.any():
             report.shifted.append(name)
-        if surplus := statistics.first_surplus(values):
-            report.jumps.append((name, *surplus))
+        if jumps := statistics.jumps(values):
+            report.jumps[name] = jumps
         hours = np.flatnonzero(is_early & ~np.isnan(values))
         report.statistic_count += len(hours)
         self._collected.add_numbers(
@@ -347,7 +357,11 @@ class _HistoryReader:
             if not len(statistics.ends):
                 continue
             series = self._series_of(number)
-            stored = self._stored(series, statistics, int(statistics.ends[0]))
+            stored = self._destination.stored(
+                self._collected.series[series], statistics.ends, int(statistics.ends[0])
+            )
+            if stored is None:
+                continue
             ends_s = [*(statistics.ends / 1e9).tolist(), math.inf]
             for hour in np.flatnonzero(statistics.differ(stored.values, statistics.states)).tolist():
                 if not self._has_state_at(self._statistics[number][0], ends_s[hour]):
@@ -379,17 +393,6 @@ class _HistoryReader:
 
     def _series_of(self, number: int) -> int:
         return self._collected.number_of(*name_field(*self._statistics[number], "value"))
-
-    def _stored(self, series: int, statistics: Statistics, start_ns: int | None = None) -> Stored:
-        """Return what the cluster has. For a token that may not read, any hour may have readings."""
-        if self.report.may_read:
-            try:
-                return self._destination.stored(self._collected.series[series], statistics.ends, start_ns)
-            except PermissionDenied:
-                self.report.may_read = False
-        stored = Stored.nothing(len(statistics.ends))
-        stored.has_readings[:] = True
-        return stored
 
 
 def _times_ns(times_s: NDArray[np.float64]) -> NDArray[np.int64]:

@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.client.connection import Connection
+from appliance.errors import PermissionDenied
 from appliance.rpc.methods import QUERY
 from appliance.tools.importer.collected import CollectedSeries
 from raftberry.v1 import reading_pb2
@@ -46,8 +47,11 @@ class Destination:
     replaces: bool = False
     """Whether the owner wants the statistics of an earlier import replaced."""
 
-    def stored(self, series: CollectedSeries, ends: Times, start_ns: int | None = None) -> Stored:
-        """Return what is stored around some ascending times. Raises PermissionDenied."""
+    has_other_sources: bool = False
+    """Whether the command imports further files, whose readings of the same meters are not stored yet."""
+
+    def stored(self, series: CollectedSeries, ends: Times, start_ns: int | None = None) -> Stored | None:
+        """Return what is stored around some ascending times, or None if the token may not read it."""
         stored = Stored.nothing(len(ends))
         if self.connection is None or not len(ends):
             return stored
@@ -58,13 +62,15 @@ class Destination:
             end_time_unix_nano=int(ends[-1]) + 1,
             raw=True,
         )
-        for response in self.connection.stream(QUERY, request):
-            for found in response.readings:
+        try:
+            for found in (one for part in self.connection.stream(QUERY, request) for one in part.readings):
                 times = np.array(found.time_unix_nano, np.int64)
                 hours = ends.searchsorted(times)
                 is_at_end = ends[hours] == times
                 stored.values[hours[is_at_end]] = np.array(found.value or found.int_value)[is_at_end]
                 stored.has_readings[hours[~is_at_end]] = True
+        except PermissionDenied:
+            return None
         return stored
 
 
@@ -113,8 +119,8 @@ class Statistics:
         is_as_shown = np.isnan(stored.values) & (np.abs(values - self.states) <= self._tolerance)
         return np.where(is_as_shown, self.states, values)
 
-    def first_surplus(self, values: Floats) -> tuple[int, float] | None:
-        """Return the end of the first hour in which values rise by more than `sum`, and by how much more."""
+    def jumps(self, values: Floats) -> list[tuple[int, float]]:
+        """Return the end of each hour in which values rise by more than `sum`, and by how much more."""
         surplus = np.diff(values) - np.diff(self._sums)
         hours = np.flatnonzero(surplus > 2 * self._tolerance)
-        return (int(self.ends[hours[0] + 1]), float(surplus[hours[0]])) if len(hours) else None
+        return list(zip(self.ends[hours + 1].tolist(), surplus[hours].tolist(), strict=True))

@@ -49,8 +49,17 @@ def describe_history(name: str, report: HistoryReport) -> Iterator[str]:
         yield f"  {report.text_count} of the states are text"
     if report.shifted:
         yield f"  older values are shifted, to hold the resets and repairs of: {listed(report.shifted)}"
-    if not report.may_read:
-        yield "  warning: this token may not read, so meters get the values that they showed, without repairs"
+    if report.unshifted:
+        yield (
+            f"  warning: these meters get the values that they showed, without repairs: {listed(report.unshifted)}; "
+            "for those, import this file alone, with --again and a token that may read"
+        )
+    if report.unchecked:
+        yield (
+            f"  warning: {report.unchecked.total()} statistics from before a reset or repair are left out, because "
+            f"they could replace those of an earlier import: {listed(report.unchecked)}; use a token that may read, "
+            "or --again"
+        )
     if report.kept:
         yield (
             f"  warning: {report.kept.total()} statistics stay as they were imported before, without the resets or "
@@ -61,10 +70,11 @@ def describe_history(name: str, report: HistoryReport) -> Iterator[str]:
             f"  warning: {report.left_out.total()} states are left out, because they do not fit the statistics that "
             f"were imported for their time: {listed(report.left_out)}"
         )
-    for series, end_ns, surplus in report.jumps:
+    for series, jumps in report.jumps.items():
+        hours = listed(f"by {size:g} in the hour before {format_time(end_ns)}" for end_ns, size in jumps)
         yield (
-            f"  warning: {series} rises by {surplus:g} more than Home Assistant counts in the hour before "
-            f"{format_time(end_ns)}; `raftberry correction new-meter` takes such a jump out"
+            f"  warning: {series} rises by more than Home Assistant counts: {hours}; "
+            "`raftberry correction new-meter` takes such a jump out"
         )
 
 
