@@ -9,10 +9,11 @@ import re
 from typing import Final
 from urllib.parse import urlencode
 
+import httpx
 from playwright.sync_api import Locator, Page, expect
 
 from tests.system.browser.house import METER
-from tests.system.browser.tour import LOOKS, Tour, check_width
+from tests.system.browser.tour import LOOKS, Tour, check_width, field, press
 
 DAY_MS: Final = 86_400_000
 FREEZER: Final = "zigbee2mqtt/Freezer\ntemperature"
@@ -32,6 +33,7 @@ def visit_all(tour: Tour) -> None:
     for look in LOOKS:
         tour.attempt(all_kinds, given=look)
     tour.attempt(meter, state, mouse_and_keys, fingers, picker, renaming, following, nothing_there)
+    tour.attempt(uncertain_total, declaring)
 
 
 def figure(page: Page, name: str) -> Locator:
@@ -236,3 +238,55 @@ def nothing_there(tour: Tour) -> None:
         page.get_by_label("Date shown").fill("2014-03-05")
         expect(page.locator(".chart-note")).to_contain_text("no readings in this span")
         tour.shoot(page, "chart-empty")
+
+
+def hourly_chart(tour: Tour, sensor: str, metric: str, values: list[int]) -> str:
+    """Write a reading in the middle of each hour of some days, and return the route of their chart."""
+    begin_s = 20_000 * 86_400
+    lines = (
+        f"{metric},sensor={sensor} value={value} {begin_s + 3_600 * hour + 1_800}"
+        for hour, value in enumerate(values)
+    )
+    address = f"{tour.dev.web(1)}/write?precision=s"
+    httpx.post(address, content="\n".join(lines), trust_env=False).raise_for_status()
+    span = len(values) * 3_600_000
+    return route(f"{sensor}\n{metric}", span=span, end=begin_s * 1_000 + span)
+
+
+def uncertain_total(tour: Tour) -> None:
+    """Go from the marks of a dropout and of a fall to their corrections, which leave no doubt."""
+    values = [*range(900, 910), 0, *range(911, 960), *range(7, 67)]
+    with tour.owner_page(hourly_chart(tour, "inverter", "life_kwh_total", values), "phone") as page:
+        totals, findings, area = (page.locator(each) for each in (".totals", ".findings", ".plot .u-over"))
+        expect(totals).to_contain_text(re.compile(r"125\skWh⚠\sUncertain"))
+        expect(page.locator(".kind-question")).to_be_visible()
+        tour.inspect(page, "chart-uncertain", full=True)
+        area.tap(position={"x": 20, "y": 50})
+        expect(findings).to_contain_text("skipped")
+        # The middle day.
+        area.tap()
+        expect(findings).to_contain_text("restart")
+        for choice in ("A new meter began here", "These readings are wrong"):
+            press(page, "Correct this…")
+            press(page, choice)
+            expect(page.locator(".after[aria-busy=false]")).to_contain_text(re.compile(r"total 118\skWh"))
+            press(page, "Save")
+            expect(page.get_by_role("dialog")).to_have_count(0)
+            expect(findings).not_to_contain_text("restart")
+        expect(totals).to_have_text(re.compile(r"^Total118\skWh$"))
+        expect(page.locator(".kind-question")).to_have_count(0)
+
+
+def declaring(tour: Tour) -> None:
+    """Answer the question for the kind with one tap, and change the answer in the form."""
+    with tour.owner_page(hourly_chart(tour, "roof", "made_kwh", [5, 2] * 24), "phone") as page:
+        expect(figure(page, "Maximum")).to_be_visible()
+        expect(page.locator(".series-card dt")).to_have_text(["Minimum", "Mean", "Maximum", "Last"])
+        tour.inspect(page, "chart-question", full=True)
+        page.get_by_role("button", name="The amount of each interval").tap()
+        expect(figure(page, "Total")).to_have_text(re.compile(r"^168\skWh"))
+        open_menu(page)
+        page.get_by_role("button", name="Edit").tap()
+        field(page, "Kind").select_option(label="A meter that may run backwards")
+        press(page, "Save")
+        expect(figure(page, "Total")).to_have_text(re.compile(r"^-3\skWh"))
