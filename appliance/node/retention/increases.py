@@ -9,7 +9,8 @@ from appliance.model import FLOAT_TYPE, INTEGER_TYPE, MeterKind
 from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE, Width, roll_up_metric, usual_ns
 from appliance.state import StateMachine
 from appliance.state.retention.increase_rows import IncreaseRows
-from appliance.tsdb.query.glitches import RULES
+from appliance.times.nanoseconds import TIME_MIN
+from appliance.tsdb.query.glitches import longest_glitch_ns
 from appliance.tsdb.query.history import SourceIndex
 from appliance.tsdb.series.row import Series
 
@@ -42,13 +43,13 @@ def prepare(
     corrections = state.corrections.present.of_series(series.names).alone
     rolled = state.corrections.roll_ups_of([series.names]).get(series.names, ())
     index = SourceIndex(series.stats, [one.row for one in (series, *rolled)], state.corrections.parse_roll_up)
-    longest_ns = RULES[kind].longest_ns if kind in RULES else 0
     windows = state.retention.policies.zones.windows_of(width)
     return IncreaseRows(
         index.sources(series.names, corrections),
         kind,
         width,
         windows,
-        kept_from,
-        earlier_ns=min(longest_ns, EARLIER_WINDOWS_MAX * usual_ns(width)),
+        # The window at the beginning of time has no start within 64 bits.
+        max(kept_from, windows.end_of(TIME_MIN)),
+        earlier_ns=min(longest_glitch_ns(kind), EARLIER_WINDOWS_MAX * usual_ns(width)),
     )

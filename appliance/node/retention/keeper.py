@@ -128,6 +128,8 @@ class RetentionKeeper:
         self.refusals.begin_search()
         yield from self._node.state.series_keys(include_text=True)
         self.refusals.end_search()
+        find = self._node.state.find_series
+        self._meter_rules = {name: rules for name, rules in self._meter_rules.items() if find(*name)}
 
     def _forget(self) -> None:
         """Forget all work, because this node does not lead or transfers its leadership.

@@ -300,13 +300,15 @@ def compare(job: RollUpJob, prepared: list[Prepared]) -> Comparison:
         raw_store = StoredReadings(reader)
         written_store = StoredReadings(reader)
         for one in prepared:
-            rows = one.increase_rows
             # If the last reading goes too, the maximum of its window continues the total.
-            if rows and (drop := drops[one.name]).before <= one.raw.last_time:
-                drops[one.name] = drop._replace(before=min(drop.before, rows.needed_from(raw_store)))
-                one.end = min(
-                    rows.window_end_after(raw_store, drop.before), one.windows.begin_of(job.limit_ns)
-                )
+            if one.increase_rows and (drop := drops[one.name]).before <= one.raw.last_time:
+                drops[one.name] = drop._replace(before=one.increase_rows.needed_from(raw_store, drop.before))
+        for one in prepared:
+            rows, before = one.increase_rows, drops[one.name].before
+            if before <= one.raw.first_time:
+                continue
+            if rows:
+                one.end = min(rows.window_end_after(raw_store, before), one.windows.begin_of(job.limit_ns))
                 one.rolled.rolled_to_unix_nano = one.end
             while one.start < one.end and one.name not in lacking:
                 changed = changed_windows(

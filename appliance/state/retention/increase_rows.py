@@ -1,7 +1,7 @@
 """The rows in which a roll-up keeps what a meter counted. tsdb/query/stored_increases.py has their format.
 
 Invariant: a row is what the reader of totals answers for its span. It is computed again while its readings are kept,
-and stays as it is once they, or those next to them, are gone. Called on a pool thread.
+and stays as it is once they, or those at which its steps begin or end, are gone. Called on a pool thread.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate,
 from appliance.tsdb.query.aggregate import Aggregator
 from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.corrected import CorrectedReadings
-from appliance.tsdb.query.glitches import RULES, Mask
+from appliance.tsdb.query.glitches import Mask, longest_glitch_ns
 from appliance.tsdb.query.history import History, Sources
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.query.steps import Spreader, Steps
-from appliance.tsdb.query.stored_increases import FLAGGED_REASONS, Flag, checksums_of, encode_bases
+from appliance.tsdb.query.stored_increases import FLAGGED_REASONS, Flag, Rows, checksums_of, encode_bases
 from appliance.tsdb.query.totals import Totals
 from appliance.tsdb.query.windows import Numbering
 
@@ -50,11 +50,10 @@ class IncreaseRows:
         """Return both figures of the rows to write, up to a window's end. Those before `start` may have changed too."""
         raw = self._raw(store)
         counts = self._stored(raw, "count")
-        since = self.windows.begin_of(start - self.earlier_ns)
+        since = max(self.windows.begin_of(start - self.earlier_ns), self.kept_from)
         if counts:
             # A rise is spread back to the reading before.
-            since = int(counts.last_before(since, 1).times.min(initial=since))
-        since = max(since, self.kept_from)
+            since = int(counts.last_before(since, 1, since=self.kept_from).times.min(initial=since))
         counted = Aggregator((Aggregation.COUNT,), self.windows.grid()).run(raw.between(since, end - 1))
         present = concatenate([_NOTHING, *(result[Aggregation.COUNT] for result in counted)])
         stored_counts, stored_increases, stored_bases = (
@@ -68,19 +67,36 @@ class IncreaseRows:
         ends = numbering.starts(numbering.numbers(filled) + np.uint64(1))
         edges = np.union1d(np.union1d(filled, ends), stored_bases.times.clip(filled[0], filled[-1]))
         begins = edges[:-1]
-        increases, flags = self._count(raw, edges, ~np.isin(begins, filled))
-        checksums = checksums_of(self.kind, self.sources.own_corrections, begins, edges[1:])
-        bases = encode_bases(flags, checksums, np.diff(numbering.numbers(edges)).astype(np.int64))
-
+        window_counts = np.diff(numbering.numbers(edges)).astype(np.int64)
         # A window has lost readings if a drop cut it, or if it has fewer than when it was rolled up.
         had = _at(filled, stored_counts, 0)
         is_cut = filled < first_whole(self.windows, raw.view.dropped_before)
         is_lost = (_at(filled, present, 0) < had) | (is_cut & (had > 0))
-        earlier_bases = _at(begins, stored_bases, -1)
-        is_same = np.isclose(_at(begins, stored_increases, np.nan), increases, TOLERANCE, TOLERANCE)
-        is_written = ~(is_same & (earlier_bases == bases)) & ~np.isin(begins, filled[is_lost])
+
+        history = self._history(raw)
+        whole_from = history.parts[-1].end if history.parts else TIME_MIN
+        # Late history may lie within the span of a roll-up.
+        is_whole = np.concatenate(([False], ~is_lost, [False]))
+        history.leave_out(filled[is_whole[1:-1] & ~is_whole[:-2]], ends[is_whole[1:-1] & ~is_whole[2:]])
+        totals = Totals(history, self.kind, has_rows=False)
+        increases, flags = _count(totals, edges, ~np.isin(begins, filled))
+        is_near = begins <= whole_from + longest_glitch_ns(self.kind)
+        if history.parts and is_near[0] and self._begins_in_new_glitch(raw, totals, whole_from):
+            flags[is_near & (flags & int(Flag.SKIPPED) > 0)] |= int(Flag.REVISED)
+        checksums = checksums_of(self.kind, self.sources.own_corrections, begins, edges[1:])
+        bases = encode_bases(flags, checksums, window_counts)
+
+        earlier = Rows(
+            Steps(begins, edges[1:], _at(begins, stored_increases, np.nan)), _at(begins, stored_bases, 0)
+        )
+        is_same = np.isclose(earlier.steps.amounts, increases, TOLERANCE, TOLERANCE) & (
+            earlier.bases == bases
+        )
+        is_written = ~is_same & ~np.isin(begins, filled[is_lost])
         if self.kind is not MeterKind.AMOUNT:
-            is_written &= (earlier_bases < 0) | ~_are_next_to(begins, filled, is_lost)
+            # Such a row would now be an estimate. It is better as it is, if it has the same span.
+            lacks_end = _are_next_to(begins, filled, is_lost) & (begins < whole_from)
+            is_written &= ~lacks_end | (earlier.window_counts != window_counts)
         if not is_written.any():
             return {}
         times = begins[is_written]
@@ -93,11 +109,14 @@ class IncreaseRows:
         """Return the end of the window with the first reading from a time on. A drop up to that time fixes its row."""
         return self.windows.end_of(int(self._raw(store).first_from(time, 1).times.max(initial=time)))
 
-    def needed_from(self, store: StoredReadings) -> int:
-        """Return the time from which readings must stay, so that the next one can be spread into the newest row."""
+    def needed_from(self, store: StoredReadings, before: int) -> int:
+        """Return the time before which a drop may take readings: those of whole windows, but for the last accepted one.
+
+        So no row is fixed before it is as old as the policy's time, and the next one can be computed as before.
+        """
         raw = self._raw(store)
-        begin = self.windows.begin_of(raw.view.last_time)
-        return int(raw.last_before(begin, 1).times.min(initial=begin))
+        edge = max(self.windows.begin_of(min(before, raw.view.last_time)), TIME_MIN)
+        return Totals(self._history(raw), self.kind, has_rows=False).step_at(edge)[0]
 
     def _raw(self, store: StoredReadings) -> SeriesReader:
         return SeriesReader(self.sources.views.narrowed[self.sources.names], store)
@@ -107,43 +126,35 @@ class IncreaseRows:
         view = self.sources.views.narrowed.get((sensor, roll_up_metric(metric, self.width, figure)))
         return raw.of(view) if view else None
 
-    def _count(
-        self, raw: SeriesReader, edges: Times, is_empty: Mask
-    ) -> tuple[NDArray[np.float64], NDArray[np.int64]]:
-        """Return the increase and the flags of each row between these edges."""
+    def _history(self, raw: SeriesReader) -> History:
         sources = self.sources
-        readings = raw
-        if sources.corrections:
-            corrected = CorrectedReadings(sources.names, sources.corrections, sources.views.narrowed.get)
-            readings = raw.of(corrected.view(raw.view))
-        rows = _Rows(edges)
-        increases = np.zeros(len(edges) - 1)
-        history = History(readings, sources)
-        totals = Totals(history, self.kind)
-        for piece in totals.amounts(edges.item(0), edges.item(-1) - 1, Spreader(rows, has_limit=True), rows):
-            np.add.at(increases, rows.numbers(piece.times), piece.values)
-        gaps = np.flatnonzero(is_empty & (increases != 0))
-        rows.flags[gaps[totals.is_spread(Steps(edges[gaps], edges[gaps + 1], increases[gaps]))]] |= int(
-            Flag.EVEN
-        )
-        kept_from = history.parts[-1].end if history.parts else TIME_MIN
-        if self.kind in RULES and edges.item(0) <= kept_from + RULES[self.kind].longest_ns:
-            rows.flags[self._are_revised(raw, totals.glitch_at(kept_from), edges)] |= int(Flag.REVISED)
-        return increases, rows.flags
+        if not sources.corrections:
+            return History(raw, sources)
+        corrected = CorrectedReadings(sources.names, sources.corrections, sources.views.narrowed.get)
+        return History(raw.of(corrected.view(raw.view)), sources)
 
-    def _are_revised(self, raw: SeriesReader, glitch: Steps | None, edges: Times) -> Mask:
-        """Return which rows lie in a glitch that was not known as one when the readings of its beginning went."""
+    def _begins_in_new_glitch(self, raw: SeriesReader, totals: Totals, whole_from: int) -> bool:
+        """Return whether the kept readings begin in a glitch that was not known when those of its beginning went."""
         bases = self._stored(raw, BASIS_FIGURE)
-        if glitch is None or bases is None:
-            return np.zeros(len(edges) - 1, np.bool_)
-        begin, end = glitch.begins.item(), glitch.ends.item()
-        first_rows = bases.last_before(begin + 2, 1).values.tolist()
-        return (
-            (edges[:-1] < end) & (begin < edges[1:]) & any(not basis & Flag.SKIPPED for basis in first_rows)
+        begin, is_glitch = totals.step_at(whole_from - 1)
+        return bool(
+            is_glitch and bases and not (bases.last_before(begin + 2, 1).values & int(Flag.SKIPPED)).all()
         )
 
 
-class _Rows(Caveats):
+def _count(totals: Totals, edges: Times, is_empty: Mask) -> tuple[NDArray[np.float64], NDArray[np.int64]]:
+    """Return the increase and the flags of each row between these edges."""
+    rows = _FlaggedRows(edges)
+    increases = np.zeros(len(edges) - 1)
+    for piece in totals.amounts(edges.item(0), edges.item(-1) - 1, Spreader(rows, has_limit=True), rows):
+        np.add.at(increases, rows.numbers(piece.times), piece.values)
+    gaps = np.flatnonzero(is_empty & (increases != 0))
+    is_even = totals.is_spread(Steps(edges[gaps], edges[gaps + 1], increases[gaps]))
+    rows.flags[gaps[is_even]] |= int(Flag.EVEN)
+    return increases, rows.flags
+
+
+class _FlaggedRows(Caveats):
     """The rows between some edges, as numbered windows. It keeps the caveats of each row as its flags."""
 
     def __init__(self, edges: Times) -> None:

@@ -64,6 +64,10 @@ RULES: Final = {
 """The other kinds may fall by right, so they have no glitches."""
 
 
+def longest_glitch_ns(kind: MeterKind) -> int:
+    return RULES[kind].longest_ns if kind in RULES else 0
+
+
 class Glitches(NamedTuple):
     """The indexes of the readings before and after each glitch."""
 
@@ -142,7 +146,7 @@ def short_glitches(values: Values) -> Glitches:
 
 
 class _Falls:
-    """Some falls, from the readings `tops`, each up to the reading that is as high again, or else as far as it may last."""
+    """The falls from the readings `tops`, each up to the reading that is as high again, or as far as it may last."""
 
     def __init__(self, readings: Columns, tops: Indexes, rule: Rule) -> None:
         times, values = readings.times, readings.values

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from appliance import limits
 from appliance.model import ValueType
 from appliance.names.roll_ups import roll_up_metric, usual_ns
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
@@ -87,8 +88,16 @@ class SourceIndex:
         return Sources(names, corrections, views, widths)
 
     def _widths(self, names: Names) -> list[RollUpName]:
-        maxima = (metric for _, metric in self._roll_ups.get(names, ()) if metric.endswith(".max"))
-        return sorted(filter(None, map(self._parse_roll_up, maxima)), key=lambda one: usual_ns(one.width))
+        """Return the roll-ups that a policy may have made. Anybody may write a series such as `power@24h.max`."""
+        parsed = ((metric, self._parse_roll_up(metric)) for _, metric in self._roll_ups.get(names, ()))
+        found = (
+            one
+            for metric, one in parsed
+            if one
+            and limits.ROLL_UP_WIDTH_MIN_NS <= usual_ns(one.width) <= limits.ROLL_UP_WIDTH_MAX_NS
+            and metric == roll_up_metric(names[1], one.width, "max")
+        )
+        return sorted(found, key=lambda one: usual_ns(one.width))
 
 
 class Windows(NamedTuple):
@@ -169,8 +178,9 @@ class History:
     def __init__(self, readings: SeriesReader, sources: Sources | None = None) -> None:
         self.readings = readings
         self.parts: list[Part] = []
-        self._oldest = [(readings, TIME_MIN, TIME_MAX)]
-        """The source that reaches furthest back for each series of the chain, and the span of that series."""
+        self._oldest = [(readings, TIME_MIN, TIME_MAX, False)]
+        """The source that reaches furthest back for each series of the chain, the span of that series, and whether
+        roll-ups show that it has all since its first reading."""
 
         self.value_type = readings.view.value_type
         if sources is None or not any(sources.widths.values()):
@@ -198,12 +208,15 @@ class History:
             assert maxima is not None, "its width was found by it"
             windows = roll_up.windows
             if finer is None:
-                end = windows.end_of(maxima.view.last_time)
-            # A roll-up adds nothing if its first window is that of the first reading, unless this has lost some.
+                # The gap up to the next series of the chain belongs to the roll-up.
+                end = (
+                    link.end if link.end <= TIME_MAX else min(windows.end_of(maxima.view.last_time), TIME_MAX)
+                )
+            # A roll-up adds nothing if it begins with the first reading, unless that window has lost some.
             elif maxima.view.first_time < max(
                 windows.begin_of(finer.view.first_time), finer.view.dropped_before
             ):
-                end = _first_time(finer)
+                end = _first_time(finer) if parts else _kept_from(finer, whole)
             else:
                 continue
             if (start := _first_time(maxima)) < end:
@@ -211,13 +224,26 @@ class History:
                 finer = maxima
         self.parts += [part for part in parts if part.start < part.end]
         if finer:
-            self._oldest.append((finer, link.start, link.end))
+            self._oldest.append((finer, link.start, link.end, bool(sources.widths[link.series.names])))
+
+    def leave_out(self, starts: Times, ends: Times) -> None:
+        """Take the readings in place of the parts in some spans [start, end), which ascend."""
+        parts, self.parts = self.parts, []
+        for part in parts:
+            since = np.append(part.start, ends).clip(part.start, part.end).tolist()
+            until = np.append(starts, part.end).clip(part.start, part.end).tolist()
+            self.parts += [
+                replace(part, start=low, end=high)
+                for low, high in zip(since, until, strict=True)
+                if low < high
+            ]
 
     def add_missing(self, caveats: Caveats) -> None:
         """Add the spans of which nothing is left. The step to the first reading that is kept is lost too."""
-        for source, start, end in self._oldest:
+        for source, start, end, is_restored in self._oldest:
             if (dropped_before := source.view.dropped_before) > start:
-                kept_from = int(source.first_from(dropped_before, 1).times.max(initial=dropped_before))
+                since = source.view.first_time if is_restored else dropped_before
+                kept_from = int(source.first_from(since, 1).times.max(initial=since))
                 caveats.add_span(Reason.DROPPED, start, min(kept_from, end))
 
     def spans(self, first: int, last: int) -> Iterator[tuple[Part | None, int, int]]:
@@ -282,6 +308,21 @@ class _Joined:
             for piece in pieces:
                 if len(piece.times):
                     yield Columns(piece.times, piece.values.astype(self._dtype, copy=False))
+
+
+def _kept_from(readings: SeriesReader, part: Part) -> int:
+    """Return the time from which a stored series has all its readings.
+
+    Some may have come late, before those that were dropped. Unless they restore the last window that was, as the
+    import of a backup does, the roll-up knows more than they do.
+    """
+    view, windows, counts = readings.view, part.roll_up.windows, part.stored("count")
+    if counts and view.first_time < view.dropped_before:
+        dropped = counts.last_before(windows.begin_of(view.dropped_before), 1)
+        for begin, count in zip(dropped.times.tolist(), dropped.values.tolist(), strict=True):
+            if sum(len(piece.times) for piece in readings.between(begin, windows.end_of(begin) - 1)) < count:
+                return int(readings.first_from(view.dropped_before, 1).times.max(initial=view.dropped_before))
+    return _first_time(readings)
 
 
 def _first_time(reader: SeriesReader) -> int:

@@ -38,6 +38,7 @@ from appliance.tsdb.query.glitches import (
     find_glitches,
     is_restart,
     lengths_ns,
+    longest_glitch_ns,
 )
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite
 from appliance.tsdb.query.steps import Steps
@@ -78,7 +79,7 @@ class Meter:
         self._kind = kind
         self._since = since
         self._until = until
-        self._longest_ns = RULES[kind].longest_ns if kind in RULES else 0
+        self._longest_ns = longest_glitch_ns(kind)
         self._restarts = None
         if kind is MeterKind.METER and infers:
             self._restarts = _Restarts(Meter(readings, kind, since, until, infers=False))

@@ -6,9 +6,10 @@ thread, one at a time.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import zip_longest
 from typing import Final
 
@@ -47,6 +48,7 @@ SEGMENT_READINGS_MAX: Final = 65_536
 """The most windows that a descending query reverses at once."""
 
 Segment = Iterator[Result]
+Group = tuple[Aggregation, ...]
 
 
 class SeriesQuery:
@@ -88,25 +90,32 @@ class SeriesQuery:
             view, store, check = self.readings.view, self.readings.store, self.readings.check
             pieces = read_descending(view, store, first=first, last=last, check=check)
             return ({Aggregation.RAW: piece} for piece in pieces)
-        if spec.descending and spec.has_steps:
-            return _descending(self, first=first, last=last)
-        return self.ascending(first, last, self.report)
-
-    def ascending(self, first: int, last: int, report: Report) -> Segment:
-        """Return the results between two times in ascending order: raw readings, or windows."""
-        spec = self.spec
         if not spec.aggregations:
             return ({Aggregation.RAW: piece} for piece in self.readings.gradually(first, last))
-        held = tuple(one for one in spec.aggregations if one in HELD_AGGREGATIONS)
-        kinds = [self._held(held, first, last, report)] if held else []
-        if Aggregation.INCREASE in spec.aggregations:
-            kinds.append(self._increases(first, last, report.caveats))
-        plain = [one for one in spec.aggregations if one not in (*held, Aggregation.INCREASE)]
-        apart = [one for one in plain if self._has_own_readings(one)]
-        if together := tuple(one for one in plain if one not in apart):
-            kinds.insert(0, self._aggregates(self.readings, together, first, last))
-        kinds += [self._aggregates(self._readings_for(one), (one,), first, last) for one in apart]
-        return kinds[0] if len(kinds) == 1 else _side_by_side(kinds)
+        reads = [partial(self._ascending, group) for group in self._groups()]
+        if spec.descending and spec.has_steps:
+            segments = [_descending(self, read, first, last) for read in reads]
+        else:
+            segments = [read(first, last, self.report) for read in reads]
+        if len(segments) == 1:
+            return segments[0]
+        return _side_by_side([_until(spec.limit, one) for one in segments] if spec.limit else segments)
+
+    def _groups(self) -> list[Group]:
+        """Return the aggregations that are computed in one pass."""
+        wanted = self.spec.aggregations
+        held = tuple(one for one in wanted if one in HELD_AGGREGATIONS)
+        apart = [one for one in wanted if one not in held and self._has_own_readings(one)]
+        together = tuple(one for one in wanted if one not in (*held, *apart))
+        return [group for group in (together, held, *((one,) for one in apart)) if group]
+
+    def _ascending(self, group: Group, first: int, last: int, report: Report) -> Segment:
+        if group[0] in HELD_AGGREGATIONS:
+            return self._held(group, first, last, report)
+        if group[0] is Aggregation.INCREASE:
+            return self._increases(first, last, report.caveats)
+        readings = self._readings_for(group[0]) if self._has_own_readings(group[0]) else self.readings
+        return self._aggregates(readings, group, first, last)
 
     @cached_property
     def _ends(self) -> tuple[int, int] | None:
@@ -157,9 +166,8 @@ class SeriesQuery:
 
     @property
     def _has_limit(self) -> bool:
-        """Whether the limit bounds the windows without readings. Other aggregations may need the whole range."""
-        filling = HELD_AGGREGATIONS if self._is_held else {Aggregation.INCREASE}
-        return 0 < self.spec.limit <= EMPTY_WINDOWS_MAX and set(self.spec.aggregations) <= filling
+        """Whether the limit bounds the windows without readings."""
+        return 0 < self.spec.limit <= EMPTY_WINDOWS_MAX
 
     @property
     def _new_meters(self) -> Sequence[int]:
@@ -169,7 +177,8 @@ class SeriesQuery:
     def _has_own_readings(self, aggregation: Aggregation) -> bool:
         if aggregation is Aggregation.RATE:
             return bool(self._new_meters)
-        return bool(self._history.parts) and aggregation in self.spec.from_history
+        is_joined = bool(self._history.parts) and aggregation in self.spec.from_history
+        return is_joined or aggregation is Aggregation.INCREASE
 
     def _readings_for(self, aggregation: Aggregation) -> SeriesReader:
         if aggregation is Aggregation.RATE:
@@ -178,9 +187,7 @@ class SeriesQuery:
             return self._history.joined(figure_as_readings("mean"), FLOAT_TYPE)
         return self._history.joined(figure_as_readings("min" if aggregation is Aggregation.MIN else "max"))
 
-    def _aggregates(
-        self, readings: SeriesReader, aggregations: tuple[Aggregation, ...], first: int, last: int
-    ) -> Segment:
+    def _aggregates(self, readings: SeriesReader, aggregations: Group, first: int, last: int) -> Segment:
         pieces = readings.between(first, last)
         previous = None
         if Aggregation.RATE in aggregations:
@@ -211,7 +218,7 @@ class SeriesQuery:
         for result in Aggregator((Aggregation.SUM,), self.grid, label=label).run(amounts):
             yield {Aggregation.INCREASE: result[Aggregation.SUM]}
 
-    def _held(self, aggregations: tuple[Aggregation, ...], first: int, last: int, report: Report) -> Segment:
+    def _held(self, aggregations: Group, first: int, last: int, report: Report) -> Segment:
         spec = self.spec
         until = min(self._held_until, spec.now or last)
         if spec.as_chart:
@@ -254,6 +261,16 @@ class SeriesQuery:
                 report.rhythm = Rhythms(self.readings, min(time, until)).on(time // DAY_NS)
 
 
+def _until(limit: int, results: Segment) -> Segment:
+    """Yield results until each aggregation has reached a limit. Those that fill every window might not end."""
+    counts: Counter[Aggregation] = Counter()
+    for result in results:
+        yield result
+        counts.update({aggregation: len(columns.times) for aggregation, columns in result.items()})
+        if counts and min(counts.values()) >= limit:
+            return
+
+
 def _side_by_side(kinds: list[Segment]) -> Segment:
     """Yield the results of all, which have different aggregations, so that none runs far ahead."""
     for results in zip_longest(*kinds):
@@ -262,26 +279,28 @@ def _side_by_side(kinds: list[Segment]) -> Segment:
         }
 
 
-def _descending(read: SeriesQuery, *, first: int, last: int) -> Segment:
+def _descending(
+    query: SeriesQuery, read: Callable[[int, int, Report], Segment], first: int, last: int
+) -> Segment:
     """Yield segments from the end, each read in ascending order and reversed.
 
     The width adapts: a segment with too many windows is read again at half the width. After one with few, the next
     is four times as wide. Windows are never cut.
     """
-    width = mean_distance(read.readings.view) * QUERY_CHUNK_READINGS
+    width = mean_distance(query.readings.view) * QUERY_CHUNK_READINGS
     high = last
     while high >= first:
-        low = max(read.grid.begin_of(max(high - width + 1, first)), first)
-        is_least = low == max(read.grid.begin_of(high), first)
+        low = max(query.grid.begin_of(max(high - width + 1, first)), first)
+        is_least = low == max(query.grid.begin_of(high), first)
         # A segment that is read again must not leave its caveats twice.
-        report = Report(Caveats(low, high, read.spec.caveats_max))
-        segment = _bounded(read.ascending(low, high, report))
+        report = Report(Caveats(low, high, query.spec.caveats_max))
+        segment = _bounded(read(low, high, report))
         if segment is None and not is_least:
             width = max(min(width, high - low + 1) // 2, 1)
             continue
         assert segment is not None, "one window has one result"
         for caveat in report.caveats:
-            read.report.caveats.put(caveat)
+            query.report.caveats.put(caveat)
         yield reversed_result(segment)
         count = max((len(columns.times) for columns in segment.values()), default=0)
         if count < SEGMENT_READINGS_MAX // 8:

@@ -30,7 +30,7 @@ from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from appliance.tsdb.encoding.columns import Columns, Times, concatenate, find
 from appliance.tsdb.query.caveats import Reason
-from appliance.tsdb.query.glitches import RULES
+from appliance.tsdb.query.glitches import longest_glitch_ns
 from appliance.tsdb.query.history import Part
 from appliance.tsdb.query.steps import Steps
 
@@ -86,6 +86,10 @@ class Rows(NamedTuple):
     steps: Steps
     bases: Bases
 
+    @property
+    def window_counts(self) -> Bases:
+        return self.bases >> _COUNT_SHIFT
+
     def having(self, flag: Flag) -> NDArray[np.bool_]:
         """Return which rows have a flag."""
         return (self.bases & int(flag)).astype(np.bool_)
@@ -135,7 +139,7 @@ class StoredIncreases:
         """Yield the spans [start, end) in and around a span for which the rows are missing or outdated."""
         assert self._bases is not None
         part, link = self._part, self._part.link
-        longest_ns = RULES[self._kind].longest_ns if self._kind in RULES else 0
+        longest_ns = longest_glitch_ns(self._kind)
         earlier = self._bases.last_before(first - longest_ns, NEIGHBOUR_ROWS + 2).times
         later = self._bases.first_from(last + longest_ns, NEIGHBOUR_ROWS + 2).times
         since = earlier.item(0) if len(earlier) > NEIGHBOUR_ROWS + 1 else part.start

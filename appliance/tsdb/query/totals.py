@@ -30,14 +30,15 @@ from appliance.tsdb.query.history import History, Part
 from appliance.tsdb.query.meter import GAP_NS, Meter
 from appliance.tsdb.query.series_reader import only_finite
 from appliance.tsdb.query.steps import Spreader, Steps
-from appliance.tsdb.query.stored_increases import FLAGGED_REASONS, Flag, StoredIncreases
+from appliance.tsdb.query.stored_increases import FLAGGED_REASONS, Flag, Rows, StoredIncreases
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
 
 class Totals:
-    """The running total of one series."""
+    """The running total of one series. The writer of stored increases reads it without them: without `has_rows`."""
 
-    def __init__(self, history: History, kind: MeterKind) -> None:
+    def __init__(self, history: History, kind: MeterKind, *, has_rows: bool = True) -> None:
+        self._has_rows = has_rows
         self._history = history
         self._kind = kind
         stand_ins = _means_as_readings if kind is MeterKind.NET else _extremes_as_readings
@@ -55,10 +56,12 @@ class Totals:
         """
         for part, low, high in self._history.spans(first, last):
             if part is None:
+                if self._kind is not MeterKind.AMOUNT:
+                    self._note_stand_ins(low, high, caveats)
                 yield from self._of_readings(low, high, spreader, caveats)
                 continue
             stored = StoredIncreases(part, self._kind)
-            for since, until in [*stored.trusted(low, high), (high + 1, high)]:
+            for since, until in [*(stored.trusted(low, high) if self._has_rows else ()), (high + 1, high)]:
                 if low < since:
                     yield from self._estimated(part, low, since - 1, spreader, caveats)
                 if since <= until:
@@ -72,14 +75,29 @@ class Totals:
         is_spread[is_spread] = meter.is_spread(gaps.where(is_spread))
         return is_spread
 
-    def glitch_at(self, time: int) -> Steps | None:
-        """Return the step that skips readings on both sides of a time, if there is one."""
+    def step_at(self, time: int) -> tuple[int, bool]:
+        """Return the last accepted reading at or before a time, and whether the step from it skips a glitch.
+
+        Without such a reading, it is the time itself.
+        """
+        if self._kind is MeterKind.AMOUNT:
+            return time, False
         place = bisect_right(self._meter_edges, time)
-        for steps, _, skips, _ in self._meter(*self._meter_edges[place - 1 : place + 1]).count(time, time):
-            found = steps.where(skips[(steps.begins[skips] < time) & (time <= steps.ends[skips])])
-            if len(found.ends):
-                return found
-        return None
+        since, until = self._meter_edges[place - 1 : place + 1]
+        for steps, _, skips, _ in self._meter(since, until).count(time, time):
+            for at in np.flatnonzero((steps.begins <= time) & (time < steps.ends)).tolist():
+                return steps.begins.item(at), at in skips
+        return int(self._readings.last_before(time + 1, 1, only_finite, since).times.min(initial=time)), False
+
+    def _note_stand_ins(self, first: int, last: int, caveats: Caveats) -> None:
+        """Add the steps of a span between parts that begin or end at a part's made-up reading."""
+        parts, readings = self._history.parts, self._history.readings
+        for end in [part.end for part in parts if part.end <= first][-1:]:
+            times = readings.first_from(end, 1).times
+            caveats.add(Reason.ESTIMATED, np.full(len(times), first), np.minimum(times - 1, last) + 1)
+        for start in [part.start for part in parts if part.start > last][:1]:
+            times = readings.last_before(start, 1).times
+            caveats.add(Reason.ESTIMATED, np.maximum(times, first), np.full(len(times), last + 1))
 
     def _meter(self, since: int, until: int) -> Meter:
         if since not in self._meters:
@@ -121,18 +139,20 @@ class Totals:
     def _of_stored(
         self, part: Part, stored: StoredIncreases, first: int, last: int, spreader: Spreader, caveats: Caveats
     ) -> Iterator[Columns]:
-        def note_cut(uneven: Times, cut: Steps) -> Mask:
-            # Nothing tells when within a window the meter counted.
-            begins, ends, _ = cut.where((cut.amounts != 0) & np.isin(cut.begins, uneven))
+        def note_cut(rows: Rows, cut: Steps) -> Mask:
+            some = Rows(cut, rows.bases[rows.steps.begins.searchsorted(cut.begins)])
+            is_even = some.having(Flag.EVEN)
+            # Nothing tells when within a window the meter counted. A longer row is a gap, as the rule has filled it.
+            is_unknown = ~is_even & (some.window_counts == 1)
+            begins, ends, _ = cut.where(is_unknown & (cut.amounts != 0))
             caveats.add(Reason.ESTIMATED, np.maximum(begins, first), np.minimum(ends - 1, last) + 1)
-            return _all(cut)
+            return is_even | is_unknown
 
         for rows in stored.rows(first, last):
             for flag, reason in FLAGGED_REASONS.items():
                 begins, ends, _ = rows.steps.where(rows.having(flag))
                 caveats.add(reason, np.maximum(begins, first), np.minimum(ends - 1, last) + 1)
-            is_spread = partial(note_cut, rows.steps.begins[~rows.having(Flag.EVEN)])
-            yield from self._of_windows(part, rows.steps, first, last, spreader, is_spread)
+            yield from self._of_windows(part, rows.steps, first, last, spreader, partial(note_cut, rows))
 
     def _of_windows(
         self,

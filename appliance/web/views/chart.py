@@ -17,7 +17,7 @@ from zoneinfo import ZoneInfo
 from msgspec import UNSET, Struct, UnsetType
 from starlette.requests import Request
 
-from appliance.devices.description import Kind
+from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.quantities import KILOWATTS, counted_unit, in_base_unit, series_kind
 from appliance.errors import InvalidArgument
@@ -269,7 +269,7 @@ async def get_chart(request: Request) -> ChartAnswer:
         if kind.meter and asked.bars:
             await _add_last_reading(answer, node, asked)
         else:
-            held = await _add_points(answer, node, asked, rolled, is_state=is_state)
+            held = await _add_points(answer, node, asked, rolled, _weighted(description))
             answer.time_mean = held.time_mean
             if kilowatts:
                 await _add_energy(answer, node, asked, held, kilowatts)
@@ -407,14 +407,21 @@ def _is_large(value: object) -> bool:
     return isinstance(value, int) and abs(value) > SAFE_INTEGER_MAX
 
 
+def _weighted(description: Description) -> tuple[Aggregation, ...]:
+    """Return the aggregations by time that a chart shows. A state has none: its timeline tells how long it held."""
+    if series_kind(description).is_power:
+        return Aggregation.TIME_MEAN, Aggregation.INTEGRAL
+    return () if description.kind is Kind.STATE else (Aggregation.TIME_MEAN,)
+
+
 async def _add_points(
-    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, rolled: list[RolledSpan], *, is_state: bool
+    answer: ChartAnswer,
+    node: AnyNode,
+    asked: ChartRequest,
+    rolled: list[RolledSpan],
+    weighted: tuple[Aggregation, ...],
 ) -> Report:
     """Add the readings of the span, or windows if they are too many. Return the report of the values that held."""
-    # A state holds for ever, and its timeline tells for how long.
-    weighted: tuple[Aggregation, ...] = () if is_state else (Aggregation.TIME_MEAN,)
-    if answer.kind is Kind.MEASUREMENT and answer.unit in KILOWATTS:
-        weighted = (Aggregation.TIME_MEAN, Aggregation.INTEGRAL)
     held = Report(Caveats(asked.start, asked.end, 0))
     if not rolled:
         few = QuerySpec(asked.sensor, asked.metric, asked.start, asked.end, limit=asked.points + 1)
@@ -428,7 +435,7 @@ async def _add_points(
     asked = replace(asked, step_min_ns=max((span.width_ns for span in rolled), default=0))
     step_ns, windows = asked.step_ns, asked.windows
     spec = replace(
-        asked.query(*WINDOWED, calendar=windows), step_ns=0 if windows else step_ns, as_chart=not is_state
+        asked.query(*WINDOWED, calendar=windows), step_ns=0 if windows else step_ns, as_chart=bool(weighted)
     )
     grid = WindowGrid(spec.step_ns, windows)
     # The first window is whole, so that it is the same in the chart before.

@@ -207,7 +207,5 @@ def test_the_number_of_windows_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> N
         assert len(results(node, QuerySpec("s", "m", 0, end, step_ns=1))[0]) == end
     with pytest.raises(InvalidArgument, match="11 windows of series s/m"):
         results(node, QuerySpec("s", "m", 0, 11, step_ns=1))
-    chunks = node.query(QuerySpec("s", "m", 0, TIME_MAX, limit=3, aggregations=BOTH, step_ns=1))
-    assert len(readings(chunks, Aggregation.INTEGRAL)) == 3
-    with pytest.raises(InvalidArgument):
-        results(node, QuerySpec("s", "m", 0, TIME_MAX, limit=3, step_ns=1))
+    for descending in (False, True):
+        assert len(results(node, QuerySpec("s", "m", 0, 10**18, 3, descending, step_ns=1))[0]) == 3

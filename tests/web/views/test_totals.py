@@ -158,8 +158,9 @@ async def test_all_readers_agree_with_a_plain_model_or_say_that_they_cannot_know
     kind = list(MeterKind)[seed % len(MeterKind)].value
     # An owner who is in time corrects and declares while the readings are kept, for as long as a glitch may last.
     is_in_time = seed // len(MeterKind) % 2 == 0
-    keep = rng.choice([9 * DAY] if is_in_time else [2 * DAY, 9 * DAY])
-    roll_ups = rng.choice([[(HOUR, 0)], [(DAY, 0)], [(HOUR, 15 * DAY), (DAY, 0)], *[[]] * (not is_in_time)])
+    policies = [[(HOUR, 0)], [(DAY, 0)], [(HOUR, 15 * DAY), (DAY, 0)]]
+    roll_ups = rng.choice(policies if is_in_time else [*policies, [(2 * DAY, 0)], []])
+    keep = rng.choice([9 * DAY] if is_in_time else [2 * DAY, 9 * DAY]) if roll_ups else 15 * DAY
     declared_on = 0 if is_in_time or not roll_ups else rng.choice([0, 0, 15])
     async with memory_node() as node, serving(node) as api, client(node) as http:
         house = House(api, rng, kind, has_roll_ups=bool(roll_ups))
