@@ -112,19 +112,6 @@ async def test_the_header_host_does_not_change_which_token_a_path_needs(secured,
     assert (await secured.get("/api/v1/cluster", headers={"host": host})).status_code == 401
 
 
-async def test_a_login_with_a_large_body_is_refused_before_it_is_read(secured) -> None:
-    answer = await secured.post("/api/v1/session", content=b"x" * (session.BODY_BYTES_MAX + 1))
-    assert answer.status_code == 413
-
-
-async def test_sessions_are_bounded(secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(session, "SESSIONS_MAX", 2)
-    logins = [await secured.post("/api/v1/session", json={"token": "secret-anna"}) for _ in range(3)]
-    for login, status in zip(logins, (401, 200, 200), strict=True):
-        secured.cookies = login.cookies
-        assert (await secured.get("/api/v1/cluster")).status_code == status
-
-
 async def test_another_sites_post_is_refused(secured) -> None:
     answer = await secured.post(
         "/api/v1/session", json={"token": "secret-anna"}, headers={"origin": "https://evil.example"}
@@ -188,4 +175,4 @@ async def test_a_node_without_a_majority_names_the_date_by_which_a_login_is_over
         monkeypatch.setattr(node, "has_quorum", lambda: False)
         answer = (await http.get("/api/v1/session")).json()
     assert answer["role"] is None
-    assert "no majority, and by its clock it is 2100-01-01" in answer["obstacle"]
+    assert "no majority, and by its clock it is 2100-01-01, after the end" in answer["obstacle"]

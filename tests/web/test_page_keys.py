@@ -77,11 +77,14 @@ async def test_a_login_without_a_page_key_works_and_keeps_the_first_that_it_sees
         assert await status_of_change(http, "c", KEY) == 200
 
 
-async def test_a_cluster_of_the_level_before_stores_no_page_key() -> None:
-    async with memory_node(level=features.PAGE_KEYS - 1) as node, browser(node, KEY) as http:
+@pytest.mark.parametrize(
+    ("level", "is_stored"), [(features.PAGE_KEYS - 1, False), (features.PAGE_KEYS, True)]
+)
+async def test_a_cluster_stores_page_keys_from_their_level_on(level, is_stored) -> None:
+    async with memory_node(level=level) as node, browser(node, KEY) as http:
         assert await status_of_change(http, "a", KEY) == 200
-        assert await status_of_change(http, "b", {}) == 200
-        assert page_key_hashes(node) == [b""]
+        assert await status_of_change(http, "b", {}) == (403 if is_stored else 200)
+        assert list(map(bool, page_key_hashes(node))) == [is_stored]
 
 
 async def test_the_cookie_of_an_operators_token_mutes_only_with_the_page_key(node) -> None:

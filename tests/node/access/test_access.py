@@ -6,7 +6,7 @@ import pytest
 
 from appliance.errors import InvalidArgument, PermissionDenied, RateLimited, Unauthenticated
 from appliance.node.access import tokens
-from appliance.node.access.access import EVERYONE, Access, Bucket, Caller
+from appliance.node.access.access import EVERYONE, Access, Bucket, Caller, token_of
 from appliance.node.access.logins import VIEWER
 from appliance.node.access.tokens import Secret, hash_token
 from appliance.state.access import AccessTable, TokenRecord, token_message
@@ -284,3 +284,45 @@ def test_a_request_may_come_again_at_the_time_that_its_refusal_names() -> None:
 def test_a_token_with_a_foreign_character_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="a character in it is none of ours"):
         tokens.parse_token("rbt1_" + "A" * 60 + "!!!!")
+
+
+@pytest.mark.parametrize(
+    ("rights", "sensor", "metric", "has"),
+    [({}, "*", "*", "no --read"), ({"read": ("a", "b/c")}, "s", "m", "--read 'a' --read 'b/c'")],
+)
+def test_a_refusal_names_the_tokens_globs_and_the_one_that_it_lacks(rights, sensor, metric, has) -> None:
+    with pytest.raises(PermissionDenied) as refusal:
+        caller(**rights).check_read(sensor, metric)
+    assert refusal.value.message == (
+        f"token name-t may not read {sensor}/{metric}: it has {has}; "
+        f"`sudo raftberry token create NAME --read '{sensor}/*'` makes one that may"
+    )
+
+
+@pytest.mark.parametrize(("sensor", "metric"), [("*", "m"), ("a", "*")])
+def test_one_pattern_is_enough_to_get_a_filter_in_place_of_a_refusal(sensor: str, metric: str) -> None:
+    assert caller(read=("a/m",)).check_read(sensor, metric)("a", "m")
+
+
+def test_a_known_token_behind_another_word_than_bearer_is_refused() -> None:
+    desk = Desk()
+    desk.add("t")
+    assert [token_of(one) for one in (desk.access.authorize("BEARER  t "), EVERYONE)] == ["name-t", ""]
+    with pytest.raises(Unauthenticated, match="is not `Bearer TOKEN`"):
+        desk.access.authorize("Digest t")
+
+
+def test_the_requests_of_other_tokens_do_not_refill_a_tokens_rate() -> None:
+    desk = Desk()
+    for text in "abc":
+        desk.add(text, requests_per_second=1)
+        desk.caller(text)
+    with pytest.raises(RateLimited) as refusal:
+        desk.caller("a")
+    assert refusal.value.retry_ms == 1_001
+
+
+@pytest.mark.parametrize("text", ["rbj1_" + "A" * 64, "rbt1_" + "A" * 60])
+def test_an_invite_or_a_part_of_a_token_is_no_token(text: str) -> None:
+    with pytest.raises(InvalidArgument, match="it begins with rbt1_ and has 69"):
+        tokens.parse_token(text)

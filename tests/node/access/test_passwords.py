@@ -8,6 +8,7 @@ from contextlib import nullcontext
 
 import pytest
 
+from appliance.limits import MQTT_TEXT_BYTES_MAX
 from appliance.node.access.passwords import hash_password, parse_hash
 
 MOSQUITTO_HASHES = {
@@ -96,3 +97,23 @@ def test_a_hash_needs_enough_salt_digest_and_memory(
     text = "$".join([scheme, *(b64encode(bytes(size)).decode() for size in (salt_bytes, digest_bytes))])
     with nullcontext() if is_taken else pytest.raises(ValueError):
         assert not parse_hash(text).matches(b"secret")
+
+
+@pytest.mark.parametrize(
+    ("size", "salt_end", "is_taken"),
+    [(MQTT_TEXT_BYTES_MAX, "", True), (MQTT_TEXT_BYTES_MAX + 1, "", False), (120, "!!!!", False)],
+)
+def test_a_hash_has_a_greatest_length_and_only_base64(size: int, salt_end: str, is_taken: bool) -> None:
+    # The iterations' digits leave the salt a length that base64 can have.
+    text = next(
+        f"$7${'1' * digits}${salt_end.rjust(size - digits - 91, 'A')}${'A' * 86}"
+        for digits in (1, 2, 3, 4)
+        if (size - digits - 91) % 4 == 3
+    )
+    with nullcontext() if is_taken else pytest.raises(ValueError, match="it is no hash"):
+        assert len(parse_hash(text).digest) == 64
+
+
+def test_our_hash_has_a_salt_of_16_bytes_and_a_digest_of_32() -> None:
+    parsed = parse_hash(hash_password(b"secret"))
+    assert (len(parsed.salt), len(parsed.digest)) == (16, 32)

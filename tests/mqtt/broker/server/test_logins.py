@@ -5,13 +5,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance.mqtt.broker.server import logins
 from appliance.mqtt.broker.server.logins import ANONYMOUS, MqttLogin, MqttLogins
 from appliance.mqtt.broker.sessions.interfaces import Denied
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
 from appliance.state.settings.values import BrokerSwitches, MqttUser
+from tests.virtual_loop import in_virtual_time
 
 WALL = MqttUser("wall", "right", publish=("a",))
 
@@ -44,16 +44,6 @@ class Desk:
         return login, answers
 
 
-@pytest.fixture(autouse=True)
-def _no_delay(monkeypatch):
-    monkeypatch.setattr(logins, "REFUSAL_DELAY_S", -1)
-
-
-async def turns():
-    for _ in range(4):
-        await asyncio.sleep(0)
-
-
 @pytest.mark.parametrize(
     ("user", "password", "if_closed", "if_open"),
     [
@@ -67,27 +57,35 @@ async def turns():
     ids=["nobody", "unknown", "no password", "wrong", "longest password", "too long"],
 )
 @pytest.mark.parametrize(("is_anonymous", "is_required"), [(False, True), (True, True), (False, False)])
+@in_virtual_time
 async def test_a_users_name_needs_its_password_also_where_others_need_none(
     user, password, if_closed, if_open, is_anonymous, is_required
 ):
     _, answers = Desk(is_anonymous).begin(user, password, is_required)
-    await turns()
-    assert answers == [if_open if if_open and (is_anonymous or not is_required) else if_closed]
+    expected = if_open if if_open and (is_anonymous or not is_required) else if_closed
+    await asyncio.sleep(0.249)
+    assert answers == ([] if expected is Denied.BAD_LOGIN else [expected]), (
+        "each guess takes a quarter of a second"
+    )
+    await asyncio.sleep(0.002)
+    assert answers == [expected]
 
 
 @pytest.mark.parametrize("password", [b"right", None])
+@in_virtual_time
 async def test_a_login_that_is_withdrawn_gets_no_answer(password):
     login, answers = Desk().begin("wall", password)
     login.withdraw()
-    await turns()
+    await asyncio.sleep(9)
     assert answers == []
 
 
+@in_virtual_time
 async def test_a_password_that_is_replaced_during_its_check_is_refused_and_its_connections_end():
     desk = Desk(is_anonymous=True)
     _, answers = desk.begin("wall", b"right")
     assert desk.change(operations.put_users([MqttUser("wall", "new")])) == ["wall"]
-    await turns()
+    await asyncio.sleep(9)
     assert answers == [Denied.BAD_LOGIN]
     desk.keep_only.assert_called_once_with({"new"})
     assert [desk.change(), desk.change(operations.set_broker(BrokerSwitches()))] == [[], [""]]
