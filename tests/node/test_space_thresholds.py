@@ -82,6 +82,10 @@ def space_with(store=0, kept=0, free=None, free_pages=0, held=0, options=None, *
         ("segment_bytes_max", {"store": 2_080}, 65),
         ("segment_bytes_max", {"store": 640, "free": 0}, 20),
         ("segment_bytes_max", {"journal_bytes": 2_560}, 100),
+        ("low_disk_problem", {"store": 90, "free": 1_600}, ""),
+        ("low_disk_problem", {"store": 90, "free": 399}, ""),
+        ("low_disk_problem", {"store": 90, "free": 1_599, "options": REFUSING}, ""),
+        ("low_disk_problem", {"store": 90}, ""),
         ("quota_problem", {"store": 1_959}, ""),
         ("quota_problem", {"store": 1_960, "options": REFUSING}, ""),
         ("quota_problem", {"store": 2_720}, ""),
@@ -96,6 +100,7 @@ def test_a_space_answers_by_its_sizes(question, state, answer):
     ("question", "state", "words"),
     [
         ("quota_problem", {"store": 1_960, "journal_bytes": 439}, "the store is 74% full: from 80% on"),
+        ("low_disk_problem", {"store": 90, "free": 1_599}, "leave only 0 MiB of the disk free"),
         ("refusal", {"store": 3_199}, "store is 99% full (3199 bytes, limit 85%)"),
         ("refusal", {"store": 3_000}, "retention; the oldest readings are being dropped"),
         ("refusal", {"store": 3_000, "obstacle": "keys"}, "retention; keys"),
@@ -150,6 +155,7 @@ def test_charged_entries_have_their_share_of_the_growth_but_no_more_than_their_s
 
 
 def test_a_passing_refusal_lasts_after_three_seconds_and_is_logged_once_each_time(caplog):
+    caplog.set_level("INFO")
     clock = FakeClock()
     refusals = SpaceRefusals(clock)
     for _ in range(2):
@@ -158,7 +164,7 @@ def test_a_passing_refusal_lasts_after_three_seconds_and_is_logged_once_each_tim
             clock.now_ns += step_ns
             refusals.note("full", may_pass=True)
             assert refusals.lasting == lasting
-    assert caplog.messages.count("full") == 2
+    assert caplog.messages == ["full", "there is space again: accepting writes", "full"]
 
 
 def test_a_members_word_on_its_space_holds_until_it_is_old_or_replaced():
@@ -192,3 +198,44 @@ def test_a_store_that_shrinks_by_charged_entries_may_grow_back(log_bytes, kept):
     size.begin_checkpoint(log_bytes)
     size.checkpointed(1_000, 600, 2_000)
     assert size.size_bytes == kept
+
+
+@pytest.mark.parametrize(
+    ("mib", "state", "text"),
+    [
+        ({"store": 9, "free": 16}, {}, ""),
+        (
+            {"store": 9, "free": 10},
+            {},
+            "10 MiB free (limit 16 MiB, storage.disk_free_min): refusing writes; "
+            "Raftberry uses 9 MiB of it, and 6 MiB must be freed: remove other files or delete series",
+        ),
+        (
+            {"store": 5, "free": 10},
+            {"holds_deleted_readings": True},
+            "and 6 MiB must be freed: remove other files",
+        ),
+        (
+            {"store": 6, "free": 10},
+            {"holds_deleted_readings": True},
+            "and the space of deleted readings is being freed, retry later",
+        ),
+        (
+            {"held": 6, "free": 10},
+            {},
+            "and a backup or a snapshot holds the space of deleted readings, retry later",
+        ),
+        (
+            {"free_pages": 20, "free": 0},
+            {},
+            "0 MiB free (limit 4 MiB, a quarter of storage.disk_free_min): refusing writes; "
+            "Raftberry uses 0 MiB of it, and 4 MiB must be freed: remove other files",
+        ),
+    ],
+)
+def test_a_full_disk_says_its_limit_and_what_would_help(mib, state, text):
+    options = REFUSING | {"store_bytes_max": 1 << 30, "disk_free_bytes_min": 16 << 20}
+    refusal = space_with(
+        **{name: size << 20 for name, size in mib.items()}, options=options, **state
+    ).refusal()
+    assert refusal.endswith(text) if text else not refusal

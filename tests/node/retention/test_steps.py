@@ -3,13 +3,16 @@
 import pytest
 
 from appliance.node.options import NodeOptions
-from appliance.node.retention import keeper, roll_ups
-from appliance.state.operations import delete_series
+from appliance.node.retention import keeper, lag, roll_ups, zone_rules
+from appliance.state.operations import delete_series, put_key
 from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
+from appliance.times.calendar_windows import ZoneOffsets
 from tests.node.harness import RARE_HEARTBEATS, cluster
 from tests.state.fakes import write
 
 HOUR = 3_600 * 10**9
+DAY = 24 * HOUR
+EITHER = "a time server has kept the clock for a day, or you confirm the date"
 SENSORS = "abcde"
 
 
@@ -79,3 +82,89 @@ def test_a_round_whose_series_or_policy_has_gone_since_its_mark_writes_nothing(m
     )
     search(made)
     assert counts(made, "m@*") == []
+
+
+def test_readings_go_in_steps_of_a_64th_of_their_time(made):
+    step_end = (made.clock.wall_ns() + HOUR // 30) // HOUR * HOUR - 64 * HOUR
+    commit(made, set_policy(Policy("*", "*", 64 * HOUR)), write([step_end - 1, step_end], [1.0, 2.0]))
+    search(made)
+    assert [series.first_time for series in made.leader.core.state.series("", "m")] == [step_end]
+    index = made.leader.core.log.last_index
+    search(made)
+    assert made.leader.core.log.last_index == index
+
+
+@pytest.mark.parametrize(("early_ns", "counts_of_means"), [(1, []), (0, [1])])
+def test_a_window_is_due_a_minute_after_its_end(made, early_ns, counts_of_means):
+    begin = made.clock.wall_ns() // HOUR * HOUR
+    commit(made, set_policy(Policy("*", "*", 0, (RollUp(HOUR, 0),))), write([begin], [1.0]))
+    made.clock.wall_offset_ns += begin + HOUR - early_ns - made.clock.wall_ns()
+    search(made)
+    assert counts(made, "m@1h.mean") == counts_of_means
+
+
+@pytest.mark.parametrize("earlier_search_count", [0, 1], ids=["computing", "comparing"])
+def test_a_leader_that_begins_to_hand_over_forgets_its_round_and_the_next_search_does_it(
+    made, earlier_search_count
+):
+    fill(made, HOUR)
+    for _ in range(earlier_search_count):
+        search(made)
+    core, workers = made.leader.core, made.leader.workers
+    workers.holds_reads = True
+    search(made)
+    index = core.log.last_index
+    for duration_ns in (HOUR, 0):
+        core.writes.hold(duration_ns)
+        core.request_wake()
+        made.run_for(1)
+    workers.release_reads()
+    made.run_for(30)
+    assert core.log.last_index == index
+    for _ in range(2):
+        search(made)
+    assert (
+        counts(made, "m@1h.mean"),
+        core.state.find_series("e", "m").first_time > made.clock.wall_ns() - 11 * HOUR,
+    ) == ([3] * 5, True)
+
+
+def test_an_expired_key_is_proposed_for_deletion_once_although_the_disk_is_slow(made):
+    commit(made, put_key("k", b"v", ttl_seconds=1))
+    core, workers = made.leader.core, made.leader.workers
+    index, workers.is_stalled = core.log.last_index, True
+    for _ in range(4):
+        core.request_wake()
+        made.run_for(1_000)
+    assert core.log.last_index == index + 1
+    workers.is_stalled = False
+    made.run_for(30)
+    assert (core.log.last_index, core.state.key_bytes) == (index + 2, 0)
+
+
+@pytest.mark.parametrize(
+    ("policy", "lag_ns", "until"),
+    [
+        (Policy("*", "*", 0), 99 * DAY, ""),
+        (Policy("*", "*", 99 * DAY), 7 * DAY, ""),
+        (Policy("*", "*", 99 * DAY), 7 * DAY + 1, EITHER),
+        (Policy("*", "*", 0, (RollUp(HOUR, DAY),)), DAY, ""),
+        (Policy("*", "*", 0, (RollUp(HOUR, DAY),)), 30 * DAY, EITHER),
+        (Policy("*", "*", DAY), 30 * DAY + 1, "you confirm the date"),
+    ],
+)
+def test_a_lag_is_a_problem_beyond_a_week_or_the_shortest_time_to_keep(
+    made, monkeypatch, policy, lag_ns, until
+):
+    commit(made, set_policy(policy))
+    monkeypatch.setattr(lag, "retention_now_ns", lambda _: made.clock.wall_ns() - lag_ns)
+    ending = f"2027-01-15; old readings stay that much longer until {until}"
+    assert lag.lag_problem(made.leader.core).partition("now says ")[2].partition(". If")[0] == (
+        until and ending
+    )
+
+
+def test_a_zone_gets_new_rules_from_the_day_after_tomorrow_for_one_to_two_years():
+    wrong = ZoneOffsets("UTC", ((0, HOUR),))
+    changes = zone_rules.amended(wrong, (50 * 366 + 9) * DAY + HOUR).changes
+    assert changes == ((0, HOUR), ((50 * 366 + 11) * DAY, 0), (52 * 366 * DAY, HOUR))
