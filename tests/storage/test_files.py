@@ -1,28 +1,39 @@
 """The small files of a data directory, the space that is reserved, and the readers over a store."""
 
 import errno
+import io
 import os
 import random
+import shutil
 from contextlib import closing, nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import Mock
 
+import lmdb.verify
 import pytest
 
-from appliance.errors import CorruptData, DataDirectoryRefused, StorageFailed
-from appliance.model import Position
-from appliance.storage import files, layout
+from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, StorageFailed
+from appliance.model import Member, Position, ReturnedMember
+from appliance.storage import files, layout, lmdb_files
 from appliance.storage.batch import Append, JournalState
 from appliance.storage.directory import DataDirectory, discard, kept_from_others, page_sizes, stored_name
+from appliance.storage.identity import Identity
+from appliance.storage.lmdb_environment import create_environment
 from appliance.storage.lmdb_journal import LmdbJournal
-from appliance.storage.lmdb_store import LmdbStore
+from appliance.storage.lmdb_store import POSITION_KEY, LmdbStore, decode_position
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.overlay import Overlay
 from appliance.storage.records import encode_record
+from appliance.storage.ring_file import RingFile
 from appliance.storage.ring_pages import blank_page
 from appliance.storage.store import StoreBatch
 from appliance.storage.wear import WRITTEN, WriteCount
 from tests.storage.open_files import open_files
 
 KIB = 1_024
+MEMBER = Member(1, "pi", 1, "pi:1")
+RETURNED = ReturnedMember("old", 5, 6)
 
 
 def open_directory(path, name="pi"):
@@ -178,7 +189,7 @@ def test_a_store_takes_no_commit_after_one_has_failed(tmp_path):
 def test_an_install_fills_its_pages_and_takes_records_in_any_order(tmp_path):
     records = [("keys", b"%03d" % number, bytes(1_300)) for number in range(90)]
     installer = LmdbStore.create(tmp_path).begin_install(Position(2, 1))
-    installer.add([*records, records[-1], records[0]])
+    installer.add([*records[:-1], (*records[-1][:2], b"earlier"), records[-1], records[0]])
     with closing(installer.finish()) as store, store.snapshot() as reader:
         assert list(reader.records()) == records
         # Three records fit a page. The others are the branch, and the one that the position has split.
@@ -204,3 +215,149 @@ def test_the_rings_entries_count_in_the_journals_size_and_the_scrub_misses_a_pag
             ring.write(blank_page(0))
         with pytest.raises(CorruptData, match="of an earlier lap"):
             journal.verify_ring()
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments", "changed"),
+    [
+        ("bind", ["n"], {"machine": "n"}),
+        ("move", ["n", 8], {"machine": "n", "cluster_id": 8, "outlived": (), "has_changed_board": True}),
+        ("remember_returned", [(RETURNED,)], {"returned": (RETURNED,)}),
+        ("remember_members", [[MEMBER], 4], {}),
+        ("remember_members", [[MEMBER], 5], {"members": (MEMBER,)}),
+        ("set_cluster", [7, [MEMBER]], {"members": (MEMBER,), "members_version": 1}),
+    ],
+)
+def test_each_change_of_the_identity_is_stored_and_changes_nothing_else(tmp_path, method, arguments, changed):
+    with open_directory(tmp_path) as directory:
+        new = directory.identity
+        directory.renew_cluster(7, (), 5, machine_id="m", last=Position(9, 2))
+        directory.outlive(3)
+        expected = replace(directory.identity, **changed)
+        getattr(directory, method)(*arguments)
+    with DataDirectory.open_as_found(tmp_path) as directory:
+        assert directory.identity == expected
+    assert new == Identity(1, "pi", "m", 0, (), (), 1, (), (), 1, 0, 0, (), (), has_changed_board=False)
+
+
+@pytest.mark.parametrize(
+    ("damage", "error", "words"),
+    [
+        (lambda path: (path / "CURRENT").unlink(), InDoubt, "has an identity but no CURRENT"),
+        (
+            lambda path: ((path / "identity").unlink(), (path / "identity").mkdir()),
+            DataDirectoryRefused,
+            "identity cannot be read: Is a dir",
+        ),
+        (
+            lambda path: (path.rename(path.with_name("old")), path.touch()),
+            DataDirectoryRefused,
+            "is a file, a directory is expected",
+        ),
+        (shutil.rmtree, DataDirectoryRefused, "does not exist: nothing was changed"),
+        (
+            lambda path: (shutil.rmtree(path), [(path / name).mkdir(parents=True) for name in "abcdef"]),
+            DataDirectoryRefused,
+            "holds a, b, c, d, e, which is not",
+        ),
+    ],
+)
+def test_a_directory_that_is_opened_as_found_must_be_whole(tmp_path, damage, error, words):
+    open_directory(tmp_path / "data").close()
+    damage(tmp_path / "data")
+    with pytest.raises(error, match=words):
+        DataDirectory.open_as_found(tmp_path / "data")
+
+
+def test_all_that_a_node_stores_is_private_to_its_user(tmp_path):
+    open_directory(tmp_path / "data").close()
+    discard(tmp_path / "data", keep_in="discarded.1")
+    open_directory(tmp_path / "data").close()
+    modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in tmp_path.rglob("*")}
+    assert modes == {(True, 0o700), (False, 0o600)}
+
+
+def test_a_new_environment_gets_the_attribute_against_copy_on_write_beside_its_others(tmp_path, monkeypatch):
+    calls = []
+
+    def ioctl(_descriptor, request, flags):
+        calls.append((request, flags.value))
+        flags.value = 0x10
+
+    monkeypatch.setattr(files.fcntl, "ioctl", ioctl)
+    LmdbJournal.create(tmp_path / "journal").close()
+    # FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_NOCOW_FL of linux/fs.h.
+    assert calls == [(0x80086601, 0), (0x40086602, 0x800010)]
+
+
+def test_reserving_space_keeps_a_files_size_and_notices_a_refusal(tmp_path):
+    (tmp_path / "file").touch()
+    assert [files.reserve_space(tmp_path / "file", size_bytes) for size_bytes in (64 * KIB, -1)] == [
+        True,
+        False,
+    ]
+    assert (tmp_path / "file").stat().st_size == 0
+
+
+@pytest.mark.parametrize(("free_bytes", "is_made"), [(8 << 20, True), ((8 << 20) - 1, False)])
+def test_a_ring_needs_8_mib_of_free_space_and_its_lack_is_logged_once(
+    tmp_path, monkeypatch, caplog, free_bytes, is_made
+):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free_bytes))
+    (tmp_path / "ring.tmp").touch()
+    ring = RingFile(tmp_path / "ring", lambda: None)
+    assert [ring.create(), ring.create(), os.listdir(tmp_path)] == [is_made, is_made, ["ring"] * is_made]
+    assert caplog.text.count("small writes wear the card more") == (not is_made)
+
+
+@pytest.mark.parametrize(
+    ("problems", "words"),
+    [
+        ([["one"]], "damaged or cut short: one; "),
+        ([["one", "two"]], r"damaged or cut short: one \(and 1 more\); "),
+        (lmdb.verify.VerifyError("odd"), "no LMDB file: odd"),
+    ],
+)
+def test_a_file_is_walked_up_to_its_limit_and_refused_with_its_first_problem(
+    tmp_path, monkeypatch, problems, words
+):
+    LmdbJournal.create(tmp_path / "journal").close()
+    monkeypatch.setattr(lmdb_files, "_walk", Mock(side_effect=problems))
+    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 8 * KIB - 1)
+    lmdb_files.check_data_file(tmp_path / "journal")
+    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 8 * KIB)
+    with pytest.raises(CorruptData, match=words):
+        lmdb_files.check_data_file(tmp_path / "journal")
+
+
+def test_an_unreadable_sector_is_found_before_its_file_is_mapped(tmp_path, monkeypatch):
+    class Card(io.FileIO):
+        def read(self, size):
+            if self.tell() + size > 4 * KIB + 512:
+                raise OSError(errno.EIO, "bad sector")
+            return super().read(size)
+
+    LmdbJournal.create(tmp_path / "journal").close()
+    monkeypatch.setattr(lmdb_files, "open", Card, raising=False)
+    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 8 * KIB)
+    monkeypatch.setattr(lmdb_files, "_READ_BYTES", KIB)
+    with pytest.raises(CorruptData, match="unreadable near byte 4096: bad sector"):
+        LmdbJournal.open(tmp_path / "journal")
+
+
+@pytest.mark.parametrize("missing", [2, 4])
+def test_a_read_of_the_journal_names_an_entry_that_is_missing(tmp_path, missing):
+    environment = create_environment(tmp_path / "journal", map_bytes=1 << 20)
+    with closing(LmdbJournal(environment)) as journal:
+        journal.commit([Append(tuple((b"", index, 1) for index in (2, 3, 4)))])
+        with environment.begin(write=True) as transaction:
+            transaction.delete(layout.entry_key(missing))
+        with pytest.raises(CorruptData, match=f"entry {missing}: is missing"):
+            journal.read(2, count_max=9, bytes_max=9)
+
+
+def test_a_store_without_its_pointer_or_with_a_position_of_another_size_is_refused(tmp_path):
+    with pytest.raises(DataDirectoryRefused, match="CURRENT is missing"):
+        LmdbStore.open(tmp_path)
+    with pytest.raises(CorruptData, match="store position: 7 bytes"):
+        decode_position(encode_record(POSITION_KEY, bytes(7)))

@@ -2,24 +2,28 @@
 
 import os
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
-from appliance.errors import CorruptData, DataDirectoryRefused
+from appliance.errors import CorruptData, DataDirectoryRefused, WrittenByNewer
 from appliance.model import HardState, Position
-from appliance.storage.batch import Append, SetHardState, TrimTo
+from appliance.storage.batch import Append, SetHardState, TrimTo, TruncateFrom
 from appliance.storage.lmdb_environment import create_environment, open_environment
 from appliance.storage.lmdb_extents import reach_bytes
 from appliance.storage.lmdb_files import check_data_file, parse_meta
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.records import encode_record
+from appliance.storage.remains import lmdb_pages
 from appliance.storage.remains.at_rest import at_rest
 from appliance.storage.remains.journal import JournalRemains
 from appliance.storage.remains.lmdb_pages import ALL_KEYS, LmdbPages, UnreliableFile
 from appliance.storage.remains.store import StoreRemains
+from appliance.storage.ring_pages import RingPage, encode_page
 from appliance.storage.store import StoreBatch
 from tests.storage.open_files import open_files
+from tests.storage.test_ring import Card
 
 PAGE = 4_096
 MAP_BYTES = 16 << 20
@@ -187,6 +191,7 @@ def test_the_store_that_is_named_is_read_or_else_the_furthest(tmp_path, current,
     (tmp_path / "CURRENT").write_text(current)
     with StoreRemains.of_data_directory(tmp_path) as remains:
         assert remains.position.index == index
+    assert not open_files(tmp_path)
 
 
 def test_damage_in_a_directory_that_has_changed_meanwhile_is_blamed_on_the_change(tmp_path):
@@ -198,6 +203,8 @@ def test_damage_in_a_directory_that_has_changed_meanwhile_is_blamed_on_the_chang
     with pytest.raises(DataDirectoryRefused, match="has changed"), at_rest(tmp_path):  # noqa: PT012
         os.utime(path, ns=(1, 1))
         raise CorruptData("store", "bad")
+    with pytest.raises(DataDirectoryRefused, match="has changed"), at_rest(tmp_path):
+        os.utime(path, ns=(2, 2))
 
 
 @pytest.mark.parametrize(
@@ -220,16 +227,205 @@ def test_a_damaged_meta_page_stops_a_start_and_not_the_readers(tmp_path, offset,
 
 
 def test_a_branch_that_leads_to_a_free_page_proves_nothing(tmp_path):
-    path = environment_with(tmp_path / "e", {key: key * 50 for key in KEYS})
+    path, _, root = tree_with_free_pages(tmp_path / "e")
     with closing(LmdbPages(path)) as pages:
-        old_leaf = pages.records[KEYS[0]].offset // PAGE
+        old_leaf = pages.stale[KEYS[0]][0].offset // PAGE
+    first_node = int.from_bytes(path.read_bytes()[root + 16 : root + 18], "little")
+    overwrite(path, root + first_node, bytes([old_leaf]))
+    assert found_in(path) == (KEYS, [ALL_KEYS])
+
+
+def erase(*numbers):
+    return lambda card: [card.put_page(number, bytes(PAGE)) for number in numbers]
+
+
+def begin_lap(card):
+    card.append(size_bytes=PAGE)
+
+
+def fill_ring(card):
+    for number in range(3, 128):
+        card.put_page(number, encode_page(number, RingPage(1)))
+
+
+def commit(*operations):
+    return lambda card: card.journal.commit(operations)
+
+
+@pytest.mark.parametrize(
+    ("steps", "indexes", "last_index", "is_end_known", "committed_index"),
+    [
+        ([], [2, 3, 4, 5], 5, True, 1),
+        ([commit(SetHardState(HardState(commit_index=4))), erase(1)], [2, 3, 5], 5, True, 3),
+        ([erase(2)], [2, 3, 4], 4, False, 1),
+        ([erase(3)], [2, 3, 4, 5], 5, False, 1),
+        ([erase(4)], [2, 3, 4, 5], 5, True, 1),
+        ([fill_ring], [2, 3, 4, 5], 5, True, 1),
+        ([lambda card: card.ring.unlink()], [2], 2, False, 1),
+        ([begin_lap, erase(0)], [2, 3, 4, 5, 6], 6, False, 1),
+        ([begin_lap, erase(1)], [2, 3, 4, 5, 6], 6, True, 1),
+        ([lambda card: card.journal.drain_ring(), erase(0)], [2, 3, 4, 5], 5, True, 1),
+        # Pages of an earlier lap bring back what was trimmed, but not what was truncated.
+        ([commit(TrimTo(4, 1), TruncateFrom(5))], [3, 4], 4, True, 4),
+        ([commit(TruncateFrom(4)), erase(0)], [2, 3, 4, 5], 5, False, 1),
+    ],
+)
+def test_the_end_of_a_ring_is_known_if_its_next_page_is_older_or_none_can_follow(
+    tmp_path, steps, indexes, last_index, is_end_known, committed_index
+):
+    card = Card(tmp_path)
+    card.journal.allow_ring()
+    card.append(4)
+    for step in steps:
+        step(card)
+    card.directory.close()
+    with closing(JournalRemains(tmp_path / "journal")) as remains:
+        assert [remains.entry(index) for index in remains.indexes()] == [card.log[one - 2] for one in indexes]
+        assert (remains.last_index, remains.is_end_known, remains.unproven) == (
+            last_index,
+            is_end_known,
+            set(),
+        )
+        assert remains.committed()[0].index == committed_index
+    assert not open_files(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_end_known"), [(b"entry 2", True), (b"entry 3", False), (b"fstate", False)]
+)
+def test_the_end_of_a_journal_is_unknown_if_a_loss_may_reach_its_state(tmp_path, text, is_end_known):
+    path = journal_with(tmp_path / "j", [append(2, 1, 1)])
+    overwrite(path, path.read_bytes().index(text) + 6, b"!")
+    with closing(JournalRemains(tmp_path / "j")) as remains:
+        assert (remains.is_end_known, remains.has_dropped_records) == (is_end_known, True)
+
+
+def test_of_two_stale_entries_with_one_index_the_later_term_counts(tmp_path):
+    path = journal_with(tmp_path / "j", [append(2, 1, 1)], [TruncateFrom(3), append(3, 2)])
+    overwrite(path, 0, bytes(2 * PAGE))
+    with closing(JournalRemains(tmp_path / "j")) as remains:
+        assert ([remains.entry(index)[1:] for index in remains.indexes()], remains.unproven) == (
+            [(2, 1), (3, 2)],
+            {2},
+        )
+
+
+def tree_with_free_pages(directory):
+    """Return a file of a root and four leaves that two commits have made, and the offsets of its two roots."""
+    path = environment_with(directory, {key: key * 50 for key in KEYS})
     with (
-        closing(open_environment(path.parent, map_bytes=MAP_BYTES)) as made,
+        closing(open_environment(directory, map_bytes=MAP_BYTES)) as made,
         made.begin(write=True) as transaction,
     ):
         transaction.put(KEYS[0], encode_record(KEYS[0], b"new"))
     with path.open("rb") as file:
-        root = parse_meta(file, 0, where="", file_bytes=0).roots[1] * PAGE
-    first_node = int.from_bytes(path.read_bytes()[root + 16 : root + 18], "little")
-    overwrite(path, root + first_node, bytes([old_leaf]))
-    assert found_in(path) == (KEYS, [ALL_KEYS])
+        return path, *(root * PAGE for root in parse_meta(file, 0, where="", file_bytes=0).roots)
+
+
+@pytest.mark.parametrize("is_free_list_sound", [True, False])
+def test_the_leaves_below_a_lost_branch_are_told_from_stale_ones_by_the_list_of_free_pages(
+    tmp_path, is_free_list_sound
+):
+    path, free_root, root = tree_with_free_pages(tmp_path / "e")
+    for offset in [root] if is_free_list_sound else [root, free_root]:
+        overwrite(path, offset, bytes(PAGE))
+    with closing(LmdbPages(path)) as pages:
+        values = {key: pages.record(location)[5:] for key, location in pages.records.items()}
+        assert (values, pages.lost, len(pages.stale[KEYS[0]])) == (
+            ({key: key * 50 for key in KEYS} | {KEYS[0]: b"new"}, [], 1)
+            if is_free_list_sound
+            else ({}, [ALL_KEYS], 2)
+        )
+
+
+@pytest.mark.parametrize(
+    ("change", "kept", "lost"),
+    [
+        (lambda lower, places: (lower - 2, places), b"ab", [(b"b\0", b"\xff")]),
+        (
+            lambda lower, places: (lower, places[:2] + b"\xff\xff" + places[4:]),
+            b"ac",
+            [(b"a\0", b"c"), (b"c\0", b"\xff")],
+        ),
+        (lambda lower, places: (lower, places[:4] + places[:2]), b"ab", [ALL_KEYS]),
+        (lambda lower, places: (lower, places[:4] + places[2:4]), b"ab", [ALL_KEYS]),
+        (lambda lower, places: (lower, places[2:] + places[:2]), b"abc", []),
+        (lambda lower, places: (lower + 2, places + b"\xff\xff"), b"abc", [(b"c\0", b"\xff")]),
+        (lambda _, places: (14, places), b"", [ALL_KEYS]),
+    ],
+    ids=[
+        "cut",
+        "pointer beyond the page",
+        "first again",
+        "second again",
+        "turned",
+        "one more",
+        "before the header",
+    ],
+)
+def test_a_leaf_with_a_damaged_index_names_the_keys_that_it_may_have_lost(tmp_path, change, kept, lost):
+    path = environment_with(tmp_path / "e", {b"a": b"1", b"b": b"2", b"c": b"3"})
+    lower, places = change(22, path.read_bytes()[2 * PAGE + 16 :][:6])
+    overwrite(path, 2 * PAGE + 12, bytes([lower]))
+    overwrite(path, 2 * PAGE + 16, places)
+    assert found_in(path) == ([bytes([key]) for key in kept], lost)
+
+
+@pytest.mark.parametrize(("transaction", "is_newest"), [(1, True), (2, False)])
+def test_meta_pages_of_commits_that_are_no_neighbours_may_hide_a_later_one(tmp_path, transaction, is_newest):
+    path = environment_with(tmp_path / "e", {b"a": b"1"})
+    overwrite(path, PAGE + 144, bytes([transaction]))
+    with closing(LmdbPages(path)) as pages:
+        assert pages.is_newest is is_newest
+
+
+def test_a_record_of_a_later_version_is_refused_unless_it_is_not_wanted(tmp_path, monkeypatch):
+    path = environment_with(tmp_path / "e", {b"a": b"1"})
+    monkeypatch.setattr(lmdb_pages, "decode_record", Mock(side_effect=WrittenByNewer("format 2")))
+    with pytest.raises(WrittenByNewer):
+        LmdbPages(path)
+    assert not open_files(tmp_path)
+    with closing(LmdbPages(path, prefixes=(b"b",))) as pages:
+        assert (pages.records, pages.lost) == ({}, [ALL_KEYS])
+
+
+def test_files_that_this_user_may_not_read_are_not_taken_for_lost(tmp_path, monkeypatch):
+    with (
+        pytest.raises(DataDirectoryRefused, match="cannot be read: No such file"),
+        at_rest(tmp_path / "none"),
+    ):
+        pass
+    monkeypatch.setattr(os, "open", Mock(side_effect=PermissionError(13, "denied")))
+    with pytest.raises(DataDirectoryRefused, match="cannot be read: denied; use sudo"):
+        UnreliableFile(tmp_path)
+
+
+@pytest.mark.parametrize(("is_meta_lost", "lost_keys"), [(False, [(b"", b"a")]), (True, [(b"", b"\xff")])])
+def test_a_store_without_its_position_takes_a_stale_one_and_trusts_only_the_newest_commit(
+    tmp_path, is_meta_lost, lost_keys
+):
+    path = store_with(tmp_path, b" old", b" new")
+    overwrite(path, path.read_bytes().rindex(b"\0position") + 12, b"!")
+    overwrite(path, PAGE, bytes(PAGE * is_meta_lost))
+    with StoreRemains.of_data_directory(tmp_path) as remains:
+        assert (remains.position.index, remains.lost_in("keys")) == (2, lost_keys)
+        assert (remains.has_lost("keys", b"a"), list(remains.keys("keys"))) == (False, [b"a", b"b", b"c"])
+
+
+@pytest.mark.parametrize(("records", "lost"), [([], []), ([("keys", b"a", b"")], [ALL_KEYS])])
+def test_an_install_that_never_ended_has_lost_everything_unless_it_is_empty(tmp_path, records, lost):
+    with closing(LmdbStore.create(tmp_path, map_bytes=MAP_BYTES)) as store:
+        store.begin_install(Position(2, 1)).add(records)
+    with StoreRemains(tmp_path / "store.2") as remains:
+        assert remains.lost == lost
+
+
+@pytest.mark.parametrize(("preferred", "value"), [(b"old", b"a old"), (b"new", b"a new")])
+def test_after_a_lost_commit_a_record_of_the_tree_competes_with_its_stale_versions(
+    tmp_path, preferred, value
+):
+    overwrite(store_with(tmp_path, b" old", b" new"), 0, bytes(PAGE))
+    with StoreRemains.of_data_directory(tmp_path) as remains:
+        remains.assume_later_commit()
+        remains.restore_stale("keys", lambda found: preferred in found)
+        assert remains.get("keys", b"a") == value
