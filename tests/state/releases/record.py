@@ -17,9 +17,11 @@ from pathlib import Path
 
 from tests.state.releases import replay
 from tests.state.releases.histories import random_history
+from tests.state.releases.subjects import SUBJECTS, subject_history
 
 SEED_COUNT = 20
 RECORDED_COUNT = 2
+SUBJECTS_FROM_LEVEL = 13
 
 
 def check_lines(found: list[str | None], expected: list[str | None]) -> None:
@@ -29,15 +31,27 @@ def check_lines(found: list[str | None], expected: list[str | None]) -> None:
         assert line == expected_line, f"{line}\ninstead of\n{expected_line}"
 
 
-def _replay_in(tree: Path, jobs: list[tuple[object, ...]]) -> list[dict]:
+def _replay_in(tree: Path, jobs: list[tuple[object, ...]], function: str = "replay") -> list:
     done = subprocess.run(
-        [tree / ".venv/bin/python", "-P", replay.__file__],
+        [tree / ".venv/bin/python", "-P", replay.__file__, function],
         env={"PYTHONPATH": f"{tree}:{tree}/generated"},
         input=json.dumps(jobs).encode(),
         stdout=subprocess.PIPE,
         check=True,
     )
     return json.loads(done.stdout)
+
+
+def compare_subjects(tree: Path, level: int, folder: Path | None) -> None:
+    seeds = range(RECORDED_COUNT if folder else SEED_COUNT)
+    histories = {f"{name}-{seed}": subject_history(name, level, seed) for name in SUBJECTS for seed in seeds}
+    answers = _replay_in(tree, [(history,) for history in histories.values()], "replay_subject")
+    recorded = dict(zip(histories, zip(histories.values(), answers, strict=True), strict=True))
+    for history, lines in recorded.values():
+        check_lines(replay.replay_subject(history), lines)
+    print(f"level {level}: the same answers to {len(recorded)} histories of single subjects")
+    if folder:
+        (folder / f"subjects-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
 
 
 def main(tree: Path, folder: Path | None = None) -> None:
@@ -56,6 +70,8 @@ def main(tree: Path, folder: Path | None = None) -> None:
     print(f"level {level}: the same answers to {len(recorded)} histories, also from each other's stores")
     if folder:
         (folder / f"level-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
+    if level >= SUBJECTS_FROM_LEVEL:
+        compare_subjects(tree, level, folder)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import ExitStack
+from dataclasses import replace
 from hashlib import sha256
+from unittest.mock import patch
 
 from appliance import state
 from appliance.model import Position
@@ -59,6 +62,8 @@ def answers(machine, read):
 
 
 class Replay:
+    options = staticmethod(small_options)
+
     def __init__(self, stored=None):
         """Begin with an empty store, or with one that `stored` has returned."""
         self._store = MemoryStore(MemoryDisk())
@@ -113,7 +118,7 @@ class Replay:
 
     def restart(self):
         with self._store.snapshot() as reader:
-            self._state = state.StateMachine.restore(reader, small_options())
+            self._state = state.StateMachine.restore(reader, self.options())
         for index, command in enumerate(self._commands, 2):
             self._state.apply(index, 1, command)
 
@@ -128,5 +133,115 @@ def replay(history, stored=None):
     return result
 
 
+# The histories of subjects.py. They need a release with feature level 13 or higher.
+
+SMALL_LIMITS = {
+    "ALARM_INSTANCES_MAX": 6, "ALARM_METERS_MAX": 3, "ALARM_EVENTS_MAX": 4, "SERIES_PER_RESERVED": 2,
+    "CORRECTIONS_MAX": 4, "DEVICE_HINTS_MAX": 2, "DEVICE_HINT_BYTES_MAX": 27, "DEVICE_CHANGES_MAX": 3,
+    "DEVICE_CHANGES_BYTES_MAX": 52, "OWNER_DESCRIPTIONS_MAX": 3, "OWNER_DESCRIPTION_BYTES_MAX": 45,
+    "DISCOVERED_SERIES_MAX": 4, "DISCOVERED_BYTES_MAX": 90, "FEEDS_BYTES_MAX": 310, "VIEWS_MAX": 3,
+    "HOME_VIEWS_MAX": 1, "PRICED_METERS_MAX": 2, "TOMBSTONES_MAX": 2, "SPOOL_WRITERS_MAX": 2,
+    "PRODUCER_DETAILS_MAX": 280, "TOKENS_MAX": 3, "SCOPES_TOTAL_BYTES_MAX": 4, "INVITES_MAX": 2, "LOGINS_MAX": 3,
+    "MQTT_USERS_MAX": 3, "MQTT_USERS_BYTES_MAX": 16, "MQTT_FILTERS_MAX": 3, "MQTT_IGNORED_BYTES_MAX": 7,
+}  # fmt: skip
+STATE_TABLES = (
+    "access", "alarms", "broker", "corrections", "descriptions", "keys", "outcomes", "policies", "producers",
+    "settings",
+)  # fmt: skip
+
+
+def small_limits():
+    """Return a context in which the state has SMALL_LIMITS, also in the modules that import them by name."""
+    stack = ExitStack()
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("appliance.limits", "appliance.state")):
+            for key in SMALL_LIMITS.keys() & vars(module):
+                stack.enter_context(patch.object(module, key, SMALL_LIMITS[key]))
+    return stack
+
+
+def subject_options():
+    options = small_options()
+    broker = type(options.broker)(3, 8, 2, 3, 1_030, 3, 5, 2, 6, 2)
+    return replace(options, keys_max=3, key_value_bytes_max=9, producers_max=4, broker=broker)
+
+
+def facts(machine):
+    """Yield what the leader and the pages learn from the tables."""
+    alarms, now_ns, table, broker = machine.alarms, machine.elapsed_ns, machine.descriptions, machine.broker
+    schedule = alarms.schedule
+    # The leader reviews only when the schedule says so.
+    said_ns = schedule.next_ns
+    review = schedule.review(now_ns, silences_from_ns=0)
+    is_timely = said_ns <= max(schedule.next_ns, now_ns)
+    yield [one.key for one in review.due], schedule.next_ns, review.entry_every_ns, is_timely
+    for key, one in sorted(alarms.instances.items()):
+        yield key, one.state(now_ns), one.is_recovering, one.shown_since_unix_ns, alarms.value_of(one, now_ns)
+        yield one.since_ns, one.turns_at_ns, one.entry_every_ns, one.muted_until_ns, one.remind_at_ns
+    yield alarms.records()
+    yield alarms.events.open_count, sorted(alarms.told_names("json")), sorted(alarms.ahead.items())
+    yield machine.due_expirations(), machine.next_expiry_elapsed_ns(), machine.key_bytes
+    yield [machine.producer_highest("p", token) for token in ("", "s", "t", "new")]
+    yield (
+        broker.next_number,
+        broker.sessions.queued_bytes,
+        broker.retained.size_bytes,
+        broker.wills.size_bytes,
+    )
+    found = table.discovery
+    yield found.series_count, found.size_bytes, table.feeds.size_bytes, sorted(table.feeds.topics.items())
+    yield sorted(table.views.by_name), sorted(table.prices.by_names), sorted(table.changes.retired.by_change)
+    for name in ("a", "b", "d", "h", "x/d", "x/e") if found.series_count else ():
+        yield (
+            found.whole_device(name),
+            found.device_name(name),
+            found.room(name),
+            found.topics_of_device(name),
+        )
+        yield found.device_of_sensor(name), found.of_series((name, "m")).device
+
+
+def _digest(values):
+    return sha256(repr(list(values)).encode()).hexdigest()[:8]
+
+
+class SubjectReplay(Replay):
+    """Notes all fields of results, the facts, and the records of each checkpoint. Only a restart takes a hash."""
+
+    options = staticmethod(subject_options)
+
+    def _apply_last(self):
+        applied = self._state.apply(len(self._commands) + 1, 1, self._commands[-1])
+        (one,) = applied.results
+        said = type(one.error).__name__ if one.error else one.verdict.name
+        numbers = (
+            one.index,
+            one.mod_revision,
+            one.deleted,
+            one.series_count,
+            one.skipped_count,
+            one.correction_id,
+        )
+        return f"entry {applied.index}: {said} {numbers}"
+
+    def look(self):
+        return f"facts {_digest(facts(self._state))}"
+
+    def restart(self):
+        super().restart()
+        return f"hash {self._state.hash(self._store.snapshot()).hex()[:8]}"
+
+    def checkpoint(self):
+        super().checkpoint()
+        records = (record for record in self.stored()["records"] if record[0] in STATE_TABLES)
+        return f"records {_digest(records)}"
+
+
+def replay_subject(history):
+    with small_limits():
+        return SubjectReplay().run(history)
+
+
 if __name__ == "__main__":
-    json.dump([replay(*arguments) for arguments in json.load(sys.stdin)], sys.stdout)
+    function = globals()[sys.argv[1]]
+    json.dump([function(*arguments) for arguments in json.load(sys.stdin)], sys.stdout)

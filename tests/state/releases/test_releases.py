@@ -14,17 +14,19 @@ from pathlib import Path
 import pytest
 
 from tests.state.fakes import RELEASED_LEVELS
-from tests.state.releases.record import check_lines
-from tests.state.releases.replay import replay
+from tests.state.releases.record import SUBJECTS_FROM_LEVEL, check_lines
+from tests.state.releases.replay import replay, replay_subject
+from tests.state.releases.subjects import SUBJECTS
 
 FOLDER = Path(__file__).resolve().parents[2] / "data" / "releases"
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("level", RELEASED_LEVELS)]
+pytestmark = pytest.mark.slow
+each_release = pytest.mark.parametrize("level", RELEASED_LEVELS)
 
 
 @cache
-def recorded(level: int) -> list[dict]:
-    return json.loads(lzma.decompress((FOLDER / f"level-{level}.json.xz").read_bytes()))
+def recorded(level: int, kind: str = "level"):
+    return json.loads(lzma.decompress((FOLDER / f"{kind}-{level}.json.xz").read_bytes()))
 
 
 def formats(stores: list[dict]) -> set[tuple[str, str]]:
@@ -32,6 +34,7 @@ def formats(stores: list[dict]) -> set[tuple[str, str]]:
     return {(table, value[:2]) for store in stores for table, _, value in store["records"]}
 
 
+@each_release
 @pytest.mark.parametrize("seed", [1, pytest.param(0, marks=pytest.mark.long)])
 def test_entries_have_the_results_hashes_and_formats_of_the_release(level: int, seed: int) -> None:
     theirs = recorded(level)[seed]
@@ -42,9 +45,19 @@ def test_entries_have_the_results_hashes_and_formats_of_the_release(level: int, 
     assert formats(ours["stores"]) <= formats([store for one in recorded(level) for store in one["stores"]])
 
 
+@each_release
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 def test_a_store_of_the_release_goes_on_as_it_did_there(level: int, seed: int) -> None:
     theirs = recorded(level)[seed]
 
     for store in theirs["stores"]:
         check_lines(replay(theirs["history"], store)["lines"], theirs["lines"])
+
+
+@pytest.mark.parametrize("level", [level for level in RELEASED_LEVELS if level >= SUBJECTS_FROM_LEVEL])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.parametrize("subject", SUBJECTS)
+def test_a_table_goes_through_a_dense_history_as_in_the_release(subject: str, level: int, seed: int) -> None:
+    history, lines = recorded(level, "subjects")[f"{subject}-{seed}"]
+
+    check_lines(replay_subject(history), lines)
