@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -61,6 +62,29 @@ def test_single_readings_become_a_third_at_most() -> None:
 @pytest.mark.parametrize("size", [DEFLATE_BYTES_MIN - 1, DEFLATE_BYTES_MAX + 1])
 def test_very_small_and_very_large_entries_are_not_deflated(size: int) -> None:
     assert encode_entry(bytes(size), may_deflate=True) == REGULAR + bytes(size)
+
+
+@pytest.mark.parametrize(
+    ("noise_bytes", "size", "is_deflated"),
+    [
+        (0, DEFLATE_BYTES_MIN, True),
+        (0, DEFLATE_BYTES_MAX, True),
+        (800, 1_000, True),
+        (900, 1_000, False),
+        # Of a large entry, the first KiB decides whether the rest is tried.
+        (1_024, 4_095, True),
+        (700, 4_096, True),
+        (800, 4_096, False),
+    ],
+)
+def test_an_entry_is_deflated_if_that_saves_an_eighth(noise_bytes: int, size: int, is_deflated: bool) -> None:
+    entry = encode_entry(Random(1).randbytes(noise_bytes).ljust(size, b"\0"), may_deflate=True)
+    assert (entry.startswith(DEFLATED), command_bytes(entry)) == (is_deflated, size + (not is_deflated))
+
+
+@pytest.mark.parametrize("size", [1, ENTRY_BYTES_MAX])
+def test_the_smallest_and_the_largest_entry_are_inflated(size: int) -> None:
+    assert command_of(2, deflated(bytes(size))) == bytes(size)
 
 
 def test_a_deflated_entry_has_golden_bytes() -> None:

@@ -8,8 +8,9 @@ from appliance import features
 from appliance.errors import DataDirectoryRefused, Fatal
 from appliance.state import StateMachine, StateOptions
 from appliance.state.layouts import decode_features, encode_features
+from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import Cluster
+from tests.state.fakes import NOW, Cluster, write
 
 LATER = StateOptions(feature_level_max=features.LEVEL + 1)
 """A version after this one."""
@@ -43,3 +44,31 @@ def test_a_kind_of_operation_from_the_future_is_never_passed_over() -> None:
 def test_the_level_has_golden_bytes() -> None:
     assert encode_features(2).hex() == "010002"
     assert decode_features(encode_features(2)) == 2
+
+
+@pytest.mark.parametrize("level", [features.PRESENT_READINGS, features.SERIES_FEEDS, 13, features.LEVEL])
+def test_a_level_that_two_leaders_raise_begins_once(level: int) -> None:
+    """The cluster has a reading of the future, and its clock is set back."""
+    hashes = set()
+    for raised in ([], [raise_feature_level(level, 1)]):
+        node = Cluster(level=features.FIRST)
+        node.commit(write([NOW], [1.0], "before"))
+        node.raise_level(level)
+        node.commit(write([NOW, 2 * NOW], [1.0, 2.0], "after"))
+        node.unix_ns -= 10**12
+        node.commit(*raised)
+        node.reopen()
+        hashes.add(node.hash())
+        assert node.state.descriptions.feeds.first_ref == 2 * (level >= features.SERIES_FEEDS)
+    assert len(hashes) == 1
+
+
+def test_nodes_that_restarted_at_different_entries_agree_on_the_times_once_their_level_has_them() -> None:
+    steady, restarted = Cluster(level=11), Cluster(level=11)
+    for node in (steady, restarted):
+        node.commit(elapsed_ns=10**12)
+        node.unix_ns = NOW
+        node.reopen() if node is restarted else node.checkpoint()
+        node.commit(raise_feature_level(features.LEVEL, NOW - 5))
+        assert (node.state.times.highest_ns, node.state.retention.clock.time_ns) == (NOW, NOW - 5)
+    assert steady.hash() == restarted.hash()

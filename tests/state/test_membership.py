@@ -236,3 +236,12 @@ def test_all_are_promoted_one_by_one_unless_they_are_two_or_too_many(size: int) 
         current = after(current, PromoteAll())
         assert len(current.voters) == voters
     assert after(current, PromoteAll()) is current
+
+
+def test_a_promotion_and_a_replacement_are_one_change_each_and_no_member_has_the_id_0() -> None:
+    joined = next_configuration(cluster(1, 2), AddLearner(MemberId(3), "pi-3", "pi-3.local:7441"))
+    promoted = next_configuration(joined, PromoteMember(MemberId(3)))
+    assert (promoted.members[2], promoted.version) == (member(3), 3)
+    assert next_configuration(promoted, ReplaceMember(MemberId(3), MemberId(4), "h:1")).version == 4
+    with pytest.raises(ConditionFailed, match="member id 0 is nobody"):
+        next_configuration(joined, AddLearner(MemberId(0), "pi-4", "h:1"))

@@ -19,10 +19,14 @@ def after_terms(terms: list[int], level: int = features.LEVEL) -> Cluster:
 
 @pytest.mark.parametrize(
     ("index", "term", "is_lacking"),
-    [(5, 2, False), (6, 2, True), (6, 3, True), (9, 4, False), (10, 4, True), (99, 1, False), (99, 5, False)],
+    [(5, 2, False), (6, 2, True), (8, 3, True), (9, 4, False), (10, 4, True), (99, 1, False), (99, 5, False)],
 )
 def test_only_an_entry_within_the_known_terms_is_lacking(index: int, term: int, is_lacking: bool) -> None:
-    assert lacks([Position(5, 2), Position(9, 4)], Position(index, term)) == is_lacking
+    assert lacks([Position(5, 2), Position(7, 3), Position(9, 4)], Position(index, term)) == is_lacking
+
+
+def test_a_term_without_entries_is_lacking() -> None:
+    assert lacks([Position(5, 2), Position(9, 4)], Position(6, 3))
 
 
 def test_the_ends_are_kept_by_a_checkpoint() -> None:

@@ -10,7 +10,9 @@ from appliance.state.alarms import patterns
 from appliance.state.alarms.operations import delete_alarm, set_alarm
 from appliance.state.alarms.quiet_hours import QuietHours
 from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.operations import delete_series
 from raftberry.internal.v1.command_pb2 import Operation
+from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, Home
 from tests.state.fakes import NOW, write
 
@@ -49,9 +51,24 @@ def test_a_turn_examines_few_series_and_half_a_search_warns_of_nothing(
 def test_the_warning_about_a_pattern_repeats_every_option():
     home = Home()
     zone = Operation(set_zone={"zone": {"name": "z", "since_unix_second": [0], "offset_seconds": [0]}})
-    rule = Rule("meter", "s", "*", Condition.COUNTS_ABOVE, 5.0, 5.0, within_ns=60 * MINUTE)
+    rule = Rule(
+        "meter", "s", "*", Condition.COUNTS_ABOVE, 5.0, 4.0, MINUTE, ("phone",), within_ns=60 * MINUTE
+    )
     rule = replace(rule, repeat_ns=2 * MINUTE, quiet=QuietHours(1_325, 61, "z"))
     home.commit(zone, set_alarm(rule), write([NOW], [1.0], "s/t"))
     home.state.alarms.search_some()
-    options = "--counts-above 5 --within 1h --repeat 2m --quiet 22:05-01:01 --timezone z"
-    assert home.state.alarms.pattern_warnings()["meter"].endswith(options)
+    options = "--counts-above 5 --within 1h --until 4 --for 1m --repeat 2m --quiet 22:05-01:01 --timezone z"
+    assert home.state.alarms.pattern_warnings()["meter"].endswith(f"{options} --to phone")
+
+
+def test_a_search_ends_and_begins_anew_when_the_series_that_it_found_is_deleted():
+    home = Home(HOT)
+    readings = [Reading("zigbee2mqtt", "state", NOW, "a text"), Reading("other", "m", NOW, 1.0)]
+    home.commit(write_batch(home.state, readings))
+    assert (commands(home), home.state.alarms.is_searching) == ([], False)
+    home.read(1.0, ROOM)
+    home.read(1.0, "zigbee2mqtt")
+    assert (commands(home), home.state.alarms.is_searching) == ([], False)
+    for sensor, count in (("zigbee2mqtt", 1), (ROOM, 0)):
+        home.commit(delete_series(sensor, "temperature"))
+        assert len(commands(home)) == count

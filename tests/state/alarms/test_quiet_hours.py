@@ -4,7 +4,8 @@ from datetime import datetime
 
 import pytest
 
-from appliance.state.alarms.quiet_hours import QuietHours
+from appliance.errors import InvalidArgument
+from appliance.state.alarms.quiet_hours import QuietHours, parse_minute
 from appliance.times.calendar_windows import ZoneOffsets, find_zone
 from tests.state.alarms.home import MINUTE, SECOND
 
@@ -29,7 +30,19 @@ def test_the_hours_follow_the_wall_clock_through_daylight_saving(night, start, e
 
 
 def test_a_clock_that_was_never_set_is_not_quiet() -> None:
-    assert not QuietHours(0, 600, "UTC").holds(MINUTE, ZoneOffsets("UTC"))
+    earliest_ns = int(datetime.fromisoformat("2025-01-01T00:00Z").timestamp()) * SECOND
+    hours, zone = QuietHours(1_380, 600, "UTC"), ZoneOffsets("UTC")
+    assert [hours.holds(time, zone) for time in (MINUTE, earliest_ns - 1, earliest_ns)] == [
+        False,
+        False,
+        True,
+    ]
+
+
+def test_a_time_of_day_is_read_to_the_minute() -> None:
+    assert [parse_minute("quiet", text) for text in ("7:05", "23:59", "24:00")] == [425, 1_439, 0]
+    with pytest.raises(InvalidArgument, match="no time of the day"):
+        parse_minute("quiet", "24:01")
 
 
 @pytest.mark.parametrize(

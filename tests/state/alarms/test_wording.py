@@ -2,7 +2,7 @@
 
 import pytest
 
-from appliance.state.alarms.texts import Wording, is_probe_error, sentence
+from appliance.state.alarms.texts import Wording, is_probe_error, number_text, sentence
 from raftberry.internal.v1.command_pb2 import AlarmEvent, AlarmRule
 
 MINUTE = 60 * 10**9
@@ -68,6 +68,13 @@ SILENT = {"condition": "SILENT", "for_nano": MINUTE}
         (NOT_OK, {"integer_value": 3}, 'is 3, not "ok" for 1 min'),
         (NOT_OK, {"reminder": True}, 'is still not "ok"'),
         (NOT_OK, {"text_value": "ok", "ringing": False}, 'is back at "ok"'),
+        (HIGH, {"value": 6, "reminder": True}, "is still 6, above 5"),
+        (HIGH, {"deleted": True}, "was deleted: the alarm is over"),
+        (COUNT, {"value": 4, "ringing": False}, "is back at 4 within 2 min"),
+        (SILENT, {"ringing": False}, "sends again"),
+        (SILENT, {"reminder": True}, "still sends no valid reading"),
+        (SILENT, {"silent_nano": 1_501 * MINUTE}, "has sent no valid reading for 1 d 1 h"),
+        (SILENT, {"silent_nano": 1_441 * MINUTE}, "has sent no valid reading for 1 d"),
         (SILENT, {"silent_nano": 2 * MINUTE - 1}, "has sent no valid reading for 1 min"),
         (SILENT, {"silent_nano": 2 * MINUTE}, "has sent no valid reading for 2 min"),
     ],
@@ -131,3 +138,18 @@ def test_bytes_take_the_largest_unit(number, text):
 )
 def test_a_probe_is_blamed_only_for_a_temperature_far_from_the_limit(fields, is_error):
     assert is_probe_error(AlarmEvent(**{"rule": HIGH, "value": -127, "unit": "°C"} | fields)) is is_error
+
+
+@pytest.mark.parametrize(
+    ("number", "text"),
+    [
+        (21.299999237060547, "21.3"),
+        (0.10000000149011612, "0.1"),
+        (0.1 + 0.2, "0.30000000000000004"),
+        (1e15 - 1, "999999999999999"),
+        (1e15, "1e+15"),
+        (1.5e300, "1.5e+300"),
+    ],
+)
+def test_a_number_has_the_fewest_digits_that_a_sensor_could_have_meant(number, text):
+    assert number_text(number) == text

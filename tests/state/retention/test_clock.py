@@ -8,10 +8,16 @@ from appliance import features
 from appliance.state import StateMachine
 from appliance.state.layouts import decode_retention, encode_retention
 from appliance.state.operations import encode_command, raise_feature_level
-from appliance.state.retention.clock import PROBATION_NS, UNCONFIRMED_LAG_NS_MAX, RetentionClock, RunningTime
+from appliance.state.retention.clock import (
+    PROBATION_NS,
+    UNCONFIRMED_LAG_NS_MAX,
+    RetentionClock,
+    RunningTime,
+    confirm_time,
+)
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.times.nanoseconds import DAY_NS
-from tests.state.fakes import write
+from tests.state.fakes import Cluster, write
 
 START_NS = 1_800_000_000 * 10**9
 HOUR_NS = DAY_NS // 24
@@ -37,6 +43,31 @@ def test_a_lag_of_more_than_30_days_is_not_made_up(excess_ns: int, is_made_up: b
 def test_a_lag_is_made_up_when_the_synchronised_times_sum_to_a_day(excess_ns: int, lag_ns: int) -> None:
     half_ns = PROBATION_NS // 2
     assert lag_after((DAY_NS, DAY_NS, half_ns), (0, DAY_NS, 0), (0, DAY_NS, half_ns + excess_ns)) == lag_ns
+
+
+@pytest.mark.parametrize(("lag_ns", "left_ns"), [(60 * 10**9, 60 * 10**9), (60 * 10**9 + 1, 0)])
+def test_a_minute_is_no_lag(lag_ns: int, left_ns: int) -> None:
+    assert lag_after((lag_ns, DAY_NS, DAY_NS)) == left_ns
+
+
+def test_one_synchronised_day_makes_up_the_whole_lag() -> None:
+    assert lag_after((HOUR_NS, HOUR_NS, HOUR_NS), (DAY_NS, DAY_NS, DAY_NS)) == 0
+
+
+def test_a_clock_that_was_never_set_does_not_move_it() -> None:
+    earliest_ns = 1_735_689_600 * 10**9
+    clocks = [
+        RetentionClock(START_NS).advanced(earliest_ns - n, RunningTime(), has_policies=True) for n in (1, 0)
+    ]
+    assert [clock.time_ns for clock in clocks] == [START_NS, earliest_ns]
+
+
+@pytest.mark.parametrize(("confirmed_days", "days"), [(-1, 0), (2, 2), (9, 5)])
+def test_the_owner_moves_it_forward_up_to_the_clusters_time(confirmed_days: int, days: int) -> None:
+    node = Cluster()
+    node.unix_ns += 5 * DAY_NS
+    node.commit(confirm_time(START_NS + confirmed_days * DAY_NS))
+    assert node.state.retention.clock.time_ns == START_NS + days * DAY_NS
 
 
 def test_a_jump_does_not_profit_from_the_day_of_an_earlier_lag() -> None:

@@ -48,6 +48,32 @@ def test_a_filter_matches_topics_and_what_a_payload_adds(
     assert not IgnoreRule("#", (topic_filter,)).ignores_value(topic, sensor, metric) or not is_ignored
 
 
+@pytest.mark.parametrize(
+    ("rule", "sensor", "feed", "may_be_ignored", "is_ignored"),
+    [
+        (IgnoreRule("a/#"), "a/b", "", True, True),
+        (IgnoreRule("a/#"), "b", "", False, False),
+        (IgnoreRule("a/#"), "b", "c/#", False, False),
+        (IgnoreRule("a/#"), "b", "+/x", True, False),
+        (IgnoreRule("a/#"), "b", "a/x", True, True),
+        (IgnoreRule("a/+/x"), "a/b", "", False, False),
+        # The topic may be the sensor, or the sensor and the metric.
+        (IgnoreRule("a/+"), "a/b", "", True, False),
+        (IgnoreRule("a/+/+/+"), "a/b", "", False, False),
+        (IgnoreRule("a/+/k/#"), "a/b", "", True, True),
+        (IgnoreRule("a/#", ("a/c", "a/b/k/t")), "a/b", "", False, False),
+        (IgnoreRule("a/#", ("a/b/k.t",)), "a/b", "", False, False),
+        (IgnoreRule("a/#", ("a/c",)), "a/b", "a/b", True, True),
+        (IgnoreRule("a/#", ("a/c", "a/x")), "b", "a/x", False, False),
+    ],
+)
+def test_a_series_is_ignored_only_if_each_topic_that_may_write_it_is(
+    rule, sensor, feed, may_be_ignored, is_ignored
+):
+    assert rule.may_ignore_series(sensor, "k.t", feed) == may_be_ignored
+    assert rule.ignores_series(sensor, "k.t", feed) == is_ignored
+
+
 def test_a_rule_has_its_golden_bytes_and_keeps_its_exceptions() -> None:
     node = Cluster()
     node.apply(add_ignore_rule(IgnoreRule("a/#", ("a/b",))), add_ignore_rule(IgnoreRule("a/#", ("a/c",))))
