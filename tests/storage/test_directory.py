@@ -196,8 +196,10 @@ def test_an_environment_without_its_file_is_refused(
         open_part(directory)
 
 
-def test_data_without_an_identity_is_refused(data: Path) -> None:
+@pytest.mark.parametrize("also_lost", ["identity", "journal", "CURRENT"])
+def test_data_without_an_identity_is_refused(data: Path, also_lost: str) -> None:
     (data / "identity").unlink()
+    remove(data / also_lost)
     assert "no identity: it was partly wiped, and what is left cannot be trusted to vote" in refusal(data)
 
 

@@ -17,7 +17,14 @@ from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, Storage
 from appliance.model import Member, Position, ReturnedMember
 from appliance.storage import files, layout, lmdb_files
 from appliance.storage.batch import Append, JournalState
-from appliance.storage.directory import DataDirectory, discard, kept_from_others, page_sizes, stored_name
+from appliance.storage.directory import (
+    DataDirectory,
+    discard,
+    kept_from_others,
+    mark_diverged,
+    page_sizes,
+    stored_name,
+)
 from appliance.storage.identity import Identity
 from appliance.storage.lmdb_environment import create_environment
 from appliance.storage.lmdb_journal import LmdbJournal
@@ -119,6 +126,8 @@ def test_a_renewed_cluster_forgets_the_marks_of_the_old_one_and_remembers_the_la
         for name in ("REMOVED", "DIVERGED"):
             (tmp_path / name).write_bytes(bytes(9))
         assert directory.diverged_reason == f"{tmp_path}/DIVERGED exists"
+        mark_diverged(tmp_path, "another log")
+        assert directory.diverged_reason == "another log"
         for cluster_id in range(1, 19):
             directory.renew_cluster(cluster_id, (), 5, machine_id="m", last=Position(9, 2))
         for cluster_id in (*range(21, 38), 37):

@@ -7,6 +7,7 @@ import random
 import shutil
 import threading
 from pathlib import Path
+from unittest.mock import patch
 
 import lmdb
 import pytest
@@ -19,7 +20,7 @@ from appliance.storage.layout import entry_key
 from appliance.storage.lmdb_environment import lmdb_errors
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_store import LmdbStore
-from appliance.storage.store import StoreBatch
+from appliance.storage.store import TABLES, StoreBatch
 
 MIB = 1 << 20
 
@@ -233,6 +234,7 @@ def test_one_commit_sweeps_a_bounded_number_of_trimmed_entries(
     counts = []
     for commit_index in range(2, 7):
         counts.append(_stored_entries(journal))
+        assert (journal.is_sweeping(), journal.recover().anchor.index) == (counts[-1] > 1, 200)
         journal.commit([SetHardState(HardState(commit_index=commit_index))])
     assert counts == [150, 100, 50, 1, 1]
     assert journal.read(201, count_max=9, bytes_max=MIB) == list(entries(201, 202))
@@ -312,10 +314,13 @@ def test_a_reader_is_used_in_another_thread_after_the_store_was_closed(tmp_path:
 
 
 def test_a_long_install_is_cut_into_transactions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lmdb_store, "INSTALL_TRANSACTION_BYTES", 5_000)
+    monkeypatch.setattr(lmdb_store, "INSTALL_TRANSACTION_BYTES", 5_025)
     records = [("blocks", index.to_bytes(4, "big"), bytes(1_000)) for index in range(100)]
     installer = LmdbStore.create(tmp_path, map_bytes=64 * MIB).begin_install(Position(9, 1))
-    installer.add(iter(records))
+    with patch.object(lmdb_store, "write_transaction", wraps=lmdb_store.write_transaction) as begin:
+        installer.add(iter(records))
+    # Five records of 1,005 bytes reach the limit. The last transaction finds none.
+    assert begin.call_count == 21
     with installer.finish().snapshot() as reader:
         assert list(reader.records()) == records
 
@@ -415,3 +420,48 @@ def test_a_scan_does_not_pass_over_a_record_whose_key_has_left_its_range(
             list(reader.scan("keys", b"kind-2", b"kind-3"))
         with pytest.raises(CorruptData, match="checksum"):
             list(reader.scan("keys"))
+
+
+def test_every_environment_syncs_its_pages_and_then_its_meta_page(tmp_path: Path) -> None:
+    """LMDB syncs in C, where tests/storage/test_durability.py does not see it."""
+    with lmdb_environment.create_environment(tmp_path / "e", map_bytes=MIB) as environment:
+        flags = environment.flags()
+    assert [flags[name] for name in ("sync", "metasync", "writemap")] == [True, True, False]
+    assert os.listdir(tmp_path / "e") == ["data.mdb"]
+
+
+def test_a_lock_file_of_an_earlier_release_is_removed(tmp_path: Path) -> None:
+    LmdbJournal.create(tmp_path / "journal", map_bytes=MIB).close()
+    (tmp_path / "journal/lock.mdb").touch()
+    LmdbJournal.open(tmp_path / "journal", map_bytes=MIB).close()
+    assert os.listdir(tmp_path / "journal") == ["data.mdb"]
+
+
+def test_a_stores_size_counts_its_branch_its_leaves_and_its_large_values(tmp_path: Path) -> None:
+    store = LmdbStore.create(tmp_path, map_bytes=MIB)
+    values = [bytes(size_bytes) for size_bytes in (1_900, 1_900, 1_900, 3 * 4_000)]
+    store.commit(StoreBatch(Position(2, 1), [("keys", b"%d" % n, value) for n, value in enumerate(values)]))
+    assert store.size_bytes() == (1 + 2 + 3) * 4_096
+
+
+def test_the_keys_of_a_table_end_at_the_next_whose_first_record_is_checked(tmp_path: Path) -> None:
+    store = LmdbStore.create(tmp_path, map_bytes=MIB)
+    store.commit(StoreBatch(Position(2, 1), [(table, b"k", table.encode()) for table in TABLES[:2]]))
+    with store.snapshot() as reader:
+        assert list(reader.keys(TABLES[0])) == [b"k"]
+    with (tmp_path / "store.1/data.mdb").open("r+b") as file:
+        file.seek(file.read().index(TABLES[1].encode()))
+        file.write(b"!")
+    with store.snapshot() as reader, pytest.raises(CorruptData, match=f"store {TABLES[1]} 6b"):
+        list(reader.keys(TABLES[0]))
+
+
+def test_an_install_starts_from_nothing_and_its_abort_frees_the_disk_at_once(tmp_path: Path) -> None:
+    store = LmdbStore.create(tmp_path, map_bytes=MIB)
+    (tmp_path / "store.2").mkdir()
+    installer = store.begin_install(Position(9, 1))
+    installer.abort()
+    assert sorted(os.listdir(tmp_path)) == ["CURRENT", "store.1"]
+    store.begin_install(Position(9, 1))
+    installer.abort()
+    assert (tmp_path / "store.2").exists(), "the second abort is that of an earlier install"

@@ -298,6 +298,7 @@ def test_the_end_of_a_journal_is_unknown_if_a_loss_may_reach_its_state(tmp_path,
     overwrite(path, path.read_bytes().index(text) + 6, b"!")
     with closing(JournalRemains(tmp_path / "j")) as remains:
         assert (remains.is_end_known, remains.has_dropped_records) == (is_end_known, True)
+        assert [remains.has_all_after(1), remains.has_all_after(2)] == [False, is_end_known]
 
 
 def test_of_two_stale_entries_with_one_index_the_later_term_counts(tmp_path):
@@ -429,3 +430,42 @@ def test_after_a_lost_commit_a_record_of_the_tree_competes_with_its_stale_versio
         remains.assume_later_commit()
         remains.restore_stale("keys", lambda found: preferred in found)
         assert remains.get("keys", b"a") == value
+
+
+def test_a_file_that_is_missing_has_lost_all_keys(tmp_path):
+    with closing(LmdbPages(tmp_path / "none")) as pages:
+        assert (pages.records, pages.stale, pages.lost, pages.is_newest) == ({}, {}, [ALL_KEYS], False)
+
+
+def test_a_file_keeps_the_page_size_of_its_meta_page_and_any_sound_page_tells_it(tmp_path):
+    for name, page_bytes, lost_count in (("unusual", 8_192, 0), ("large", 16_384, 2)):
+        path = environment_with(tmp_path / name, {b"a": b"1"}, page_bytes)
+        overwrite(path, 0, bytes(lost_count * page_bytes))
+        with closing(LmdbPages(path)) as pages:
+            assert (pages.page_bytes, [*pages.records, *pages.stale]) == (page_bytes, [b"a"])
+
+
+def test_a_sound_tree_with_fewer_records_than_its_meta_page_counts_proves_nothing(tmp_path):
+    path = environment_with(tmp_path / "e", {b"a": b"1"})
+    overwrite(path, PAGE + 120, b"\2")
+    assert found_in(path) == ([b"a"], [ALL_KEYS])
+
+
+def test_leaves_in_a_wrong_order_prove_nothing_about_a_loss_between_them(tmp_path):
+    path = environment_with(tmp_path / "e", {b"a": b"1", b"a\0": b"2", b"b": b"value"})
+    overwrite(path, path.read_bytes().index(b"value"), b"!")
+    assert found_in(path) == ([b"a", b"a\0"], [(b"a\0\0", b"\xff")])
+    places = path.read_bytes()[2 * PAGE + 16 :][:4]
+    overwrite(path, 2 * PAGE + 16, places[2:] + places[:2])
+    assert ALL_KEYS in found_in(path)[1]
+
+
+def test_without_meta_pages_the_newest_position_stands_in_and_stale_records_are_scanned(tmp_path):
+    path = store_with(tmp_path, b" old", b" new")
+    overwrite(path, 0, bytes(2 * PAGE))
+    with StoreRemains.of_data_directory(tmp_path) as remains:
+        remains.restore_stale("keys", lambda value: b"new" in value)
+        assert (remains.position.index, [value for *_, value in remains.records()]) == (
+            3,
+            [b"a new", b"b new", b"c new"],
+        )

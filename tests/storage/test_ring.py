@@ -12,6 +12,7 @@ from contextlib import suppress
 from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -157,6 +158,7 @@ def test_every_byte_of_a_new_ring_is_written(tmp_path: Path) -> None:
         ([Append(((bytes(COMMAND_BYTES_MAX + 1), 6, 1),))], "data.mdb"),
         ([Append(((bytes(COMMAND_BYTES_MAX), 6, 1),)), SetPeers(PEERS)], "data.mdb"),
         ([SetHardState(HardState(commit_index=4)), SetPeers(PEERS)], "ring"),
+        ([Append(((b"x", 6, 1),)), Append(((b"y", 7, 1),)), SetHardState(HardState(high_index=7))], "ring"),
         ([TrimTo(4, 1)], "data.mdb"),
         ([SetHardState(HardState(term=1))], "data.mdb"),
         ([SetHardState(HardState(vote=MemberId(3)))], "data.mdb"),
@@ -606,3 +608,29 @@ def test_a_ring_whose_first_lap_never_began_is_made_again(tmp_path: Path) -> Non
     other.journal.allow_ring()
     other.append()
     assert other.reopen() == other.log
+
+
+def test_each_read_gives_what_a_journal_without_a_ring_gives(card: Card, tmp_path: Path) -> None:
+    card.append(size_bytes=4_000)
+    card.append(4, size_bytes=300)
+    card.append(size_bytes=0)
+    plain = LmdbJournal.create(tmp_path / "plain", map_bytes=16 * MIB)
+    plain.commit([Append(tuple(card.log))])
+    for first, count_max, bytes_max in product(range(1, 13), (1, 3, 9), (0, 599, 600, 4_600, MIB)):
+        limits = {"count_max": count_max, "bytes_max": bytes_max}
+        assert card.journal.read(first, **limits) == plain.read(first, **limits)
+
+
+def test_the_ring_is_read_and_written_once_and_past_the_page_cache(
+    card: Card, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    card.reopen()
+    card.journal.begin_boot()
+    set_flags = Mock()
+    monkeypatch.setattr(fcntl, "fcntl", set_flags)
+    card.append()
+    card.journal.verify_ring()
+    assert [call.args[1:] for call in set_flags.mock_calls] == [(fcntl.F_SETFL, os.O_DIRECT)] * 2
+    monkeypatch.setattr(os, "pwritev", Mock(side_effect=[OSError(errno.EIO, "bad"), RING_PAGE_BYTES]))
+    with pytest.raises(StorageFailed):
+        card.append()
