@@ -5,9 +5,11 @@ from random import Random
 import numpy as np
 import pytest
 
+from appliance.errors import InvalidArgument
 from appliance.state import effects
-from appliance.state.operations import put_key
+from appliance.state.operations import delete_series, put_key
 from appliance.state.write_operations import with_names
+from appliance.tsdb.encoding.batch_codec import encode_series
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import names_of
 from tests.state.alarms.batches import Reading, as_listed, batch_of, write_batch
@@ -71,6 +73,18 @@ def test_a_list_of_an_older_level_is_seen_too_and_names_each_series_once():
         assert list(seen(node.apply_unchanged(form), find_keys)) == readings
     assert with_names(listed, lambda refs: [None] * len(refs)) is None
     assert not node.commit(listed, put_key("k", b"")).has_only_writes
+    listed.write_listed.series = encode_series(np.array([2, 5, 2]))
+    assert isinstance(node.refusal(listed), InvalidArgument)
+
+
+@pytest.mark.parametrize("value", [2.0, -2])
+def test_a_single_reading_is_seen_with_its_type_also_after_its_series_is_deleted(value):
+    node, readings = Cluster(), [Reading("s", "m", 1, value)]
+    node.commit(write_batch(node.state, readings))
+    applied = node.commit(write_batch(node.state, readings), delete_series("s", "m"))
+    assert repr(list(seen(applied, lambda refs: node.state.find_keys(refs, node.store.snapshot())))) == repr(
+        readings
+    )
 
 
 @pytest.mark.parametrize(

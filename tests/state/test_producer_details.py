@@ -53,3 +53,11 @@ def test_the_records_are_those_of_the_releases():
     """They are in the hash of the state, so a ring that grows at another moment needs a feature level."""
     records = b"".join(encode_producer(producer) for producer, _ in histories())
     assert sha256(records).hexdigest()[:16] == "0e271698fb35edbe"
+
+
+@pytest.mark.parametrize(("highest", "is_known"), [(256, True), (257, False)])
+def test_the_subject_of_a_sequence_is_known_for_256_sequences(highest, is_known):
+    producer = Producer("p")
+    for sequence in (1, highest):
+        producer.mark(sequence, fingerprint=1, index=sequence, result=0, subject=7)
+    assert producer.has_subject(1, 7, is_replaced=False) == is_known

@@ -161,3 +161,10 @@ def test_a_producer_that_is_unknown_may_be_forgotten_once_the_table_is_full():
     assert node.state.remembers_producer("q")
     node.commit(write([1], [1.0], producer_id="p", sequence=1))
     assert [node.state.remembers_producer(name) for name in "pq"] == [True, False]
+
+
+def test_a_retry_is_found_behind_a_token_that_used_its_sequence_for_other_content() -> None:
+    boards = Boards()
+    boards.write("all", 1, value=2.0)
+    boards.write("freezer", 1)
+    assert boards.write("new", 1).verdict is Verdict.DUPLICATE

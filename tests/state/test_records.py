@@ -4,6 +4,7 @@ from functools import cache
 
 import pytest
 
+from appliance import limits
 from appliance.errors import CorruptData, DataDirectoryRefused, WrittenByNewer
 from appliance.model import Position
 from appliance.state.operations import delete_series, put_key
@@ -194,3 +195,15 @@ def test_only_an_entry_of_a_new_term_ends_one():
     house.state.apply(last.index + 1, 2, b"")
     house.state.apply_configuration(last.index + 2, 3, house.state.configuration)
     assert house.state.term_ends == (*ends, Position(last.index + 1, 2))
+
+
+def test_a_hash_that_is_under_way_has_the_producers_as_they_were(monkeypatch):
+    """The write of one producer takes details from the other."""
+    monkeypatch.setattr(limits, "PRODUCER_DETAILS_MAX", 24)
+    node = Cluster()
+    for producer, count in (("p", 5), ("q", 4)):
+        node.commit(*(put_key("k", b"", producer_id=producer, sequence=n + 1) for n in range(count)))
+    before, under_way = node.hash(), node.state.begin_hash(node.store.snapshot())
+    node.commit(put_key("k", b"", producer_id="q", sequence=5))
+    assert under_way.capture_some()
+    assert under_way.run() == before

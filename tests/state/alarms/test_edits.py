@@ -8,7 +8,7 @@ import pytest
 
 from appliance import features
 from appliance.state.alarms.operations import mute_alarm, set_alarm, set_alarm_target
-from appliance.state.alarms.rules import Target
+from appliance.state.alarms.rules import Condition, Target
 from tests.state.alarms.home import FREEZER, MINUTE, SILENT, Home
 
 WARM = replace(FREEZER, for_ns=0)
@@ -46,3 +46,29 @@ def test_a_cluster_of_an_earlier_level_forgets_the_mute_and_tells_no_broker() ->
     home = ringing_home(features.EDITED_ALARMS - 1)
     home.commit(mute_alarm(WARM.name, for_ns=60 * MINUTE), set_alarm(WARM))
     assert told(home) == [(True, ["broker", "phone"])]
+
+
+@pytest.mark.parametrize(
+    ("changes", "value", "state", "told_of_end"),
+    [
+        ({}, -5.0, "muted", [(False, ["phone"])]),
+        # Between its limits, the alarm stays bad only under the same condition.
+        ({}, -11.0, "muted", [(False, ["phone"])]),
+        ({"condition": Condition.BELOW, "limit": -30.0, "until": 0.0}, -11.0, "quiet", []),
+        ({"to": ("phone",)}, -5.0, "muted", []),
+        ({"for_ns": 15 * MINUTE}, -5.0, "muted", [(False, ["phone"])]),
+        ({"for_ns": 15 * MINUTE + 1}, -5.0, "running", []),
+    ],
+)
+def test_a_muted_alarm_rings_on_after_an_edit_and_those_who_heard_of_it_hear_of_its_end(
+    changes, value, state, told_of_end
+) -> None:
+    home = Home(FREEZER)
+    home.read(-5.0)
+    home.wait(10 * MINUTE)
+    home.read(value)
+    home.commit(mute_alarm("freezer", for_ns=5 * MINUTE), set_alarm(replace(FREEZER, **changes)))
+    assert home.state.alarms.state_counts(home.state.elapsed_ns) == {state: 1}
+    home.read(-20.0)
+    home.wait(15 * MINUTE)
+    assert told(home) == told_of_end

@@ -19,6 +19,7 @@ from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.home import MINUTE, SECOND, Home
 from tests.state.corrections.changes import convert
 from tests.state.descriptions.changes import own
+from tests.state.fakes import write
 
 NAMES = ("s", "m")
 
@@ -102,3 +103,11 @@ def test_a_key_changes_no_alarm_and_a_corrected_series_always_may() -> None:
     assert forecast.change_by(put_key("k", b"v")) is AlarmChange.NO
     assert forecast.change_by_rows([(NAMES, home.unix_ns, b"a text")]) is AlarmChange.NO
     assert forecast.change_by_rows([(NAMES, home.unix_ns, 1.0)]) is AlarmChange.YES
+
+
+def test_one_reading_among_others_changes_an_alarm_and_none_does_without_a_rule() -> None:
+    rows: list[Row] = [(NAMES, 1, 1.0), (NAMES, 2, 11.0)]
+    home = Home(Rule("r", "s", "m", Condition.ABOVE, 10, 8))
+    assert home.state.alarms.forecast.change_by_rows(rows) is AlarmChange.YES
+    assert home.state.alarms.forecast.change_by(write([1], [1.0])) is AlarmChange.UNKNOWN
+    assert Home().state.alarms.forecast.change_by_rows(rows * READINGS_MAX) is AlarmChange.NO

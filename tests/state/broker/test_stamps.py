@@ -102,3 +102,10 @@ def test_a_merge_must_have_seen_the_one_before_it(level: int, behind: int, verdi
         verdict,
         1 + (verdict == "APPLIED"),
     )
+
+
+def test_the_cursor_of_any_writer_outlives_a_restart() -> None:
+    node = c.serving_cluster()
+    merge(node, (0, 0), writer=2**64 - 2)
+    node.reopen()
+    assert node.state.broker.cursors.of(2**64 - 2) == 1

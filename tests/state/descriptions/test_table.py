@@ -10,7 +10,7 @@ import pytest
 from appliance import errors, features, limits
 from appliance.devices.descriptions import Descriptions
 from appliance.model import MeterKind
-from appliance.state.descriptions.layer import EMPTY, Kind, Layer
+from appliance.state.descriptions.layer import EMPTY, Kind, Layer, with_words
 from appliance.state.operations import delete_listed_series, delete_series, set_series
 from appliance.tsdb.encoding.series_keys import key_of
 from raftberry.internal.v1.command_pb2 import DropBefore, DropReadings, Operation
@@ -306,3 +306,27 @@ def test_a_topic_beyond_a_limit_is_skipped_and_counted(
     results = node.apply(third, discover("a", {}), third).results
     assert [result.skipped_count for result in results] == [1, 0, 0]
     assert node.state.descriptions.discovery.topics() == ["b", "c"]
+
+
+def test_new_words_replace_those_of_all_numbers() -> None:
+    node = Cluster()
+    for words, layer in (
+        ({2: "c", 0: "a", 1: "b", 3: ""}, Layer(words=("a", "b"), number_words=((2.0, "c"),))),
+        ({1: "d"}, Layer(words=("", "d"))),
+    ):
+        node.commit(own([SERIES], with_words(EMPTY, words), replace=True))
+        assert node.state.descriptions.owner.of_series(SERIES) == layer
+
+
+@pytest.mark.parametrize(
+    ("node_level", "hardware", "whole"), [("x", "h", "e/b"), ("a", "h", "e/a"), ("a", None, "e/a")]
+)
+def test_devices_with_the_same_identifiers_are_one_unless_each_is_named_after_its_node(
+    node_level, hardware, whole
+):
+    node = Cluster()
+    node.commit(
+        discover(f"ha/0/{node_level}/t/config", {("a", "m"): Layer(device="e/a", hardware=hardware)}),
+        discover("ha/1/b/t/config", {("b", "m"): Layer(device="e/b", hardware=hardware)}),
+    )
+    assert node.state.descriptions.discovery.whole_device("e/a") == whole

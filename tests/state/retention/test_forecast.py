@@ -3,10 +3,12 @@
 import pytest
 
 from appliance.model import ValueType
+from appliance.names.roll_ups import CalendarWidth, roll_up_metric
 from appliance.state import StateOptions
 from appliance.state.operations import set_series
 from appliance.state.retention import policy_forecast
 from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.times.calendar_windows import parse_step
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.fakes import Cluster, write
 
@@ -89,3 +91,10 @@ def test_a_roll_up_needs_four_names_that_fit_and_hold_no_other_type(metric, miss
     assert (count, obstacle in said, bool(said)) == (missing, True, bool(obstacle))
     found = forecast_of(node, [Policy("s", metric, 0, (RollUp(DAY, 0),))])
     assert (found.refused_count, found.first_refusal) == (bool(said), said and f"s/{metric} to 1d: {said}")
+
+
+def test_a_series_with_a_new_zone_in_its_name_counts_as_the_roll_up_that_it_would_become():
+    node, width = Cluster(), CalendarWidth(parse_step("1d"), "Europe/Rome")
+    node.commit(write([DAY], [1.0], "s", roll_up_metric("m", width, "max")))
+    found = forecast_of(node, [Policy("s", "*", 2 * DAY, (RollUp(width, 0),))])
+    assert (found.series_count, found.losing_series_count) == (0, 0)
