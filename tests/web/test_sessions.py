@@ -176,3 +176,28 @@ async def test_a_node_without_a_majority_says_so_only_to_a_browser_that_is_not_l
 )  # fmt: skip
 def test_a_browser_is_named_by_its_most_special_words(user_agent, words):
     assert describe_browser(user_agent) == words
+
+
+async def test_an_owners_request_without_an_origin_changes_nothing(node):
+    async with browser(node) as http:
+        await http.post(SESSION, json=await link(node))
+        del http.headers["origin"]
+        answers = [
+            await http.post("/api/v1/call/AccessService/ListTokens", json={}),
+            await http.delete(SESSION),
+        ]
+        assert ([answer.status_code for answer in answers], await role(http)) == ([403, 403], "owner")
+
+
+async def test_over_tls_a_login_has_a_cookie_that_no_page_without_it_can_set(node):
+    async with client(node, base_url="https://127.0.0.1:7442") as http:
+        assert list((await http.post(SESSION, json=await link(node))).cookies) == ["__Host-raftberry_login"]
+
+
+async def test_a_visitor_without_a_token_is_told_to_log_in_or_to_send_one(node):
+    async with browser(node) as http:
+        assert (
+            (await http.get("/api/v1/readings"))
+            .json()["error"]
+            .startswith("a token is needed: log in, or send")
+        )

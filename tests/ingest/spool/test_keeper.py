@@ -98,3 +98,13 @@ async def test_a_record_that_no_majority_takes_is_on_the_disk_after_five_seconds
     for pause_s, exists in ((4.99, False), (0.02, True)):
         await asyncio.sleep(pause_s)
         assert (tmp_path / "spool").exists() is exists
+
+
+@in_virtual_time
+async def test_a_record_that_is_due_before_the_file_is_read_is_written_after_that(tmp_path):
+    keeper = SpoolKeeper(tmp_path)
+    keeper.spool.add(record(1.0), write_within_ns=0)
+    await asyncio.sleep(1)
+    assert not (tmp_path / "spool").exists()
+    await keeper.open()
+    assert (tmp_path / "spool").exists()

@@ -1,14 +1,17 @@
 """The operations into which a merge cuts the spool, and what it counts and tells of them."""
 
+import asyncio
+
 import pytest
 
+from appliance import features
 from appliance.ingest.left_out import REFUSED, UNREADABLE, Losses
 from appliance.ingest.spool import merger
 from appliance.ingest.spool.spool import WRITE_DELAY_NS
 from appliance.node.clocks.guess import ArrivalTime
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import MemorySpoolFile, Process, memory_spool
-from tests.ingest.spool.test_spool import HOUR_NS, SERIES, merging, record
+from tests.ingest.spool.test_spool import HOUR_NS, SERIES, file_of, merging, record
 from tests.memory_node import NOW_NS, memory_node, until
 from tests.state.broker import changes
 from tests.virtual_loop import in_virtual_time
@@ -114,3 +117,54 @@ def test_up_to_8_mib_wait_in_memory(spare_bytes, is_full):
         SpoolRecord(changes=[changes.retain("t", bytes((8 << 20) - 45 - spare_bytes))]), write_within_ns=1
     )
     assert (spool.size_bytes, spool.is_full) == ((8 << 20) - spare_bytes, is_full)
+
+
+@pytest.mark.parametrize("level", range(features.SPOOL, features.LEVEL + 1))
+@in_virtual_time
+async def test_a_merge_has_each_of_its_fields_from_their_level_on(level):
+    async with memory_node(level=level) as node:
+        with merging(node, MemorySpoolFile()) as spool:
+            index = node.state.position.index
+            await merge(spool, record(1.0, source="NAMED"))
+            await merge(spool, record(1.0))
+    of_broker, wired = (operation.change_broker.spool for operation in node.operations)
+    assert (of_broker.seen_index, wired.seen_index, wired.time_unix_nano) == (
+        index if level >= features.ORDERED_MERGES else 0,
+        0,
+        NOW_NS if level >= features.LOG_TIMES else 0,
+    )
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+@in_virtual_time
+async def test_of_two_mergers_that_have_looked_up_the_same_records_one_stores_them(is_stopped):
+    jobs, file = [], file_of(record(1.0, source="NAMED"))
+    async with memory_node() as node:
+        spool = memory_spool(node.clock, file)
+        late = merger.SpoolMerger(
+            node.core, spool, print, print, read_in_thread=lambda *job: jobs.append(job)
+        )
+        await until(lambda: jobs)
+        with merging(node, file_of(record(1.0, source="NAMED"))) as other:
+            await until(lambda: other.is_empty)
+        if is_stopped:
+            late.stop()
+        work, done = jobs.pop()
+        done(work())
+        await asyncio.sleep(1)
+        assert (node.state.reading_count, len(node.operations), spool.is_empty) == (
+            1,
+            2 - is_stopped,
+            not is_stopped,
+        )
+
+
+@in_virtual_time
+async def test_nothing_is_merged_until_the_cluster_knows_the_time(monkeypatch):
+    async with memory_node() as node:
+        with merging(node, file_of(record(1.0))) as spool:
+            monkeypatch.setattr(type(node.core.housekeeping.clocks), "is_time_known", False)
+            await asyncio.sleep(2)
+            assert node.operations == []
+            monkeypatch.undo()
+            await until(lambda: spool.is_empty)

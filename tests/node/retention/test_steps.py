@@ -168,3 +168,46 @@ def test_a_zone_gets_new_rules_from_the_day_after_tomorrow_for_one_to_two_years(
     wrong = ZoneOffsets("UTC", ((0, HOUR),))
     changes = zone_rules.amended(wrong, (50 * 366 + 9) * DAY + HOUR).changes
     assert changes == ((0, HOUR), ((50 * 366 + 11) * DAY, 0), (52 * 366 * DAY, HOUR))
+
+
+def test_a_round_has_a_bounded_number_of_series(made, monkeypatch):
+    monkeypatch.setattr(roll_ups, "WINDOWS_MAX", 9)
+    rounds = []
+    fill(made, HOUR)
+    made.leader.core.applied_listeners.append(lambda applied: rounds.append(applied.command.operations))
+    search(made)
+    assert [len(entry) for entry in rounds if entry and entry[0].HasField("roll_up")] == [2, 2, 1]
+
+
+@pytest.mark.parametrize("end", ["series", "policy", "leadership"])
+def test_a_refused_roll_up_is_forgotten_with_its_series_its_policy_or_the_leadership(made, end):
+    policy = Policy("*", "*", 0, (RollUp(HOUR, 0),))
+    commit(made, set_policy(policy), write([made.clock.wall_ns() - DAY], [1.0], "s", "m" * 200))
+    search(made)
+    core = made.leader.core
+    assert "is refused" in core.housekeeping.retention.refusals.problem()
+    if end == "leadership":
+        core.writes.hold(HOUR)
+    else:
+        commit(made, delete_series("s", "*") if end == "series" else delete_policy("*", "*"))
+    search(made)
+    assert core.housekeeping.retention.refusals.problem() == ""
+
+
+@pytest.mark.parametrize(
+    ("keep_ns", "is_dropped"), [(10 * HOUR, True), (99 * HOUR, False), (0, False), (None, False)]
+)
+def test_a_drop_that_has_waited_for_its_windows_follows_the_present_policy(made, keep_ns, is_dropped):
+    fill(made, HOUR)
+    search(made)
+    made.leader.workers.holds_reads = True
+    search(made)
+    commit(
+        made,
+        delete_policy("*", "*")
+        if keep_ns is None
+        else set_policy(Policy("*", "*", keep_ns, (RollUp(HOUR, 0),))),
+    )
+    made.leader.workers.release_reads()
+    made.run_for(30)
+    assert (made.leader.core.state.find_series("a", "m").dropped_before > 0) is is_dropped
