@@ -40,6 +40,7 @@ def random_readings(rng, sensors):
     return [Reading(sensor, "m", time, TYPES[sensor](-time)) for time, sensor in enumerate(runs, 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [3, 7, 13])
 def test_a_write_is_seen_as_it_was_sent_by_ref_and_by_name(level):
     rng = Random(level)

@@ -2,7 +2,8 @@
 
 import pytest
 
-from appliance.state import keys, machine
+from appliance.errors import Overloaded
+from appliance.state import StateOptions, keys, machine
 from appliance.state.operations import delete_key, put_key
 from tests.state.fakes import Cluster
 
@@ -27,3 +28,10 @@ def test_the_oldest_keys_are_due_first_however_often_others_were_put(monkeypatch
     node.commit(*(put_key("busy", b"", ttl_seconds=1 + number % 9) for number in range(100)))
     node.commit(delete_key("busy"), delete_key("k1"), elapsed_ns=10**10)
     assert [key for key, _ in node.state.due_expirations()] == ["k2", "k3", "k4", "k5"]
+
+
+def test_a_new_key_may_take_the_last_byte():
+    node = Cluster(StateOptions(key_value_bytes_max=5))
+    node.commit(put_key("a", b"1"))
+    assert isinstance(node.refusal(put_key("b", b"123")), Overloaded)
+    node.commit(put_key("b", b"12"))

@@ -64,6 +64,7 @@ COMINGS_AND_GOINGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", COMINGS_AND_GOINGS)
 def test_the_state_does_not_grow_by_what_came_and_went(kind):
     node = mqtt.serving_cluster(StateOptions(producers_max=2))

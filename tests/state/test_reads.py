@@ -39,12 +39,14 @@ def test_a_reading_after_a_clock_was_set_back_is_the_latest():
 
 
 @pytest.mark.parametrize("level", [8, 14])
-def test_a_reading_of_the_future_that_an_older_level_stored_rings_no_alarm(level):
+def test_a_reading_of_the_future_that_an_older_level_stored_rings_no_alarm_and_hides_none(level):
     node = Cluster(level=7)
     node.commit(write([YEAR_2036], [9.0]))
     node.raise_level(level)
     node.commit(set_alarm(HIGH), write([NOW], [1.0]))
     assert [instance.is_bad for instance in node.state.alarms.instances.values()] == [False]
+    node.commit(write([NOW + 1], [9.0]))
+    assert [instance.is_bad for instance in node.state.alarms.instances.values()] == [True]
 
 
 @pytest.mark.parametrize(("level", "left"), [(7, 2), (8, 1), (14, 1)])

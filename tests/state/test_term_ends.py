@@ -6,7 +6,7 @@ import pytest
 
 from appliance import features
 from appliance.model import Position
-from appliance.state.term_ends import TERMS_KEPT, lacks
+from appliance.state.term_ends import lacks
 from tests.state.fakes import Cluster
 
 
@@ -39,7 +39,7 @@ def test_an_earlier_level_has_no_ends() -> None:
     assert after_terms([1, 3, 3, 4], 13).state.term_ends == ()
 
 
-@pytest.mark.parametrize("count", [TERMS_KEPT - 1, TERMS_KEPT, TERMS_KEPT + 1])
+@pytest.mark.parametrize("count", [999, 1_000, 1_001])
 def test_the_newest_ends_are_kept(count: int) -> None:
     ends = after_terms(list(range(2, count + 2))).state.term_ends
-    assert (len(ends), ends[-1].term) == (min(count, TERMS_KEPT), count)
+    assert (len(ends), ends[-1].term) == (min(count, 1_000), count)

@@ -44,3 +44,10 @@ def test_an_integer_passes_a_limit_although_its_float_does_not(condition, sign, 
     readings = [Reading("s", "m", time, sign * value) for time, value in enumerate((1, 2**53 + beyond, 1))]
     home.commit(write_batch(home.state, readings))
     assert home.state.alarms.events.last_id == count
+
+
+def test_the_first_text_of_a_batch_is_judged_although_another_series_begins_behind_it():
+    home = Home(Rule("r", "*", "m", Condition.IS, text="wet"))
+    for texts in ({"a": "dry"}, {"a": "wet", "b": "wet"}):
+        home.commit(write_batch(home.state, [Reading(name, "m", len(texts), texts[name]) for name in texts]))
+    assert home.state.alarms.state_counts(0) == {"ringing": 2}

@@ -9,8 +9,6 @@ from appliance.state import StateMachine
 from appliance.state.layouts import decode_retention, encode_retention
 from appliance.state.operations import encode_command, raise_feature_level
 from appliance.state.retention.clock import (
-    PROBATION_NS,
-    UNCONFIRMED_LAG_NS_MAX,
     RetentionClock,
     RunningTime,
     confirm_time,
@@ -35,13 +33,13 @@ def lag_after(*steps: tuple[int, int, int]) -> int:
 
 @pytest.mark.parametrize(("excess_ns", "is_made_up"), [(-1, True), (0, True), (1, False)])
 def test_a_lag_of_more_than_30_days_is_not_made_up(excess_ns: int, is_made_up: bool) -> None:
-    lag_ns = UNCONFIRMED_LAG_NS_MAX + excess_ns
+    lag_ns = 30 * DAY_NS + excess_ns
     assert lag_after((lag_ns, 9 * DAY_NS, 9 * DAY_NS)) == (0 if is_made_up else lag_ns)
 
 
 @pytest.mark.parametrize(("excess_ns", "lag_ns"), [(-1, DAY_NS), (0, 0), (1, 0)])
 def test_a_lag_is_made_up_when_the_synchronised_times_sum_to_a_day(excess_ns: int, lag_ns: int) -> None:
-    half_ns = PROBATION_NS // 2
+    half_ns = DAY_NS // 2
     assert lag_after((DAY_NS, DAY_NS, half_ns), (0, DAY_NS, 0), (0, DAY_NS, half_ns + excess_ns)) == lag_ns
 
 
