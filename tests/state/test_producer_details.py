@@ -58,6 +58,6 @@ def test_the_records_are_those_of_the_releases():
 @pytest.mark.parametrize(("highest", "is_known"), [(256, True), (257, False)])
 def test_the_subject_of_a_sequence_is_known_for_256_sequences(highest, is_known):
     producer = Producer("p")
-    for sequence in (1, highest):
+    for sequence in (1, 255, highest):
         producer.mark(sequence, fingerprint=1, index=sequence, result=0, subject=7)
     assert producer.has_subject(1, 7, is_replaced=False) == is_known
