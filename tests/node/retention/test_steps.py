@@ -183,9 +183,11 @@ def test_a_round_has_a_bounded_number_of_series(made, monkeypatch):
 def test_a_refused_roll_up_is_forgotten_with_its_series_its_policy_or_the_leadership(made, end):
     policy = Policy("*", "*", 0, (RollUp(HOUR, 0),))
     commit(made, set_policy(policy), write([made.clock.wall_ns() - DAY], [1.0], "s", "m" * 200))
-    search(made)
     core = made.leader.core
+    index = core.log.last_index
+    search(made)
     assert "is refused" in core.housekeeping.retention.refusals.problem()
+    assert core.log.last_index == index
     if end == "leadership":
         core.writes.hold(HOUR)
     else:
@@ -211,3 +213,16 @@ def test_a_drop_that_has_waited_for_its_windows_follows_the_present_policy(made,
     made.leader.workers.release_reads()
     made.run_for(30)
     assert (made.leader.core.state.find_series("a", "m").dropped_before > 0) is is_dropped
+
+
+def test_one_drop_is_pending_at_a_time_and_a_hand_over_forgets_the_others(made, monkeypatch):
+    monkeypatch.setattr(keeper, "SERIES_AT_ONCE", 9)
+    fill(made)
+    core, workers = made.leader.core, made.leader.workers
+    index, workers.is_stalled = core.log.last_index, True
+    for _ in range(3):
+        search(made)
+    assert (core.log.last_index, core.housekeeping.retention.is_dropping) == (index + 1, True)
+    core.writes.hold(HOUR)
+    search(made)
+    assert not core.housekeeping.retention.is_dropping
