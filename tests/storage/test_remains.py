@@ -243,6 +243,10 @@ def begin_lap(card):
     card.append(size_bytes=PAGE)
 
 
+def erase_meta_pages(card):
+    overwrite(card.lmdb, 0, bytes(2 * PAGE))
+
+
 def fill_ring(card):
     for number in range(3, 128):
         card.put_page(number, encode_page(number, RingPage(1)))
@@ -268,6 +272,8 @@ def commit(*operations):
         # Pages of an earlier lap bring back what was trimmed, but not what was truncated.
         ([commit(TrimTo(4, 1), TruncateFrom(5))], [3, 4], 4, True, 4),
         ([commit(TruncateFrom(4)), erase(0)], [2, 3, 4, 5], 5, False, 1),
+        # Without meta pages, entries 4 and 5 are stale both in the ring and in the file.
+        ([begin_lap, Card.append, erase_meta_pages], [2, 3, 4, 5, 6, 7], 7, False, 1),
     ],
 )
 def test_the_end_of_a_ring_is_known_if_its_next_page_is_older_or_none_can_follow(
