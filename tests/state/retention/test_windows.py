@@ -13,7 +13,7 @@ from appliance.state.retention.late_windows import LateWindows
 from appliance.state.retention.policies import Policy, PolicyTable, RollUp
 from appliance.state.retention.roll_up_windows import FixedWindows
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping, keeps_less
-from appliance.state.retention.time_means import time_means
+from appliance.state.retention.time_means import time_means, time_means_between
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.series_reader import SeriesReader
@@ -147,3 +147,25 @@ def test_a_series_that_continues_another_is_warned_of_a_policy_that_keeps_less(n
         said = [text.split("; ")[0] for text in describe_shorter_keeping(table, pairs[:count])]
         text = f"the history of {names} will be deleted sooner than that of the old series"
         assert said == [f"{text}: the policy new/* keeps {loss}"] * bool(loss)
+
+
+@pytest.mark.parametrize("is_power", [False, True])
+@pytest.mark.parametrize("last", [0.0, 60.0])
+def test_a_mean_by_time_gains_nothing_from_an_outage(last, is_power):
+    """A plug reports each minute, is silent for the first half of its second day, and then has the other value."""
+    minute = 60 * 10**9
+    readings = {time * minute: last for time in range(1_440)}
+    readings |= {time * minute: 60 - last for time in range(2_160, 2_880)}
+    found = time_means_between(
+        SeriesReader(*stored(readings)), FixedWindows(DAY), 0, 2 * DAY, is_power=is_power
+    )
+    assert found.values.tolist() == pytest.approx([last, 0.0 if last else 30.0], abs=0.5)
+
+
+def test_a_round_completes_the_means_by_time_of_the_windows_since_the_last_reading():
+    means = partial(
+        time_means, SeriesReader(*stored({75: 4.0, 100: 8.0})), WINDOWS, is_begun=True, is_power=False
+    )
+    found = means(dict.fromkeys((MEAN, MIN, MAX), columns({100: 8.0})))
+    assert (found.times.item(0), found.values.item(0), found.values.item(-1)) == (80, 4.0, 8.0)
+    assert means({}) is None
