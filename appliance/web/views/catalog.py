@@ -47,7 +47,7 @@ VARIED_MAX: Final = 500
 """The most values of a card among which one of each kind is looked for."""
 
 _SEPARATORS: Final = re.compile("[\t\n]")
-_FED_IN: Final = re.compile("export|return|feed.?in|sold", re.IGNORECASE)
+_FED_IN: Final = re.compile(r"export|return|feed.?in|(?<![a-z])sold(?![a-z])", re.IGNORECASE)
 
 
 class Shelf(IntEnum):

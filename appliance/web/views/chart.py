@@ -23,6 +23,7 @@ from appliance.devices.quantities import KILOWATTS, counted_unit, in_base_unit, 
 from appliance.errors import InvalidArgument
 from appliance.model import MeterKind
 from appliance.names.roll_ups import rolled_from
+from appliance.node.reads.costs import MeterCosts, costs_of
 from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, WEEK_NS
@@ -30,7 +31,6 @@ from appliance.tsdb.query.caveats import Caveat, Caveats, Reason
 from appliance.tsdb.query.spec import Aggregation, QuerySpec, Report, RolledSpan
 from appliance.tsdb.query.windows import WindowGrid
 from appliance.web.views.alarms import AlarmIndex, AlarmJson
-from appliance.web.views.costs import MeterCosts, costs_of
 from appliance.web.views.parameters import milliseconds, series_part, time_zone, whole
 from appliance.web.views.store_reads import Columns, ReadSlots, corrections_of, read_columns, read_reported
 from appliance.web.views.timeline import Timeline, timeline

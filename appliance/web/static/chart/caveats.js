@@ -29,7 +29,9 @@ export const verdictOf = (caveats) => [...new Set(caveats.map(({ reason }) => VE
 /** Return the line below a total, or "". @param {ChartAnswer[]} answers */
 export function warningOf(answers) {
   const caveats = answers.flatMap((each) => each.caveats);
-  const hours = caveats.reduce((sum, each) => sum + (each.hours ?? 0), 0);
+  // The silences of stacked series may be the same hours, so the longest stands for all.
+  const hoursOf = (/** @type {ChartAnswer} */ { caveats }) => caveats.reduce((sum, each) => sum + (each.hours ?? 0), 0);
+  const hours = Math.max(0, ...answers.map(hoursOf));
   const leftOut = hours ? `: ${format.value(hours, 2)}\u00a0h left out` : "";
   return caveats.length ? `⚠\u00a0${format.sentenceCase(verdictOf(caveats))}${leftOut}` : "";
 }
