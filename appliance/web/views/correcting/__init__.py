@@ -1,1 +1,1 @@
-"""What a chart needs to correct its series: marks, previews, struck readings, and suspects."""
+"""What a chart needs to correct its series: marks, previews and struck readings."""
