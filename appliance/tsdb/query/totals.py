@@ -146,7 +146,8 @@ class Totals:
             is_unknown = ~is_even & (some.window_counts == 1)
             begins, ends, _ = cut.where(is_unknown & (cut.amounts != 0))
             caveats.add(Reason.ESTIMATED, np.maximum(begins, first), np.minimum(ends - 1, last) + 1)
-            return is_even | is_unknown
+            is_spread: Mask = is_even | is_unknown
+            return is_spread
 
         for rows in stored.rows(first, last):
             for flag, reason in FLAGGED_REASONS.items():
