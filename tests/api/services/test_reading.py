@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -11,6 +12,7 @@ from grpc import StatusCode, aio
 
 from appliance import errors, limits
 from appliance.api import calls
+from appliance.rpc.call import Call
 from appliance.rpc.methods import (
     GET_LATEST,
     LIST_SERIES,
@@ -118,15 +120,23 @@ async def test_a_query_streams_messages_of_bounded_size_and_closes_its_reader(ap
     assert api.node._scan_capacity.taken_count == 0
 
 
-async def stalled_query(api: Api, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[object]:
-    """Begin a query of more than gRPC buffers, and take one message of it."""
+async def stalled_query(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> tuple[AsyncIterator[object], Callable[[], None]]:
+    """Begin a query of more than gRPC buffers, and take one message of it. Return the others once the read has ended.
+
+    The function lets the time pass after which the call is reset. By itself, that would race with the test.
+    """
     monkeypatch.setattr(calls, "STREAM_STALL_S_MAX", 0.2)
+    reset_after, stalled = Call.reset_after, []
+    monkeypatch.setattr(Call, "reset_after", lambda call, _: stalled.append(call))
     readings = dict.fromkeys(range(100_000), 1.5)
     for metric in "abcdefgh":
         await api.node.store("s", metric, readings)
     responses = aiter(api.stream(QUERY))
     assert (await anext(responses)).readings
-    return responses
+    await until(lambda: stalled)
+    return responses, partial(reset_after, stalled[0], 0)
 
 
 @pytest.mark.slow
@@ -134,7 +144,7 @@ async def test_a_stalled_query_is_ended_with_advice_how_to_go_on(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A running query keeps old pages of the store in use, so that deletes and rewrites can't reuse their space."""
-    responses = await stalled_query(api, monkeypatch)
+    responses, _ = await stalled_query(api, monkeypatch)
     await until(lambda: api.node._scan_capacity.taken_count == 0)
     with pytest.raises(aio.AioRpcError, match=r"taken nothing for 0\.2 s: the read was ended") as caught:
         [response async for response in responses]
@@ -151,8 +161,9 @@ async def test_messages_that_a_stalled_client_never_takes_are_freed(
 
     If clients leaked here, the node's memory would leak.
     """
-    responses = await stalled_query(api, monkeypatch)
+    responses, reset = await stalled_query(api, monkeypatch)
     assert api.server._server._calls
+    reset()
     await until(lambda: not api.server._server._calls)
     await responses.aclose()
 
