@@ -23,7 +23,7 @@ def set_clock(node: Node, words: str) -> None:
     """Give the node a wrong clock from its next start, or change the error of one that has it. See other_clock.py."""
     file = node.data.with_suffix(".clock")
     node.program, node.settings["OTHER_CLOCK"] = WRONG_CLOCK, str(file)
-    file.parent.mkdir(exist_ok=True)
+    file.parent.mkdir(parents=True, exist_ok=True)
     # The node must never read a file that is half written.
     file.with_suffix(".draft").write_text(words)
     file.with_suffix(".draft").replace(file)

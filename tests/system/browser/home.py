@@ -256,7 +256,7 @@ def long_words(tour: Tour) -> None:
             {"name": "phone", "url": f"{receiver.url}/refused"},
         )
         tour.command("alarm", "set", word, f"{word}/temperature", "--above", "10")
-        expect(page.locator(".unreached")).to_contain_text("Alarms do not reach “phone”.", timeout=20_000)
+        expect(page.locator(".unreached")).to_contain_text("Alarms do not reach “phone”.")
         check_look(tour, page, "long-word-home-phone")
         page.get_by_role("link", name="See why").click()
         expect(page.get_by_role("heading", name=word)).to_be_visible()

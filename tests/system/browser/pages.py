@@ -75,6 +75,13 @@ ANNOUNCED: Final = """(region) => {
 }"""
 """Collects what a screen reader would say."""
 
+REPEAT_ELECTION: Final = """async () => {
+  const { live, placeOf } = await import("/live.js");
+  const event = { ...live.events.findLast(({ kind }) => kind === "became_leader"), at_ms: live.now() };
+  live.events.splice(placeOf(live.events, event.at_ms), 0, event);
+}"""
+"""Delivers the latest election's end again, without delay. The player only lists an event that arrives behind it."""
+
 POST_FORM: Final = """([action, name]) => {
   const form = Object.assign(document.createElement("form"), { action, method: "POST", enctype: "text/plain" });
   form.append(Object.assign(document.createElement("input"), { name }));
@@ -127,7 +134,7 @@ def cluster(tour: Tour, look: str) -> None:
         expect(page.locator("li.node .pill.lead")).to_have_count(1)
         expect(page.locator("li.node .pill.good")).to_have_count(2)
         expect(page.locator(".alarms")).to_have_text("No problems")
-        page.wait_for_function(f"({DRAWN_S})() > performance.now() / 1000 + 5")
+        page.wait_for_function(f"() => ({DRAWN_S})() > performance.now() / 1000 + 5")
         tour.inspect(page, f"cluster-{look}", full=look == "phone")
 
 
@@ -203,32 +210,42 @@ def mute_from_another_origin(tour: Tour) -> None:
 
 
 def election(tour: Tour) -> None:
-    """Kill the leader while another node's page is open."""
+    """Kill the leader while another node's page is open, and step through the election."""
     leader = tour.dev.leader()
     watcher = next(number for number in (1, 2, 3) if number != leader)
     with tour.page(f"{tour.dev.web(watcher)}/#/raft") as page:
+        picture, caption, story = (
+            page.locator(".stage svg"),
+            page.locator(".caption"),
+            page.locator(".story li"),
+        )
         expect(page.locator(".stage .lead")).to_have_count(1)
-        page.wait_for_timeout(3_000)
-        term = int(re.findall(r"term (\d+)", page.locator(".stage svg").get_attribute("aria-label") or "")[0])
-        newer = re.compile(rf"for its vote in term ({'|'.join(str(term + more) for more in range(1, 9))})\.")
+        expect(picture).to_have_attribute("aria-label", re.compile(r"(.*?(leader|follower), term [1-9]){3}"))
+        term = max(map(int, re.findall(r"term (\d+)", picture.get_attribute("aria-label") or "")))
+        newer = rf"term ({'|'.join(str(term + more) for more in range(1, 9))})\b"
         os.kill(tour.dev.pid(f"node-{leader}"), signal.SIGKILL)
-        story = page.locator(".story li")
-        expect(story.filter(has_text=newer).first).to_be_visible()
-        page.wait_for_timeout(300)
+        expect(story.filter(has_text=re.compile(f"for its vote in {newer}")).first).to_be_visible()
         tour.shoot(page, "raft-election")
-        expect(page.locator(".caption")).to_contain_text("has a majority and leads term")
+        # The running player moves on from each step within seconds. A click in the list stops it at that step.
+        elected = re.compile(f"has a majority and leads {newer}")
+        story.filter(has_text=elected).first.get_by_role("button").click()
+        expect(caption).to_contain_text(elected)
         steps = page.locator(".steps li")
         expect(steps.nth(2)).to_contain_text(re.compile(r"stands in term \d+: [23] of 3 votes; 2 are needed"))
         expect(steps.nth(3)).to_contain_text("Writes go on")
         tour.inspect(page, "raft-elected")
-        expect(story.filter(has_text="has a majority and leads term").first).to_be_visible()
-        page.get_by_role("button", name="Step back to the event before").click()
-        expect(page.get_by_role("button", name="Play")).to_be_visible()
         story.filter(has_text="gives its vote").first.get_by_role("button").click()
         expect(page.locator(".explain")).to_contain_text("one vote in a term")
         tour.shoot(page, "raft-stepped-back")
         page.get_by_role("button", name="Live").click()
         expect(page.locator(".player .when")).to_have_text("now")
+        caption.evaluate(ANNOUNCED)
+        page.evaluate(REPEAT_ELECTION)
+        page.wait_for_function(
+            "() => announced.some((text) => text.includes('has a majority and leads term'))"
+        )
+        page.get_by_role("button", name="Step back to the event before").click()
+        expect(page.get_by_role("button", name="Play")).to_be_visible()
 
 
 def node_down(tour: Tour) -> None:

@@ -33,7 +33,7 @@ def backup(tour: Tour) -> None:
         download.value.path()
         tour.shoot(page, "settings-backup-saved")
         press(page, "It is saved")
-        expect(part(page, "Backup")).to_contain_text("Last backup:", timeout=30_000)
+        expect(part(page, "Backup")).to_contain_text("Last backup:")
         restore = ("restore", str(download.value.path()), "--data", f"{folder}/data", "--name", "new")
         restored = tour.dev.rows(*restore)
         expect(part(page, "Keeping readings")).to_contain_text(f"holds {restored['readings']:,} readings")
@@ -223,7 +223,13 @@ def looks(tour: Tour) -> None:
 
 
 def logins(tour: Tour) -> None:
-    with tour.owner_page("#/settings") as page:
+    with tour.owner_page("healthz") as page:
+        # A request that is under way when the login ends is rightly refused. So the Backup card's polling is held,
+        # and the other sections have their answers first.
+        page.route("**/GetBackups", lambda _: None)
+        page.goto(f"{tour.dev.web(1)}/#/settings")
+        expect(part(page, "Logins")).to_contain_text("This browser")
+        expect(page.get_by_text("Loading …")).to_have_count(0)
         part(page, "Logins").locator("li", has_text="This browser").get_by_role("button").click()
         press(page, "End the login")
         expect(page.locator(".notice")).to_contain_text("sudo raftberry login")

@@ -18,6 +18,7 @@ from typing import Final
 from playwright.sync_api import Browser, Page, expect
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from tests.process.support.alarm_steps import set_clock
 from tests.process.support.nodes import Cluster, Node
 from tests.system.browser.tour import WAIT_MS
 
@@ -37,8 +38,9 @@ document.addEventListener("securitypolicyviolation", (event) => {
 class Desk:
     """A secured cluster, its tokens, and a browser that has none of them yet."""
 
-    def __init__(self, browser: Browser, node: Node, pictures: Path) -> None:
-        self.browser, self.node, self.pictures = browser, node, pictures
+    def __init__(self, browser: Browser, cluster: Cluster, pictures: Path) -> None:
+        self.browser, self.cluster, self.pictures = browser, cluster, pictures
+        self.node = cluster.nodes[1]
         self.troubles: list[str] = []
 
     @contextmanager
@@ -164,9 +166,10 @@ def revoked(desk: Desk) -> None:
 
 def ended(desk: Desk) -> None:
     """Let a token with --expires run out while the page is open."""
-    token = desk.node.token("guest", "--read", "*", "--expires", "20s")
+    token = desk.node.token("guest", "--read", "*", "--expires", "1h")
     with desk.page() as page:
         desk.log_in(page, token)
+        set_clocks(desk.cluster, 7_200)
         expect(page.get_by_label("Token")).to_be_visible()
         desk.try_token(page, token)
         expect(page.get_by_role("alert")).to_contain_text("token guest has ended")
@@ -184,6 +187,11 @@ def slow_token(desk: Desk) -> None:
         expect(page.locator("#link")).to_contain_text("connected to n")
 
 
+def set_clocks(cluster: Cluster, ahead_s: int) -> None:
+    for node in cluster:
+        set_clock(node, f"{ahead_s} synchronized")
+
+
 def write(node: Node, sensor: str, value: float) -> None:
     readings = reading_pb2.Readings(sensor=sensor, metric="temperature", value=[value])
     reading_pb2_grpc.ReadingServiceStub(node.channel).Write(
@@ -195,9 +203,10 @@ def tour(browser: Browser, build: Path, pictures: Path) -> list[str]:
     """Run all checks and return the failures."""
     expect.set_options(timeout=WAIT_MS)
     with Cluster(build / "cluster" / f"secured-{os.getpid()}", secured=True) as cluster:
+        set_clocks(cluster, 0)
         cluster.form()
         write(cluster.nodes[0], NASTY, 21.5)
-        desk = Desk(browser, cluster.nodes[1], pictures)
+        desk = Desk(browser, cluster, pictures)
         for part in (refused, read_only, revoked, ended, slow_token):
             part(desk)
             print(f"ok {part.__name__}", flush=True)

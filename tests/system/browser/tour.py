@@ -45,6 +45,10 @@ ONE_EMPTY_NODE: Final = {"series": (), "own_sensors": False, "node_count": 1}
 OVERFULL_CARDS: Final = """() => [...document.querySelectorAll(".group")]
   .filter((card) => card.scrollWidth > card.offsetWidth)
   .map((card) => card.querySelector("h3").textContent)"""
+# Without `resultTypes`, axe also describes each element that passes, which takes nearly as long as the rules.
+VIOLATIONS: Final = """axe
+  .run({ runOnly: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa"], resultTypes: ["violations"] })
+  .then((found) => found.violations)"""
 
 
 class Tour:
@@ -108,7 +112,7 @@ class Tour:
 
     def _console(self, where: str, message: Any) -> None:
         if message.type in ("error", "warning"):
-            self.troubles.append(f"{where}: {message.text}")
+            self.troubles.append(f"{where}: {message.text} ({message.location['url']})")
 
     def shoot(self, page: Page, name: str, *, full: bool = False) -> None:
         page.screenshot(path=self.pictures / f"{name}.png", full_page=full)
@@ -116,8 +120,7 @@ class Tour:
     def check_accessibility(self, page: Page, name: str) -> None:
         """Check axe-core's rules of WCAG 2.1 A and AA, contrast included."""
         page.evaluate(AXE.read_text())
-        found = page.evaluate("axe.run({runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa']})")
-        for violation in found["violations"]:
+        for violation in page.evaluate(VIOLATIONS):
             targets = [node["target"] for node in violation["nodes"]][:4]
             self.troubles.append(f"{name}: {violation['id']}: {violation['help']} {targets}")
 
