@@ -1,14 +1,16 @@
-"""Coverage-guided fuzzing of the targets with atheris: `python -m tests.fuzz.guided TARGET SECONDS [FOLDER]`.
+"""Coverage-guided fuzzing of the targets with atheris: `python -m tests.fuzz.guided FOLDER SECONDS TARGET...`.
 
-Only script/check fuzz installs atheris. A failure ends the run and leaves its input in FOLDER.
+Only script/check fuzz installs atheris. A failure ends the run of its target, and leaves the input in FOLDER/TARGET.
 """
 
 from __future__ import annotations
 
+import os
+import re
 import sys
-import tempfile
 import warnings
 from pathlib import Path
+from typing import NoReturn
 
 import atheris  # type: ignore[import-not-found]
 
@@ -16,9 +18,11 @@ with atheris.instrument_imports(include=["appliance"]):
     from tests.fuzz.targets import TARGETS
 
 
-def main() -> None:
-    name, seconds = sys.argv[1], sys.argv[2]
-    folder = Path(sys.argv[3] if len(sys.argv) > 3 else tempfile.mkdtemp(prefix=f"raftberry-fuzz-{name}-"))
+def fuzz(name: str, seconds: str, folder: Path, log: Path) -> NoReturn:
+    """Fuzz one target, and end the process."""
+    with log.open("wb") as file:
+        os.dup2(file.fileno(), 1)
+        os.dup2(file.fileno(), 2)
     corpus = folder / "corpus"
     corpus.mkdir(parents=True, exist_ok=True)
     target = TARGETS[name]
@@ -38,7 +42,26 @@ def main() -> None:
     ]  # fmt: skip
     atheris.Setup(arguments, run)
     atheris.Fuzz()
+    sys.exit()
+
+
+def main(folder: Path, seconds: str, names: list[str]) -> int:
+    folder.mkdir(parents=True, exist_ok=True)
+    status = 0
+    for name in names:
+        log = folder / f"{name}.log"
+        # Instrumenting the imports takes longer than a short run, so the targets share it.
+        # A child of multiprocessing would skip the exit handler in which libFuzzer saves the failing input.
+        if not (child := os.fork()):
+            fuzz(name, seconds, folder / name, log)
+        verdict = "no find"
+        if os.waitpid(child, 0)[1]:
+            verdict, status = f"FIND, see {log}", 1
+        found = re.search(r"number_of_executed_units: *(\d+)", log.read_text(errors="replace"))
+        executions = found[1] if found else "?"
+        print(f"fuzz: {name:20} {executions:>10} executions in {seconds} s: {verdict}", flush=True)
+    return status
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main(Path(sys.argv[1]), sys.argv[2], sys.argv[3:]))
