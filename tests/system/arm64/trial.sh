@@ -14,7 +14,9 @@ wait_for() {
 restarts() { systemctl show raftberry -p NRestarts --value; }
 has_restarted() { [ "$(restarts)" -gt "$1" ] && systemctl is-active -q raftberry; }
 has_been_ended() { [ "$(restarts)" -gt "$1" ]; }
-has_reading() { [ "$(raftberry latest --timeout 60s | grep -cE '21\.5|17\.25')" = 2 ]; }
+has_readings() { latest=$(raftberry latest --timeout 60s); [ "$(grep -cE '21\.5|17\.25' <<<"$latest")" = 2 ]; }
+# An emulated command takes half a minute, so this shows the answer that it has checked.
+check_readings() { wait_for "$1" has_readings; say "\$ raftberry latest"; say "$latest"; }
 publish() { timeout 120 mosquitto_pub -q 1 -r -t cellar/temperature -m 17.25; }
 has_retained() { [ "$(mosquitto_sub -t cellar/temperature -C 1 -W 120)" = 17.25 ]; }
 available_mb() { free --mega | awk '/^Mem:/ { print $7 }'; }
@@ -32,7 +34,7 @@ show raftberry version
 wait_for "it takes a write" raftberry write greenhouse temperature 21.5 --timeout 60s
 wait_for "the broker is switched on" raftberry mqtt broker on --timeout 60s
 wait_for "the broker acknowledges a message" publish
-show raftberry latest --timeout 60s
+check_readings "both readings are stored"
 show free --mega
 say "the node takes $((without_node_mb - $(available_mb))) MB of what free shows as available"
 show systemctl status raftberry --no-pager -l
@@ -42,10 +44,9 @@ before=$(restarts)
 say "systemctl kill -s KILL raftberry"
 systemctl kill -s KILL raftberry
 wait_for "systemd restarts it" has_restarted "$before"
-wait_for "the readings are still there" has_reading
+check_readings "the readings are still there"
 wait_for "the retained message is still there" has_retained
 show mosquitto_sub -v -t cellar/temperature -C 1 -W 120
-show raftberry latest --timeout 60s
 pid=$(systemctl show raftberry -p MainPID --value)
 show sh -c "nsenter -t $pid -m ls /dev/shm; nsenter -t $pid -m df -h /dev/shm | tail -n 1; ls /dev/shm | wc -l"
 unpacked=$(nsenter -t "$pid" -m df -B1 --output=used /dev/shm | tail -n 1)
@@ -64,7 +65,6 @@ wait_for "it is ended and tried again" has_been_ended "$before"
 show journalctl -u raftberry --no-pager -n 6 -o cat
 systemctl set-property --runtime raftberry MemoryHigh=60% MemoryMax=75% MemorySwapMax=infinity
 wait_for "it is back with its own limits" systemctl is-active -q raftberry
-wait_for "the readings are still there" has_reading
-show raftberry latest --timeout 60s
+check_readings "the readings are still there"
 show journalctl -u raftberry --no-pager -n 12
 finish "DONE: after $(cut -d. -f1 /proc/uptime) s"
