@@ -111,6 +111,15 @@ def test_two_lanes_run_at_once_and_the_last_lane_after_all_others():
     assert [row[0] for row in rows.values()] == ["passed", "passed", "failed", "passed"]
 
 
+def test_the_timed_lanes_run_at_once_after_the_others_and_before_the_last():
+    os.mkfifo("pipe")
+    add_check("a-storm", in_lane("last"))
+    add_check("b-reader", in_lane("timed-one", "cat pipe; echo read >> ran"))
+    add_check("b-writer", in_lane("timed-two", "echo > pipe"))
+    status, ran, _ = run_all("a-storm", "b-reader", "b-writer", "fine")
+    assert (status, ran[0], ran[3:]) == (0, "fine -k not long", ["read", "a-storm"])
+
+
 def test_a_serial_run_keeps_the_order_whatever_the_lanes():
     add_check("broken", in_lane("last"))
     assert run_all("--serial")[1] == ["broken", "fine -k not long", "lacking"]
