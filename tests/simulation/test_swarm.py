@@ -107,7 +107,14 @@ def test_a_few_brief_seeds_of_a_mode_pass_every_checker(mode: Mode) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("mode", MODES, ids=lambda mode: mode.name)
 def test_whole_seeds_of_a_mode_pass_every_checker(mode: Mode) -> None:
-    require_passed(partial(Plan, mode=mode), 10 if mode else 40, (*SIGNS[mode], *OFTEN[mode]))
+    require_passed(partial(Plan, mode=mode), 10, (*SIGNS[mode], *OFTEN[mode]))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(10, 40))
+def test_a_further_whole_seed_passes_every_checker(seed: int) -> None:
+    """Each is a test of its own, so that all processors share them."""
+    require_passed(lambda attempt: Plan(seed + 40 * attempt), 1)
 
 
 @pytest.mark.long
