@@ -33,6 +33,7 @@ class DescribedState(Protocol):
     @property
     def series_version(self) -> tuple[int, int]: ...
     def find_series(self, sensor: str, metric: str, *, is_text: bool = False) -> Series | None: ...
+    def unit_of_roll_ups(self, sensor: str, metric: str) -> str: ...
 
 
 class Descriptions:
@@ -57,7 +58,7 @@ class Descriptions:
         source = rolled_from(metric)[0]
         roll_up = None if source == metric else self._state.find_series(sensor, metric)
         roll_up_unit = roll_up.unit if roll_up else ""
-        facts = self._facts(sensor, source, roll_up_unit)
+        facts = self._facts(sensor, source)
         description = merged(self._state.descriptions, facts, without_owner=without_owner)
         return description if source == metric else of_roll_up(description, metric, roll_up_unit)
 
@@ -71,8 +72,8 @@ class Descriptions:
         while part := [self.describe(*name) for name in islice(remaining, SLICE_SERIES)]:
             yield part
 
-    def _facts(self, sensor: str, metric: str, former_unit: str = "") -> SeriesFacts:
-        """Return the facts of a series. former_unit: its stored unit if it is deleted, as a roll-up has kept it."""
+    def _facts(self, sensor: str, metric: str) -> SeriesFacts:
+        """Return the facts of a series."""
         find = self._state.find_series
 
         def text_at(*names: str) -> str | None:
@@ -88,7 +89,7 @@ class Descriptions:
         return SeriesFacts(
             sensor,
             metric,
-            unit=numbers.unit if numbers else former_unit,
+            unit=numbers.unit if numbers else "" if text else self._state.unit_of_roll_ups(sensor, metric),
             labels=(numbers and numbers.labels) or {},
             origins=series.origins if series else (),
             is_text=text is not None,

@@ -245,6 +245,10 @@ class StateReads:
         """Return the series of numbers with these names, or that of text, or None. Callers only read it."""
         return self._tables.series.find(sensor, metric, is_text=is_text)
 
+    def unit_of_roll_ups(self, sensor: str, metric: str) -> str:
+        """Return the unit that a deleted series has passed to its roll-ups, or an empty text."""
+        return next((one.unit for one in self._tables.series.roll_ups_of({(sensor, metric)}) if one.unit), "")
+
     def has_series(self, key: SeriesKey) -> bool:
         return key in self._tables.series.rows
 

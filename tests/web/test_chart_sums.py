@@ -62,6 +62,16 @@ def test_money_is_rounded_once_and_zero_has_no_sign(tmp_path: Path) -> None:
     assert computed(tmp_path, script) == ["€106.08", "€106.09", "€0.00", "¥1", "0.12"]
 
 
+def test_a_price_without_a_currency_is_in_that_of_the_others(tmp_path: Path) -> None:
+    script = """{
+      const day = ["2026-02-01", "2026-02-02"];
+      const bare = charged(day, -5);
+      bare.costs.currency = "";
+      return billText(billOf([bare, charged(day, 2)], Infinity));
+    }"""
+    assert computed(tmp_path, script) == "-€3.00"
+
+
 def test_a_meter_without_prices_beside_one_with_prices_is_unpriced(tmp_path: Path) -> None:
     script = """{
       const day = ["2026-02-01", "2026-02-02"];

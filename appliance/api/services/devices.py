@@ -212,6 +212,9 @@ class DeviceService(Service):
                         f"the globs match more than {limits.OWNER_DESCRIPTIONS_MAX} series: nothing was changed; "
                         "narrow them, or change whole devices",
                     )
+        if not sources and self._node.state.corrections.roll_ups_of([(sensor, metric)]):
+            # Its readings are gone, but its kind still decides what its roll-ups count.
+            return [(sensor, metric)]
         if not sources:
             raise NotFound(f"no series matches {sensor!r} {metric!r}: nothing was changed")
         return list(sources)

@@ -51,7 +51,10 @@ def time_means(
     places, is_known = find(means.times, steps.times)
     with np.errstate(all="ignore"):
         differences = np.abs(steps.values[places] - means.values)
-        return steps if (is_known & (differences > DIFFERENCE_SHARE * np.abs(means.values))).any() else None
+        differs = differences > DIFFERENCE_SHARE * np.abs(means.values)
+    # A window with a lone reading before a silence has a plain mean, but nothing held in it.
+    differs |= np.isnan(steps.values[places]) & np.isfinite(means.values)
+    return steps if (is_known & differs).any() else None
 
 
 def time_means_between(

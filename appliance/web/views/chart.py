@@ -342,7 +342,9 @@ async def _bars_after_gaps(node: AnyNode, asked: ChartRequest, counted: Column, 
 async def _add_last_reading(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> None:
     """Add what a meter showed at the end of the span. Its bars may come from a gap, or from roll-ups."""
     start = asked.start if answer.increase is None else None
-    spec = QuerySpec(asked.sensor, asked.metric, start, asked.end, limit=1, descending=True)
+    # A total at the end of the span closes it. An amount there belongs to the next.
+    end = asked.end + (answer.meter_kind is not MeterKind.AMOUNT)
+    spec = QuerySpec(asked.sensor, asked.metric, start, end, limit=1, descending=True)
     times_ms, values = (await read_columns(node, spec))[Aggregation.RAW]
     if answer.rolled_ms and not (times_ms and times_ms[0] * MILLISECOND_NS >= asked.start):
         times_ms, values = (await read_columns(node, asked.query(Aggregation.LAST)))[Aggregation.LAST]

@@ -58,12 +58,16 @@ export function billOf(answers, now, place) {
   const meters = answers.some(({ costs }) => costs) ? answers.filter(({ bars }) => bars) : [];
   const sumIn = (/** @type {(number | null)[]} */ column = []) => sumOf(place === undefined ? column : [column[place]]);
   const priced = meters.filter(({ costs }) => costs);
-  const costs = grouped(priced, ({ costs }) => costs?.currency).map((some) => {
+  // A price without a currency is in that of the others, if they agree.
+  const named = new Set(priced.flatMap(({ costs }) => costs?.currency || []));
+  const currencyOf = (/** @type {ChartAnswer} */ { costs }) =>
+    costs?.currency || (named.size === 1 ? [...named][0] : "");
+  const costs = grouped(priced, currencyOf).map((some) => {
     const edges = some[0].bars?.edges_ms ?? [];
     const [begin, end] = place === undefined ? [edges[0], edges[edges.length - 1]] : edges.slice(place);
     const { amount: charges, isShared } = chargesOf(some, begin, Math.min(end, now));
     const amount = sumOf([...some.map(({ costs }) => sumIn(costs?.priced)), charges || null]);
-    return { currency: some[0].costs?.currency ?? "", amount, charges, isShared };
+    return { currency: currencyOf(some[0]), amount, charges, isShared };
   });
   const unpriced = grouped(meters, quantityOf).map((some) => ({
     unit: ofBars(some[0]).unit,

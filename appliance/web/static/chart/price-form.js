@@ -29,7 +29,9 @@ function PriceForm({ answer, own, currency }) {
   const base = isPower(answer) ? "kWh" : answer.base_unit;
   const units = Object.hasOwn(UNITS, base) ? UNITS[base] : [base];
   const today = localTime(live.now()).slice(0, 10);
-  const first = own?.prices ?? [{ from_date: `${today.slice(0, 4)}-01-01`, per_day: 0 }];
+  // The first price covers what the chart shows.
+  const year = localTime(Math.min(answer.bars?.edges_ms[0] ?? Infinity, live.now())).slice(0, 4);
+  const first = own?.prices ?? [{ from_date: `${year}-01-01`, per_day: 0 }];
   const [rows, setRows] = useState(first.map((_, row) => row));
   /** @param {number} row @param {Proto.Price} price */
   const fieldsOf = (row, { from_date, per_unit, per_day }) => ({
