@@ -203,18 +203,19 @@ class DeviceService(Service):
     async def _sources(self, sensor: str, metric: str) -> list[Names]:
         """Return the series that two globs match. A roll-up stands for its source. Raises NotApplied."""
         sources: dict[Names, None] = {}
-        async with aclosing(DeviceSearch(self._node).names(sensor, metric)) as names:
-            async for name in names:
-                sources[name[0], rolled_from(name[1])[0]] = None
-                if len(sources) > limits.OWNER_DESCRIPTIONS_MAX:
-                    raise InvalidArgument(
-                        "sensor",
-                        f"the globs match more than {limits.OWNER_DESCRIPTIONS_MAX} series: nothing was changed; "
-                        "narrow them, or change whole devices",
-                    )
-        if not sources and self._node.state.corrections.roll_ups_of([(sensor, metric)]):
-            # Its readings are gone, but its kind still decides what its roll-ups count.
-            return [(sensor, metric)]
+        # A series of which only roll-ups are left still needs its kind for them.
+        for glob in (metric, f"{metric}@*"):
+            async with aclosing(DeviceSearch(self._node).names(sensor, glob)) as names:
+                async for name in names:
+                    source, width = rolled_from(name[1])
+                    if width is not None or glob == metric:
+                        sources[name[0], source] = None
+                    if len(sources) > limits.OWNER_DESCRIPTIONS_MAX:
+                        raise InvalidArgument(
+                            "sensor",
+                            f"the globs match more than {limits.OWNER_DESCRIPTIONS_MAX} series: nothing was "
+                            "changed; narrow them, or change whole devices",
+                        )
         if not sources:
             raise NotFound(f"no series matches {sensor!r} {metric!r}: nothing was changed")
         return list(sources)

@@ -300,7 +300,7 @@ def compare(job: RollUpJob, prepared: list[Prepared]) -> Comparison:
         raw_store = StoredReadings(reader)
         written_store = StoredReadings(reader)
         for one in prepared:
-            # If the last reading goes too, the maximum of its window continues the total.
+            # A series that is too old as a whole goes. If it returns, its roll-up estimates the step.
             if one.increase_rows and (drop := drops[one.name]).before <= one.raw.last_time:
                 drops[one.name] = drop._replace(before=one.increase_rows.needed_from(raw_store, drop.before))
         for one in prepared:

@@ -20,7 +20,7 @@ from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate,
 from appliance.tsdb.query.aggregate import Aggregator
 from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.corrected import CorrectedReadings
-from appliance.tsdb.query.glitches import Mask, longest_glitch_ns
+from appliance.tsdb.query.glitches import LONG_NS_MAX, Mask, longest_glitch_ns
 from appliance.tsdb.query.history import History, Sources
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.series_reader import SeriesReader
@@ -69,9 +69,9 @@ class IncreaseRows:
         begins = edges[:-1]
         window_counts = np.diff(numbering.numbers(edges)).astype(np.int64)
         # A window has lost readings if a drop cut it, or if it has fewer than when it was rolled up.
-        had = _at(filled, stored_counts, 0)
+        had, has = _at(filled, stored_counts, 0), _at(filled, present, 0)
         is_cut = filled < first_whole(self.windows, raw.view.dropped_before)
-        is_lost = (_at(filled, present, 0) < had) | (is_cut & (had > 0))
+        is_lost = (has < had) | (is_cut & (had > 0))
 
         history = self._history(raw)
         whole_from = history.parts[-1].end if history.parts else TIME_MIN
@@ -83,20 +83,22 @@ class IncreaseRows:
         is_near = begins <= whole_from + longest_glitch_ns(self.kind)
         if history.parts and is_near[0] and self._begins_in_new_glitch(raw, totals, whole_from):
             flags[is_near & (flags & int(Flag.SKIPPED) > 0)] |= int(Flag.REVISED)
-        checksums = checksums_of(self.kind, self.sources.own_corrections, begins, edges[1:])
-        bases = encode_bases(flags, checksums, window_counts)
-
         earlier = Rows(
             Steps(begins, edges[1:], _at(begins, stored_increases, np.nan)), _at(begins, stored_bases, 0)
         )
-        is_same = np.isclose(earlier.steps.amounts, increases, TOLERANCE, TOLERANCE) & (
-            earlier.bases == bases
-        )
-        is_written = ~is_same & ~np.isin(begins, filled[is_lost])
+        # Late readings just after a lost window change the step out of it, whose old share its row still has.
+        is_changed = ~np.isclose(earlier.steps.amounts, increases, TOLERANCE, TOLERANCE)
+        is_refilled = np.isin(begins, ends[:-1][is_lost[:-1] & ((has[:-1] > 1) | (has[1:] > had[1:]))])
+        if self.kind is not MeterKind.AMOUNT:
+            is_revised = is_refilled & is_changed & (earlier.window_counts > 0)
+            flags[is_revised | earlier.having(Flag.REVISED)] |= int(Flag.REVISED)
+        checksums = checksums_of(self.kind, self.sources.own_corrections, begins, edges[1:])
+        bases = encode_bases(flags, checksums, window_counts)
+        is_written = (is_changed | (earlier.bases != bases)) & ~np.isin(begins, filled[is_lost])
         if self.kind is not MeterKind.AMOUNT:
             # Such a row would now be an estimate. It is better as it is, if it has the same span.
-            lacks_end = _are_next_to(begins, filled, is_lost) & (begins < whole_from)
-            is_written &= ~lacks_end | (earlier.window_counts != window_counts)
+            is_estimate = _are_next_to(begins, filled, is_lost) & (begins < whole_from)
+            is_written &= ~is_estimate | (earlier.window_counts != window_counts)
         if not is_written.any():
             return {}
         times = begins[is_written]
@@ -116,7 +118,10 @@ class IncreaseRows:
         """
         raw = self._raw(store)
         edge = max(self.windows.begin_of(min(before, raw.view.last_time)), TIME_MIN)
-        return Totals(self._history(raw), self.kind, has_rows=False).step_at(edge)[0]
+        accepted, _ = Totals(self._history(raw), self.kind, has_rows=False).step_at(edge)
+        # No glitch lasts longer. Such readings are hidden or NaN, and would otherwise hold the drop for ever.
+        stored = int(raw.last_before(edge + 1, 1).times.min(initial=edge))
+        return accepted if stored - accepted <= LONG_NS_MAX else edge
 
     def _raw(self, store: StoredReadings) -> SeriesReader:
         return SeriesReader(self.sources.views.narrowed[self.sources.names], store)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -31,6 +31,9 @@ from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import StatColumns
 from appliance.tsdb.series.view import ReadStored, view_series
+
+RESTORED_SAMPLES: Final = 16
+"""The windows that tell whether dropped readings were restored. To count all would read them for each query."""
 
 
 class Sources(NamedTuple):
@@ -313,15 +316,23 @@ class _Joined:
 def _kept_from(readings: SeriesReader, part: Part) -> int:
     """Return the time from which a stored series has all its readings.
 
-    Some may have come late, before those that were dropped. Unless they restore the last window that was, as the
-    import of a backup does, the roll-up knows more than they do.
+    Some may have come late, before those that were dropped. Unless they restore the windows since, as the import of
+    a backup does, the roll-up knows more than they do.
     """
     view, windows, counts = readings.view, part.roll_up.windows, part.stored("count")
     if counts and view.first_time < view.dropped_before:
-        dropped = counts.last_before(windows.begin_of(view.dropped_before), 1)
-        for begin, count in zip(dropped.times.tolist(), dropped.values.tolist(), strict=True):
-            if sum(len(piece.times) for piece in readings.between(begin, windows.end_of(begin) - 1)) < count:
-                return int(readings.first_from(view.dropped_before, 1).times.max(initial=view.dropped_before))
+        end = windows.begin_of(view.dropped_before)
+        for sample in range(RESTORED_SAMPLES):
+            time = end - (end - view.first_time) * sample // RESTORED_SAMPLES
+            dropped = counts.last_before(time, 1, since=view.first_time if sample else TIME_MIN)
+            for begin, count in zip(dropped.times.tolist(), dropped.values.tolist(), strict=True):
+                if (
+                    sum(len(piece.times) for piece in readings.between(begin, windows.end_of(begin) - 1))
+                    < count
+                ):
+                    return int(
+                        readings.first_from(view.dropped_before, 1).times.max(initial=view.dropped_before)
+                    )
     return _first_time(readings)
 
 

@@ -52,7 +52,7 @@ class Flag(IntFlag):
     """A step of the row begins or ends at a reading that was gone."""
 
     REVISED = 8
-    """The row lies in a glitch whose beginning was counted as use, in rows that had lost their readings at its end."""
+    """Earlier rows, whose readings are gone, counted one of its steps otherwise: a glitch, or a gap that was filled."""
 
     EVEN = 16
     """The row lies within one step that is spread, so any part of it is known."""

@@ -343,7 +343,7 @@ async def _add_last_reading(answer: ChartAnswer, node: AnyNode, asked: ChartRequ
     """Add what a meter showed at the end of the span. Its bars may come from a gap, or from roll-ups."""
     start = asked.start if answer.increase is None else None
     # A total at the end of the span closes it. An amount there belongs to the next.
-    end = asked.end + (answer.meter_kind is not MeterKind.AMOUNT)
+    end = asked.end if answer.meter_kind is MeterKind.AMOUNT else asked.end + 1
     spec = QuerySpec(asked.sensor, asked.metric, start, end, limit=1, descending=True)
     times_ms, values = (await read_columns(node, spec))[Aggregation.RAW]
     if answer.rolled_ms and not (times_ms and times_ms[0] * MILLISECOND_NS >= asked.start):

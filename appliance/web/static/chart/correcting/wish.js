@@ -30,8 +30,11 @@ export function pointMark(readings, place) {
   return { start, end: start + 1n, readings, place };
 }
 
-/** Tell whether a series is a running total. @param {ChartAnswer} answer */
-const mayCount = (answer) => answer.kind === "meter" && answer.meter_kind !== "amount";
+/** Tell whether a series is a running total, or may be declared one. @param {ChartAnswer} answer */
+const mayCount = (answer) =>
+  answer.has_kind
+    ? answer.kind === "meter" && answer.meter_kind !== "amount"
+    : ["kWh", "m³"].includes(answer.base_unit);
 
 /** Return the kinds of correction that suit a series, with their words. @param {ChartAnswer} answer @param {Mark} [mark] */
 export const choicesFor = (answer, mark) =>
