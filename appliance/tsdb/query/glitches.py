@@ -14,7 +14,7 @@ Invariant: `apply` uses what state/alarms/ imports from here. Other results need
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -108,12 +108,18 @@ class Glitches(NamedTuple):
 NO_GLITCHES: Final = Glitches(np.empty(0, np.intp), np.empty(0, np.intp))
 
 
-def find_glitches(readings: Columns, kind: MeterKind) -> Glitches:
-    """Return all that may be glitches, in any order, if the series ends with the last reading."""
+def find_glitches(readings: Columns, kind: MeterKind, seams: Sequence[int] = ()) -> Glitches:
+    """Return all that may be glitches, in any order, if the series ends with the last reading.
+
+    seams: the times at which real readings follow those made up from roll-ups.
+    """
     times, values = readings.times, readings.values
     if not len(tops := falls_of(values)):
         return NO_GLITCHES
     short = short_glitches(values)
+    for seam in times.searchsorted(seams).tolist():
+        # A short glitch is told by its few readings, but a made-up one stands for many.
+        short = short.where((seam <= short.begins) | (short.ends <= seam))
     if kind is MeterKind.RESTARTING:
         short = short.within(times, BRIEF_NS)
     # Only a fall that some step up could undo is worth the search. A daily counter seldom has one.

@@ -17,7 +17,7 @@ margins, and memory is bounded by LONG_READINGS_MAX. Any thread, one at a time.
 from __future__ import annotations
 
 from bisect import bisect_right, insort
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -69,20 +69,29 @@ class Counted(NamedTuple):
 class Meter:
     """One meter, whose readings are those of a series in [since, until).
 
+    seams: see `find_glitches`.
     infers: an undeclared kind is judged by its restarts. The search for these restarts must not be.
     """
 
     def __init__(
-        self, readings: SeriesReader, kind: MeterKind, since: int, until: int, *, infers: bool = True
+        self,
+        readings: SeriesReader,
+        kind: MeterKind,
+        since: int,
+        until: int,
+        *,
+        seams: Sequence[int] = (),
+        infers: bool = True,
     ) -> None:
         self._readings = readings
         self._kind = kind
         self._since = since
         self._until = until
+        self._seams = seams
         self._longest_ns = longest_glitch_ns(kind)
         self._restarts = None
         if kind is MeterKind.METER and infers:
-            self._restarts = _Restarts(Meter(readings, kind, since, until, infers=False))
+            self._restarts = _Restarts(Meter(readings, kind, since, until, seams=seams, infers=False))
         self._accepted_times: list[int] = []
         """The times of some accepted readings, which spare a later span the search for one."""
 
@@ -151,7 +160,7 @@ class Meter:
 
     def _skipped(self, readings: Columns, decided_count: int) -> Glitches:
         """Return the glitches that the meter skips, of those that begin among the decided readings."""
-        found = find_glitches(readings, self._kind)
+        found = find_glitches(readings, self._kind, self._seams)
         found = found.where(found.begins < decided_count)
         if self._restarts and len(found.begins):
             is_real = _may_be_restarts(readings, found)
@@ -180,7 +189,7 @@ class Meter:
             readings, decided_count = blocks.grow()
             while decided_count < near_end:
                 readings, decided_count = blocks.grow()
-            is_free = ~find_glitches(readings, self._kind).covered(near_end)[-count:]
+            is_free = ~find_glitches(readings, self._kind, self._seams).covered(near_end)[-count:]
             if is_free.any():
                 blocks.drop_before(near.times[is_free].item(-1), is_judged=False)
                 return blocks

@@ -43,6 +43,8 @@ class Totals:
         self._kind = kind
         stand_ins = _means_as_readings if kind is MeterKind.NET else _extremes_as_readings
         self._readings = history.joined(stand_ins)
+        starts = {part.start for part in history.parts}
+        self._seams = [part.end for part in history.parts if part.end not in starts and part.end <= TIME_MAX]
         corrected = history.readings.view.corrected
         self._meter_edges = [TIME_MIN, *(corrected.new_meters if corrected else ()), TIME_MAX + 1]
         self._meters: dict[int, Meter] = {}
@@ -71,7 +73,7 @@ class Totals:
     def is_spread(self, gaps: Steps) -> Mask:
         """Return which spans without readings the meter's rule fills evenly."""
         is_spread = gaps.lengths_ns >= GAP_NS
-        meter = Meter(self._readings, self._kind, TIME_MIN, TIME_MAX + 1)
+        meter = Meter(self._readings, self._kind, TIME_MIN, TIME_MAX + 1, seams=self._seams)
         is_spread[is_spread] = meter.is_spread(gaps.where(is_spread))
         return is_spread
 
@@ -101,7 +103,7 @@ class Totals:
 
     def _meter(self, since: int, until: int) -> Meter:
         if since not in self._meters:
-            self._meters[since] = Meter(self._readings, self._kind, since, until)
+            self._meters[since] = Meter(self._readings, self._kind, since, until, seams=self._seams)
         return self._meters[since]
 
     def _of_readings(self, first: int, last: int, spreader: Spreader, caveats: Caveats) -> Iterator[Columns]:
@@ -210,8 +212,10 @@ def _extremes_as_readings(part: Part, first: int, last: int) -> Iterator[Columns
         is_kept = np.ones(times.shape, np.bool_)
         is_kept[:, 1] = times[:, 0] < times[:, 1]
         if windows.begins.item(0) <= part.start and is_restart(highs[:1], lows[:1]).item():
-            # Nothing before it would show that the first minimum of all is a dropout.
-            is_kept[0, 0] = highs[0] - lows[0] <= _Neighbours.of(part, part.start).rise
+            # Nothing before it would show that the first minimum of all is a dropout. If the meter does not go on
+            # from the maximum, that is the false one.
+            _, after, rise = _Neighbours.of(part, part.start)
+            is_kept[0, 0] = highs[0] - lows[0] <= rise or lows[0] <= after < highs[0]
         for at in part.link.series.new_meters:
             place = int(windows.begins.searchsorted(at)) - 1
             if place < 0 or at >= windows.ends[place]:

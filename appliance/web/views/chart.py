@@ -480,12 +480,10 @@ def _window_points(columns: Columns) -> dict[float, Column]:
     for time in sorted(figures[Aggregation.MIN].keys() | time_means.keys()):
         if time in figures[Aggregation.MIN]:
             low, mean, high, last = (figures[aggregation].get(time) for aggregation in WINDOWED)
-            points[time] = [
-                low,
-                mean if low is None or high is None else time_means.get(time, mean),
-                high,
-                last,
-            ]
+            if low is not None and high is not None:
+                # From roll-ups, `last` is the plain mean. A lone reading before a silence has no weighted one.
+                mean = time_means.get(time, last if mean is None else mean)
+            points[time] = [low, mean, high, last]
         else:
             # An integer stays one.
             value = last if last is not None and math.isclose(last, time_means[time]) else time_means[time]

@@ -264,7 +264,7 @@ def test_a_query_judges_such_a_series_a_few_times_at_most(
     judged: list[int] = []
     real = meter.find_glitches
     monkeypatch.setattr(
-        meter, "find_glitches", lambda piece, kind: judged.append(len(piece.times)) or real(piece, kind)
+        meter, "find_glitches", lambda piece, *rest: judged.append(len(piece.times)) or real(piece, *rest)
     )
     found = increase_of(node, start=2_000 * every_ns, step_ns=100 * every_ns, descending=descending)
     assert sum(value for _, value in found[1:-1]) == 100 * (len(found) - 2)
