@@ -73,7 +73,6 @@ class Descriptions:
             yield part
 
     def _facts(self, sensor: str, metric: str) -> SeriesFacts:
-        """Return the facts of a series."""
         find = self._state.find_series
 
         def text_at(*names: str) -> str | None:

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from appliance.devices.description import Kind, Layer
+from appliance.devices.description import Layer
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known.home_assistant import describe_entity
 from appliance.devices.known.keys import layer_of, row_by_words
@@ -36,9 +36,6 @@ def _unescaped(name: str | None) -> str | None:
 
 def _describe_any(series: SeriesFacts) -> Layer:
     row = row_by_words(series.metric)
-    if row.kind is Kind.MEASUREMENT:
-        # A word such as `energy` does not tell a total from an amount, so the chart asks the owner.
-        row = replace(row, kind=None)
     # `room=kitchen/floor=1` is the device `kitchen, 1`.
     device_name = ", ".join(filter(None, _TAG_KEY.split(series.sensor))) or series.sensor
     return layer_of(

@@ -41,7 +41,7 @@ def row_by_words(key: str) -> Row:
     """Return what the words of any key tell. It has a unit only if it spells one out, as `rain_mm` does."""
     if key in table().unit_metrics:
         row = table().completed(Row(device_class=table().class_of_unit[key] or None, unit=key))
-        return replace(row, name=row.name or key)
+        return replace(row, name=row.name or key, kind=_sure_kind(row))
     spelled = plain(key)
     stem, unit = _without_unit(spelled.removesuffix(_TOTAL))
     # After a slash stands a divisor, as in `ct/m3`.
@@ -58,8 +58,13 @@ def row_by_words(key: str) -> Row:
         row,
         name=readable(stem if unit else key),
         unit=unit or None,
-        kind=Kind.METER if is_counter else row.kind,
+        kind=Kind.METER if is_counter else _sure_kind(row),
     )
+
+
+def _sure_kind(row: Row) -> Kind | None:
+    """Return no kind for a measurement. A word such as `energy` may also name a total, so the chart asks the owner."""
+    return None if row.kind is Kind.MEASUREMENT else row.kind
 
 
 def layer_of(row: Row, series: SeriesFacts, *, device: str, device_name: str, name: str) -> Layer:

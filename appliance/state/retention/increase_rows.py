@@ -87,6 +87,7 @@ class IncreaseRows:
             Steps(begins, edges[1:], _at(begins, stored_increases, np.nan)), _at(begins, stored_bases, 0)
         )
         # Late readings just after a lost window change the step out of it, whose old share its row still has.
+        # A drop leaves one reading in that window, so further ones have probably come late.
         is_changed = ~np.isclose(earlier.steps.amounts, increases, TOLERANCE, TOLERANCE)
         is_refilled = np.isin(begins, ends[:-1][is_lost[:-1] & ((has[:-1] > 1) | (has[1:] > had[1:]))])
         if self.kind is not MeterKind.AMOUNT:
@@ -115,11 +116,12 @@ class IncreaseRows:
         """Return the time before which a drop may take readings: those of whole windows, but for the last accepted one.
 
         So no row is fixed before it is as old as the policy's time, and the next one can be computed as before.
+        That reading goes too if those after it are not accepted for longer than any glitch lasts.
         """
         raw = self._raw(store)
         edge = max(self.windows.begin_of(min(before, raw.view.last_time)), TIME_MIN)
         accepted, _ = Totals(self._history(raw), self.kind, has_rows=False).step_at(edge)
-        # No glitch lasts longer. Such readings are hidden or NaN, and would otherwise hold the drop for ever.
+        # Such readings are hidden or NaN, and would otherwise hold the drop for ever.
         stored = int(raw.last_before(edge + 1, 1).times.min(initial=edge))
         return accepted if stored - accepted <= LONG_NS_MAX else edge
 

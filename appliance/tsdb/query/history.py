@@ -319,21 +319,25 @@ def _kept_from(readings: SeriesReader, part: Part) -> int:
     Some may have come late, before those that were dropped. Unless they restore the windows since, as the import of
     a backup does, the roll-up knows more than they do.
     """
-    view, windows, counts = readings.view, part.roll_up.windows, part.stored("count")
-    if counts and view.first_time < view.dropped_before:
-        end = windows.begin_of(view.dropped_before)
-        for sample in range(RESTORED_SAMPLES):
-            time = end - (end - view.first_time) * sample // RESTORED_SAMPLES
-            dropped = counts.last_before(time, 1, since=view.first_time if sample else TIME_MIN)
-            for begin, count in zip(dropped.times.tolist(), dropped.values.tolist(), strict=True):
-                if (
-                    sum(len(piece.times) for piece in readings.between(begin, windows.end_of(begin) - 1))
-                    < count
-                ):
-                    return int(
-                        readings.first_from(view.dropped_before, 1).times.max(initial=view.dropped_before)
-                    )
+    dropped_before = readings.view.dropped_before
+    if readings.view.first_time < dropped_before and not _seems_restored(readings, part):
+        return int(readings.first_from(dropped_before, 1).times.max(initial=dropped_before))
     return _first_time(readings)
+
+
+def _seems_restored(readings: SeriesReader, part: Part) -> bool:
+    """Return whether a sample of the dropped windows has all its readings again. A hole between them goes unseen."""
+    view, windows, counts = readings.view, part.roll_up.windows, part.stored("count")
+    if not counts:
+        return True
+    end = windows.begin_of(view.dropped_before)
+    for sample in range(RESTORED_SAMPLES):
+        time = end - (end - view.first_time) * sample // RESTORED_SAMPLES
+        dropped = counts.last_before(time, 1, since=view.first_time if sample else TIME_MIN)
+        for begin, count in zip(dropped.times.tolist(), dropped.values.tolist(), strict=True):
+            if sum(len(piece.times) for piece in readings.between(begin, windows.end_of(begin) - 1)) < count:
+                return False
+    return True
 
 
 def _first_time(reader: SeriesReader) -> int:

@@ -6,6 +6,7 @@ import { isOwner } from "../session.js";
 import { Button } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { isDoubt } from "./caveats.js";
+import { mayBeMeter } from "./units.js";
 
 /** @import { ChartAnswer } from "#api" */
 
@@ -20,8 +21,7 @@ const EXAMPLES = [
 
 /** @param {ChartAnswer} answer */
 function needsKind(answer) {
-  // A roll-up has the kind of its source.
-  if (!answer.exists || !["kWh", "m³"].includes(answer.base_unit) || answer.metric.includes("@")) return false;
+  if (!mayBeMeter(answer)) return false;
   return !answer.has_kind || (kindOf(answer) === "meter" && answer.caveats.some(isDoubt));
 }
 

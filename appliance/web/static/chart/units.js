@@ -4,6 +4,10 @@
 
 export const ENERGY = { unit: "kWh" };
 
+/** Tell whether the owner may declare a series a meter. A roll-up has the kind of its source. @param {ChartAnswer} answer */
+export const mayBeMeter = (answer) =>
+  answer.exists && ["kWh", "m³"].includes(answer.base_unit) && !answer.metric.includes("@");
+
 /** @param {ChartAnswer} answer */
 export const isPower = (answer) => answer.energy_kwh !== undefined;
 

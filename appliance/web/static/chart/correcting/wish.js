@@ -3,6 +3,7 @@
 import { Checkbox, Field, Row, Select } from "../../ui/forms.js";
 import { html } from "../../ui/preact.js";
 import { SeriesPicker } from "../../ui/series-picker.js";
+import { mayBeMeter } from "../units.js";
 import { SCALES } from "./words.js";
 
 /**
@@ -32,9 +33,7 @@ export function pointMark(readings, place) {
 
 /** Tell whether a series is a running total, or may be declared one. @param {ChartAnswer} answer */
 const mayCount = (answer) =>
-  answer.has_kind
-    ? answer.kind === "meter" && answer.meter_kind !== "amount"
-    : ["kWh", "m³"].includes(answer.base_unit);
+  answer.has_kind ? answer.kind === "meter" && answer.meter_kind !== "amount" : mayBeMeter(answer);
 
 /** Return the kinds of correction that suit a series, with their words. @param {ChartAnswer} answer @param {Mark} [mark] */
 export const choicesFor = (answer, mark) =>
