@@ -87,7 +87,7 @@ class MeterKind(StrEnum):
     """The way in which the readings of a meter tell what it counted."""
 
     METER = "meter"
-    """Not declared: a total that only rises, or restarts at 0."""
+    """A total whose kind is not declared. It only rises, or restarts at 0."""
 
     LIFETIME = "lifetime"
     """A total that never restarts by itself, such as a utility's meter."""

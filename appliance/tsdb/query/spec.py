@@ -53,7 +53,7 @@ CHART_AGGREGATIONS: Final = HELD_AGGREGATIONS | {Aggregation.MIN, Aggregation.MA
 
 
 class SeriesKind(NamedTuple):
-    """What the description of a series says about its totals. `meter` is None unless it is one."""
+    """The kind of a series for its totals, from its description. `meter` is None unless it is one."""
 
     meter: MeterKind | None = None
     is_power: bool = False
@@ -139,7 +139,7 @@ class RolledSpan(NamedTuple):
 
 @dataclass(slots=True)
 class Report:
-    """What a query found in one series beside its results. The fields after `rolled` are for `as_chart`."""
+    """A query's findings about one series, beside its results. The fields after `rolled` are for `as_chart`."""
 
     caveats: Caveats
     rolled: list[RolledSpan] = field(default_factory=list)

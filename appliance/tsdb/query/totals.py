@@ -1,4 +1,4 @@
-"""What a meter counted, from its whole history. Every reader of an `increase` asks here.
+"""Computes what a meter counted, from its whole history. Every reader of an `increase` asks here.
 
     where the series has      the steps come from
     readings                  the rule for meters (meter.py), or for amounts from the readings themselves

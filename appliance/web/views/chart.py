@@ -217,7 +217,7 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     """A power has it. None if no value held."""
 
     caveats: Sequence[ChartCaveat] = ()
-    """Those of the increase or the energy."""
+    """The caveats of the increase or the energy."""
 
     exact: ExactNumbers | UnsetType = UNSET
     increase: float | UnsetType | None = UNSET
