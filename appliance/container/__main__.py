@@ -51,8 +51,9 @@ def _serve(user: tuple[int, int]) -> int:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(OPEN_FILES, files_max), files_max))
+    # In the image, these are links into /dev/shm, which is empty at each start.
     for folder in (container.RUNTIME_FOLDER, local_names.SOCKET.parent):
-        folder.mkdir(exist_ok=True)
+        folder.resolve().mkdir(exist_ok=True)
         if os.geteuid() == 0:
             os.chown(folder, *user)
     address_socket.start(user)

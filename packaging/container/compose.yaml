@@ -5,8 +5,11 @@ services:
     container_name: raftberry
     network_mode: host
     cap_add: [NET_ADMIN, NET_RAW] # only for the shared address
-    environment: [RAFTBERRY_JOIN] # HOST INVITE. Without it, the node founds a cluster
+    # The node's options. Before Compose 2.24, make that file and write `env_file: .env`.
+    env_file: [{path: .env, required: false}]
+    environment: [RAFTBERRY_JOIN] # HOST INVITE, from .env or the shell. Without it, the node founds a cluster
     volumes: ["data:/data"]
+    logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
     restart: unless-stopped
     stop_grace_period: 1m
 volumes: {data: {name: raftberry}}

@@ -13,7 +13,7 @@ from typing import Final
 import pytest
 
 from tests.system.commands import run
-from tests.system.container.podman import AS_IN_COMPOSE, ON_HOST_NETWORK, Container
+from tests.system.container.podman import AS_IN_COMPOSE, ON_HOST_NETWORK, READ_ONLY, Container
 from tests.system.house.house import House
 from tests.system.house.machines import NETWORK, curl, wait_until
 
@@ -65,7 +65,7 @@ def process(container: Container, command: str) -> tuple[int, int, int]:
 
 def test_it_founds_a_cluster_holds_the_address_and_prints_a_link_until_one_is_used(nas: Container) -> None:
     nas.volume.chmod(0o700)
-    nas.create()
+    nas.create((*AS_IN_COMPOSE, *READ_ONLY))
     assert len(LINK.findall(nas.await_log())) == 1
     assert process(nas, "appliance serve")[1:] == (7440, 0)
     nas.sh("raftberry", "address", "set", SHARED_ADDRESS)
@@ -99,6 +99,9 @@ def test_it_founds_a_cluster_holds_the_address_and_prints_a_link_until_one_is_us
         said.append(nas.sh("raftberry", *line.split(), is_checked=False))
     assert "docker exec -it raftberry raftberry login" in said[0]
     assert "docker exec -it raftberry raftberry" in said[1]
+    page = re.search(r"(\S+) in the container", nas.sh("raftberry", "wired", is_checked=False))
+    assert page
+    assert "DS18B20" in nas.sh("cat", page[1])
     assert "leader" in nas.sh("sudo", "raftberry", "status")
     assert [text for text in said if FOREIGN_ADVICE.search(text)] == []
     assert "ends with this container" in nas.sh(
@@ -117,7 +120,7 @@ def test_two_containers_on_bridges_form_a_cluster_by_published_ports(nas: Contai
     assert process(nas, "appliance serve")[1:] == (1026, 0)
 
     os.chown(pc.volume, 1000, 1000)
-    locked_down = (*published, "--user", "1000:1000", "--cap-drop", "ALL", "--read-only")
+    locked_down = (*published, "--user", "1000:1000", "--cap-drop", "ALL", *READ_ONLY)
     line = nas.sh("raftberry", "invite").strip()
     wrong = line[:-8] + line[-8:][::-1]
     pc.create(locked_down, RAFTBERRY_HOST=f"{NETWORK}.2", RAFTBERRY_JOIN=wrong)
@@ -152,7 +155,7 @@ def test_a_stalled_commit_fails_the_health_check_and_a_node_that_hangs_is_restar
 def test_the_hosts_backup_is_restored_at_a_terminal_and_in_a_container_of_its_own(
     nas: Container, pc: Container, tmp_path: Path
 ) -> None:
-    nas.create()
+    nas.create((*AS_IN_COMPOSE, *READ_ONLY))
     nas.await_log()
     nas.sh("raftberry", "write", "kitchen", "temperature", "21.5")
     nas.on_host(tmp_path, "backup", "home.backup")

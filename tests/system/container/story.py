@@ -77,7 +77,7 @@ def test_the_container_joins_as_a_copy_by_the_name_of_the_pi(house: Story) -> No
         house.on_pi("sudo raftberry invite --copy 2>/dev/null").removeprefix("sudo raftberry join ").strip()
     )
     assert house.join_line.startswith("pi-1.local ")
-    print('  nas$ RAFTBERRY_JOIN="pi-1.local rbj1_..." docker compose up -d')
+    print("  nas$ echo 'RAFTBERRY_JOIN=pi-1.local rbj1_...' >> .env && docker compose up -d")
     house.nas.create(RAFTBERRY_JOIN=house.join_line)
     assert "nas is a copy of cluster" in house.nas.await_log()
     house.member_id = house.member("nas")["member_id"]

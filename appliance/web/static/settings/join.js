@@ -76,7 +76,8 @@ function demote(member, voters) {
 /** @param {Proto.CreateInviteResponse} made */
 export function joinLines({ host, invite, expires_unix_nano, copy, replaced_name }) {
   const words = [host, invite].map(shellWord).join(" ");
-  const forContainer = `RAFTBERRY_JOIN=${shellWord(`${host} ${invite}`)} docker compose up -d`;
+  // sudo would drop a variable of the shell, and the node would found a cluster of its own.
+  const forContainer = `echo ${shellWord(`RAFTBERRY_JOIN=${host} ${invite}`)} >> .env && sudo docker compose up -d`;
   const end = since(millisecondsOf(expires_unix_nano));
   const hint = replaced_name
     ? `It is good until ${end}. The new machine may have the old one's host name and address.`
