@@ -64,9 +64,17 @@ def folder_trouble(folder: Path, data: Path) -> str:
     The mount point of a missing disk or share is a folder like any other. Backups there would fill the disk below it,
     and be lost with this machine.
     """
+    not_allowed = (
+        f"{folder}: this node may not write there; give it to user {os.geteuid()} (chown), or, on a disk without "
+        f"owners such as FAT, exFAT or SMB, mount that in /etc/fstab with the option uid={os.geteuid()}"
+    )
     try:
         device = folder.stat().st_dev
         data_device = data.stat().st_dev
+        is_read_only = os.statvfs(folder).f_flag & os.ST_RDONLY
+    except PermissionError:
+        # A desktop mounts a stick below a folder that only its own user may enter.
+        return not_allowed
     except OSError as error:
         return f"{folder}: {(error.strerror or str(error)).lower()}"
     if device == data_device:
@@ -76,7 +84,9 @@ def folder_trouble(folder: Path, data: Path) -> str:
             installed=f"{folder} is on the system's disk: is the other disk mounted?",
             in_container=f"{folder} ends with this container: mount a folder of its host there",
         )
-    return "" if os.access(folder, os.W_OK) else f"{folder}: this node may not write there"
+    if is_read_only:
+        return f"{folder} is mounted read-only"
+    return "" if os.access(folder, os.W_OK) else not_allowed
 
 
 @dataclass(slots=True)

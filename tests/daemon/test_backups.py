@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import IO, Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -335,6 +336,25 @@ def test_a_folder_on_the_systems_disk_is_refused_if_the_data_is_on_another(
 ) -> None:
     monkeypatch.setattr(backup_folder, "SYSTEM_ROOT", tmp_path)
     assert "is on the system's disk" in folder_trouble(tmp_path, Path("/dev/shm"))
+
+
+@pytest.mark.parametrize(
+    ("flags", "ending"),
+    [
+        ([0], "with the option uid=990"),
+        (PermissionError, "uid=990"),
+        ([os.ST_RDONLY], "is mounted read-only"),
+    ],
+)
+def test_a_folder_that_takes_no_files_is_refused_with_the_way_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags, ending: str
+) -> None:
+    flag = Mock(side_effect=flags)
+    monkeypatch.setattr(backup_folder, "SYSTEM_ROOT", Path("/dev/shm"))
+    monkeypatch.setattr(os, "statvfs", lambda _: Mock(f_flag=flag()))
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    monkeypatch.setattr(os, "geteuid", lambda: 990)
+    assert folder_trouble(tmp_path, Path("/dev/shm")).endswith(ending)
 
 
 async def test_a_backup_without_a_majority_is_written_and_recorded_later(home: Home) -> None:
