@@ -22,7 +22,7 @@ import psutil
 
 from appliance.errors import CorruptData
 from appliance.host.disk import sync_latencies_s
-from appliance.host.filesystem import memory_below, mount_of
+from appliance.host.filesystem import RECOMMENDED_TYPES, memory_below, mount_of
 from appliance.host.kernel import (
     ROOT,
     counts_memory_of_services,
@@ -45,8 +45,8 @@ OPEN_FILES_LEAST: Final = 1_024
 CERTIFICATE_DAYS_LEAST: Final = 30
 """The fewest days that a certificate should have left. Only one that an earlier version issued can end."""
 
-
-WEAK: Final = frozenset({"vfat", "exfat", "ntfs", "ntfs3", "fuseblk", "nfs", "nfs4", "cifs", "9p", "overlay"})
+DURABLE_TYPES: Final = frozenset({"btrfs", "ext3", "f2fs", "zfs"})
+"""The file systems besides the recommended ones that are known to keep synced writes."""
 
 
 class Harm(IntEnum):
@@ -95,14 +95,13 @@ def check_filesystem(index: Path, root: Path = ROOT) -> Finding:
     if memory := memory_below(index, root):
         advice = f"it is memory ({memory}): everything is lost at a restart; use a disk"
         return Finding(Harm.LOSES_DATA, "filesystem", found_text, advice)
-    if mount.type in WEAK:
-        return Finding(
-            Harm.LOSES_DATA,
-            "filesystem",
-            found_text,
-            "it may lose synced writes at a power cut; use ext4, xfs, btrfs or f2fs",
-        )
-    return Finding(Harm.NONE, "filesystem", found_text)
+    if mount.type in RECOMMENDED_TYPES:
+        return Finding(Harm.NONE, "filesystem", found_text)
+    wear = "the disk's wear may be many times what the node counts; use ext4 or XFS"
+    if mount.type in DURABLE_TYPES:
+        return Finding(Harm.SLOWS, "filesystem", found_text, f"it keeps synced writes, but {wear}")
+    advice = f"it may lose synced writes at a power cut, and {wear}"
+    return Finding(Harm.LOSES_DATA, "filesystem", found_text, advice)
 
 
 def check_sync(index: Path) -> Finding:

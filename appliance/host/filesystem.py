@@ -16,6 +16,9 @@ from typing import Final, NamedTuple
 
 from appliance.host.kernel import ROOT
 
+RECOMMENDED_TYPES: Final = frozenset({"ext4", "xfs"})
+"""The file systems that keep synced writes, and on which the device gets about what storage/wear.py counts."""
+
 _MEMORY_TYPES: Final = frozenset({"tmpfs", "ramfs", "rootfs", "devtmpfs"})
 
 
