@@ -25,6 +25,9 @@ Show a trace instead of one line when a command fails.
 .br
 .I /var/lib/raftberry
 .br
+.I /usr/share/doc/raftberry/docs
+The manual. script/install puts it below /usr/local.
+.br
 .I /dev/shm
 The executable unpacks itself there, 100 MB, and removes that when it ends. It must not be mounted noexec.
 .SH SERVICE

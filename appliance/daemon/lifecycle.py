@@ -24,6 +24,7 @@ from appliance.daemon.moved_board import MovedBoard
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent, rebuild_keeps_data
 from appliance.daemon.standby_notes import tell_stored_targets
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
+from appliance.host import manual
 from appliance.host.machine_id import advertised_host, machine_id, present_host, primary_address
 from appliance.host.notify import Notifier
 from appliance.host.start_timeout import more_time
@@ -415,7 +416,8 @@ class Life:
         if invite.fingerprint == self.serving.trust.fingerprint and not is_discarding:
             raise ConditionFailed(
                 f"{name} is already a member of the cluster that made this line, unless `recover` has split that in "
-                'two: nothing was changed; after a split, see "After a recovery" in the manual'
+                'two: nothing was changed; after a split, see "After a recovery" in '
+                + manual.place_of("docs/operating.md")
             )
 
     def _check_expendable(self, *, is_discarding: bool) -> None:

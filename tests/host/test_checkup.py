@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from appliance.cli.machine import doctor
 from appliance.cli.machine.doctor import check_peer, without_secrets
 from appliance.host import checkup
 from appliance.host.checkup import Finding, Harm
@@ -39,6 +40,25 @@ def test_the_filesystem_is_that_of_the_nearest_mount(
     finding = checkup.check_filesystem(Path(place), tmp_path)
     assert finding.harm is harm
     assert words in finding.found
+
+
+@pytest.mark.parametrize(
+    ("kind", "harm", "reason"),
+    [
+        ("ext4", Harm.NONE, ""),
+        ("xfs", Harm.NONE, ""),
+        ("btrfs", Harm.SLOWS, "it keeps synced writes, but the disk's wear"),
+        ("zfs", Harm.SLOWS, "it keeps synced writes, but the disk's wear"),
+        ("fuse.mergerfs", Harm.LOSES_DATA, "it may lose synced writes"),
+        ("not-invented-yet", Harm.LOSES_DATA, "it may lose synced writes"),
+    ],
+)
+def test_only_ext4_and_xfs_pass(kind: str, harm: Harm, reason: str, tmp_path: Path) -> None:
+    (tmp_path / "proc/self").mkdir(parents=True)
+    (tmp_path / "proc/self/mountinfo").write_text(f"1 0 0:30 / / rw - {kind} disk rw\n")
+    finding = checkup.check_filesystem(Path("/data"), tmp_path)
+    assert (finding.harm, finding.advice.startswith(reason)) == (harm, True)
+    assert finding.advice.endswith("use ext4 or XFS") == bool(reason)
 
 
 @pytest.mark.parametrize(
@@ -188,3 +208,13 @@ def test_no_token_or_key_goes_into_a_bundle() -> None:
     )
     cleaned = without_secrets(text)
     assert cleaned == "token=[removed] Authorization: [removed] join pi [removed]\n[removed]\nkept"
+
+
+def test_a_journal_in_memory_is_named_as_a_gap_in_the_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(doctor, "RUNTIME_JOURNALS", tmp_path)
+    (tmp_path / f"{'5' * 32}.other-namespace").mkdir()
+    assert doctor.log_gap() == ""
+    (tmp_path / ("5" * 32)).mkdir()
+    assert "nothing from before its last start or power cut" in doctor.log_gap()

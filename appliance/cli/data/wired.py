@@ -12,6 +12,7 @@ from appliance.cli.cluster.status import STATUS_TIMEOUT_S
 from appliance.cli.common import connection_options, note, output_option
 from appliance.cli.output import Row, emit
 from appliance.client.failures import no_node_answers
+from appliance.host import manual
 from appliance.times.text import Instant
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2
@@ -20,7 +21,7 @@ COLUMNS: Final = ("node", "sensor", "chip", "reading", "problem")
 UNITS: Final = {"temperature": "°C", "humidity": "%", "pressure": "hPa", "illuminance": "lx", "co2": "ppm"}
 NONE_FOUND: Final = (
     "no wired sensor was found. Each kind needs a line in /boot/firmware/config.txt and a reboot: "
-    "`dtoverlay=w1-gpio` for a DS18B20, `dtoverlay=i2c-sensor,bme280` for a BME280. docs/wired.md has the others"
+    "`dtoverlay=w1-gpio` for a DS18B20, `dtoverlay=i2c-sensor,bme280` for a BME280"
 )
 
 
@@ -56,7 +57,7 @@ def wired(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     if unreadable := [status.name for status in statuses if status.has_unreadable_wired_sensors]:
         note(f"this token may not read all sensors of {', '.join(unreadable)}: it needs to read 'wired/*'")
     elif not rows and any(status.wired_every_seconds for status in statuses):
-        note(NONE_FOUND)
+        note(f"{NONE_FOUND}. For the others, see {manual.place_of('docs/wired.md')}")
 
 
 def _row(node: str, sensor: cluster_pb2.WiredSensor) -> Row:

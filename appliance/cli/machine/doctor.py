@@ -31,7 +31,7 @@ from appliance.cli.output import Row, emit
 from appliance.client.connection import Connection
 from appliance.config.load import CONFIGURATION_DIRECTORY, DEFAULT_PORTS, SECTIONS, Config, load
 from appliance.errors import ConfigurationError, RaftberryError
-from appliance.host import container
+from appliance.host import container, manual
 from appliance.host.checkup import Finding, Harm, check_certificate, check_machine, check_port
 from appliance.host.machine_id import primary_address
 from appliance.host.shared_name import find_foreign
@@ -46,6 +46,8 @@ COLUMNS: Final = ("harm", "what", "found", "advice")
 PEER_TIMEOUT_S: Final = 2.0
 SLOW_PEER_S: Final = 0.05
 JOURNAL_LINES: Final = 2_000
+RUNTIME_JOURNALS: Final = Path("/run/log/journal")
+"""The folder of journals in memory, each named by a machine id. journald removes its own when it moves to the disk."""
 
 _SECRET: Final = re.compile(
     rf"(?:{TOKEN_PREFIX}|{INVITE_PREFIX}|(?i:bearer )|raftberry_session=)[\w\-.=]+"
@@ -111,6 +113,8 @@ def doctor(
         with connect(endpoints, timeout) as connection:
             write_bundle(bundle, findings, config, connection)
         note(f"wrote {bundle}: read it before you send it to somebody")
+        if gap := log_gap():
+            note(gap)
     if not shown:
         note(f"nothing to change: {len(findings)} checks were well; see them with --all")
     return EXIT_ERROR if any(finding.harm <= Harm.STOPS for finding in findings) else EXIT_OK
@@ -158,7 +162,7 @@ def _check_node(connection: Connection) -> Iterator[Finding]:
             Harm.STOPS if not status.has_quorum else Harm.SLOWS,
             "alarm",
             alarm,
-            "see docs/reference/problems.md",
+            f"see {manual.place_of('docs/reference/problems.md')}",
         )
     for peer in status.peers:
         if peer.name != status.name:
@@ -242,7 +246,7 @@ def write_bundle(bundle: Path, findings: Sequence[Finding], config: Config, conn
         "machine.txt": f"raftberry {__version__}\n{platform.platform()}\n{platform.python_version()}\n",
         "configuration.toml": _configuration_text(config),
         "mounts.txt": Path("/proc/mounts").read_text(errors="replace"),
-        "log.txt": _log_lines(),
+        "log.txt": "\n".join(filter(None, (log_gap(), _log_lines()))),
     }
     try:
         status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
@@ -279,6 +283,16 @@ def _configuration_text(config: Config) -> str:
 
 def without_secrets(text: str) -> str:
     return _SECRET.sub("[removed]", text)
+
+
+def log_gap() -> str:
+    """Return why the log has nothing from before the machine's start, as on Raspberry Pi OS, or an empty string."""
+    if not any(RUNTIME_JOURNALS.glob("?" * 32)):
+        return ""
+    return (
+        "this machine keeps its journal in memory, so the log has nothing from before its last start or power cut. "
+        f'To keep it next time, see "Logs" in {manual.place_of("docs/operating.md")}'
+    )
 
 
 def _log_lines() -> str:
