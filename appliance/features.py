@@ -199,6 +199,9 @@ METER_KINDS: Final = 14
 INCREASE_ROLL_UPS: Final = 14
 """The roll-up of a meter has two more series, of what it counted: see tsdb/query/stored_increases.py."""
 
+BROKER_PORTS: Final = 14
+"""Claims say whether a node can open the broker's ports, and one that can is preferred: see node/serving/DESIGN.md."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

@@ -36,6 +36,9 @@ class Claim:
     served_epoch: int | None = None
     """The epoch in which the node serves the broker, as the named node or as a stand-in without an address."""
 
+    closed_port_count: int = 0
+    """The number of the broker's ports that the node cannot open, as when a Mosquitto has them."""
+
     def is_of(self, named: ServingNode) -> bool:
         """Return whether the named boot has sent this claim."""
         return (self.member_id, self.boot_count) == (named.member_id, named.boot_count)

@@ -56,6 +56,7 @@ class ClaimExchange:
             obstacle=message.obstacle[:OBSTACLE_LENGTH_MAX],
             can_serve=message.can_serve,
             served_epoch=message.served_epoch if message.HasField("served_epoch") else None,
+            closed_port_count=message.closed_port_count,
         )
         before, _ = self._heard.get(member_id, (None, 0))
         self._heard[member_id] = (claim, self._node.clock.monotonic_ns())
@@ -74,7 +75,11 @@ class ClaimExchange:
         self._own = claim
         self.due_ns = now_ns + CLAIM_EVERY_NS
         message = peer_pb2.AddressClaim(
-            address=self._address, is_able=claim.is_able, held_epoch=claim.held_epoch, obstacle=claim.obstacle
+            address=self._address,
+            is_able=claim.is_able,
+            held_epoch=claim.held_epoch,
+            obstacle=claim.obstacle,
+            closed_port_count=claim.closed_port_count,
         )
         if node.state.feature_level >= features.STEADY_BROKER:
             message.MergeFrom(

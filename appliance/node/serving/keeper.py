@@ -60,6 +60,9 @@ class ServingKeeper:
         """Callbacks for the moment after the duty or a setting has changed. The address is set after they return."""
 
         self.address = ""
+        self.closed_port_count = 0
+        """The number of the broker's ports that this node cannot open. The broker sets it, for the next claim."""
+
         now_ns = node.clock.monotonic_ns()
         self._lease = Lease(now_ns, node.me.boot_nonce)
         self._naming = Naming()
@@ -262,6 +265,7 @@ class ServingKeeper:
             held_epoch=self._lease.held_epoch,
             can_serve=not view.is_leaving and self._is_well(now_ns, is_serving=duty.is_serving),
             served_epoch=served_epoch if settings.broker.is_on else None,
+            closed_port_count=view.closed_port_count,
         )
         self._claims.tell(own)
         claims = [own, *view.claims]
@@ -351,6 +355,8 @@ class ServingKeeper:
             self._settled_ns = now_ns + SETTLE_NS
         own = members.get(self._node.me.member_id)
         may_be_others = self._may_be_clone and not self._lease.is_wanted
+        # Older nodes do not report their ports, so they would all seem better than this one.
+        do_ports_count = self._node.state.feature_level >= features.BROKER_PORTS
         return View(
             number=0 if own is None else own.number,
             numbers=[member.number for member in members.values()],
@@ -361,6 +367,7 @@ class ServingKeeper:
             has_majority=has_majority,
             is_settled=now_ns >= self._settled_ns,
             is_leaving=self._is_leaving or own is None,
+            closed_port_count=self.closed_port_count if do_ports_count else 0,
             claims=self._claims.others(),
         )
 

@@ -59,6 +59,7 @@ class View:
     """Whether the node has run with a majority for long enough to have heard the other nodes."""
 
     is_leaving: bool
+    closed_port_count: int
     claims: list[Claim]
     """The recent claims of the other nodes."""
 
@@ -235,6 +236,9 @@ class Lease:
     def _turn_ns(self, view: View) -> int:
         """Return when it is this node's turn to ask. The last holder has no turn before it, as it has gone silent."""
         before = [number for number in view.numbers if number < view.number and number != self._last_holder]
+        if any(claim.closed_port_count < view.closed_port_count for claim in view.claims):
+            # A node that devices could not reach waits for a whole round of turns.
+            before += view.numbers
         silent_turn_ns = min(ASK_EVERY_NS, SILENT_TURNS_NS // max(1, len(view.numbers) - 2))
         return self._vacant_ns + sum(
             ASK_EVERY_NS if number in self._others else silent_turn_ns for number in before

@@ -1,7 +1,7 @@
 """The leader's choice of the serving node: the holder of the shared address, or without one, of the broker alone.
 
-Invariant: a holder that is heard and able stays, whoever leads. One without a vote stays until a voter is able.
-Sans-IO.
+Invariant: a holder that is heard and able stays, whoever leads, unless an able node can open more of the broker's
+ports, or as many and has the vote that the holder lacks. Sans-IO.
 """
 
 from __future__ import annotations
@@ -22,8 +22,7 @@ class Naming:
 
         Every node calls this regularly, so that a new leader need not begin to wait.
         """
-        able = [claim for claim in claims if claim.is_able]
-        able = [claim for claim in able if claim.is_voter] or able
+        able = _most_suitable([claim for claim in claims if claim.is_able])
         current = next((claim for claim in able if claim.is_of(named)), None)
         is_holding = current is not None and current.held_epoch is not None
         if named != self._named or is_holding:
@@ -45,3 +44,10 @@ class Naming:
             or restarted
             or min(able, key=lambda claim: (claim.member_id != me, claim.number), default=None)
         )
+
+
+def _most_suitable(claims: list[Claim]) -> list[Claim]:
+    """Return the nodes that lack the fewest ports, and of those the voters if there are any."""
+    fewest = min((claim.closed_port_count for claim in claims), default=0)
+    reachable = [claim for claim in claims if claim.closed_port_count == fewest]
+    return [claim for claim in reachable if claim.is_voter] or reachable

@@ -60,7 +60,10 @@ class StandIn:
         """Return whether no node would serve before this one."""
         # A claim is a sign of life. A connection is none: a process that hangs keeps it.
         return view.number in view.numbers and not any(
-            claim.member_id == named.member_id or claim.number < view.number for claim in view.claims
+            claim.closed_port_count < view.closed_port_count
+            if claim.closed_port_count != view.closed_port_count
+            else claim.member_id == named.member_id or claim.number < view.number
+            for claim in view.claims
         )
 
     def _must_end(self, now_ns: int, view: View, named: ServingNode, epoch: int) -> bool:

@@ -176,6 +176,43 @@ def test_a_member_without_a_vote_serves_only_while_no_voter_can(has_address: boo
     assert serving_of(world) in ([voters[0]], [voters[1]])
 
 
+@pytest.mark.parametrize("has_address", [False, True])
+def test_a_node_without_the_brokers_port_serves_only_while_no_other_can(has_address: bool) -> None:
+    world = (World(3).with_address() if has_address else World(3)).with_broker()
+    [first] = serving_of(world)
+    second, third = others_of(world, first)
+    first.keeper.closed_port_count = second.keeper.closed_port_count = 1
+    world.run(3)
+    serves_alone(world, third)
+    assert world.holders() == [third] * has_address
+    third.keeper.closed_port_count = 1
+    world.run(10, lambda: serves_alone(world, third))
+    third.keeper.closed_port_count = 2
+    second.keeper.closed_port_count = 0
+    world.run(3)
+    serves_alone(world, second)
+
+
+@pytest.mark.parametrize("has_address", [False, True])
+def test_a_node_with_the_brokers_port_stands_in_first(has_address: bool) -> None:
+    world = (World(5).with_address() if has_address else World(5)).with_broker()
+    [named] = serving_of(world)
+    without_port, *dead, with_port = others_of(world, named)
+    without_port.keeper.closed_port_count = 1
+    for machine in (named, *dead):
+        machine.cut_power()
+    world.run(12)
+    assert serving_of(world) == [with_port]
+
+
+def test_ports_move_nothing_during_an_upgrade() -> None:
+    world = World(3)
+    world.feature_level = features.BROKER_PORTS - 1
+    [first] = serving_of(world.with_broker())
+    first.keeper.closed_port_count = 1
+    world.run(5, lambda: serves_alone(world, first))
+
+
 def test_a_named_node_serves_without_a_majority_and_stands_in_after_a_restart() -> None:
     world = World(3)
     world.log.append(BROKER_ON)

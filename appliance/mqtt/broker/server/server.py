@@ -195,6 +195,7 @@ class BrokerServer:
         duty = self._node.serving.duty
         for port in self._ports:
             (port.open if is_on else port.close)()
+        self._node.serving.closed_port_count = sum(bool(port.problem) for port in self._ports)
         is_serving = is_on and duty.is_serving
         self._end_if_outdated()
         if self._period is not None and not is_serving:

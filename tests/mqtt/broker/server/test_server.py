@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from appliance.consensus.engine import Engine
 from appliance.ingest.left_out import LeftOut
+from appliance.mqtt.broker.server.ports import PortOptions
 from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.node.serving.duty import Duty
 from appliance.state.settings.operations import set_broker
@@ -32,6 +35,21 @@ async def test_a_stand_in_begins_when_it_has_replayed_its_log(
             server.start()
         assert server.describe()["serving"] == is_named
         await until(lambda: server.describe()["serving"])
+        await server.stop()
+
+
+async def test_a_port_counts_as_closed_while_another_program_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("appliance.mqtt.broker.server.server.TICK_S", 0.001)
+    async with memory_cluster(1) as (node,):
+        await node.commit(set_broker(BrokerSwitches(is_on=True)))
+        with socket.create_server(("127.0.0.1", 0)) as other:
+            ports = [PortOptions("broker.address", f"127.0.0.1:{other.getsockname()[1]}", False)]
+            server = BrokerServer(
+                node.core, node, memory_spool(node.clock), ports, LeftOut(), source_client_id=""
+            )
+            server.start()
+            assert node.serving.closed_port_count == 1
+        await until(lambda: node.serving.closed_port_count == 0)
         await server.stop()
 
 
