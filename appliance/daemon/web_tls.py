@@ -7,13 +7,13 @@ that is the same on every node, so a page goes on when another node takes over. 
 from __future__ import annotations
 
 import hashlib
-import os
 import ssl
 from collections.abc import Callable
 
 from appliance.host.machine_id import MDNS_DOMAIN
 from appliance.security.keyring import Keyring
 from appliance.security.shared import shared_certificate
+from appliance.util.memory_file import memory_file
 
 
 class WebTls:
@@ -55,9 +55,8 @@ class WebTls:
             material = shared_certificate(authority, hosts)
             context = self._new_context()
             # `ssl` reads keys from files only. This one is in memory.
-            with open(os.memfd_create("certificate"), "wb", buffering=0) as file:
-                file.write(material.key_pem + material.chain_pem)
-                context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+            with memory_file("raftberry-certificate", material.key_pem + material.chain_pem) as path:
+                context.load_cert_chain(path)
             self._shared[hosts] = context, _sha256_of(material.chain_pem)
         return self._shared[hosts]
 

@@ -12,7 +12,6 @@ everything else runs on the loop.
 
 from __future__ import annotations
 
-import os
 import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
@@ -20,6 +19,7 @@ from typing import Final
 import grpc
 
 from appliance.model import NODE_HOST, ClusterId, MemberId, TlsMaterial, member_host, member_uri
+from appliance.util.memory_file import memory_file
 
 TLS_VERSION: Final = b"TLSv1.3"
 
@@ -132,11 +132,6 @@ def _context(material: TlsMaterial, protocol: int) -> ssl.SSLContext:
         context.num_tickets = 0
     context.load_verify_locations(cadata=material.authority_pem.decode())
     # Python's ssl reads a certificate and its key from a file only. This file is in memory and has no name.
-    descriptor = os.memfd_create("raftberry-certificate", os.MFD_CLOEXEC)
-    try:
-        with open(descriptor, "wb", closefd=False) as file:
-            file.write(material.key_pem + material.chain_pem)
-        context.load_cert_chain(f"/proc/self/fd/{descriptor}")
-    finally:
-        os.close(descriptor)
+    with memory_file("raftberry-certificate", material.key_pem + material.chain_pem) as path:
+        context.load_cert_chain(path)
     return context

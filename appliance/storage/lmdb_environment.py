@@ -11,7 +11,6 @@ other process can share it.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -25,6 +24,7 @@ from appliance.storage.files import disable_copy_on_write, file_errors, sync_dir
 from appliance.storage.lmdb_files import DATA_FILE, check_data_file, empty_data_file
 from appliance.storage.records import REBUILD_HINT
 from appliance.storage.wear import WRITTEN, ThreadWrites
+from appliance.util.memory_file import memory_file
 
 LMDB_MAJOR: Final = 0
 """The version of LMDB, 0.9. py-lmdb 3 also contains 1.0, whose files have another format."""
@@ -147,11 +147,10 @@ def _translate(where: str, error: BaseException) -> None:
 
 def _open(directory: Path, *, map_bytes: int) -> lmdb.Environment:
     lock_path = directory / _LOCK_FILE
-    with file_errors(f"opening {directory}"):
-        lock = os.memfd_create("raftberry-lmdb-lock", os.MFD_CLOEXEC)
+    with file_errors(f"opening {directory}"), memory_file("raftberry-lmdb-lock") as lock:
         try:
             lock_path.unlink(missing_ok=True)
-            lock_path.symlink_to(f"/proc/self/fd/{lock}")
+            lock_path.symlink_to(lock)
             with lmdb_errors(f"opening {directory}"):
                 return lmdb.Environment(
                     str(directory),
@@ -165,5 +164,4 @@ def _open(directory: Path, *, map_bytes: int) -> lmdb.Environment:
                 )
         finally:
             # LMDB holds the file open and no longer needs its name.
-            os.close(lock)
             lock_path.unlink(missing_ok=True)

@@ -1,0 +1,26 @@
+"""Anonymous files in memory (memfd_create(2)), for libraries that take only a path."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+# The C library is called directly: Pythons that were built against an old one, such as conda's, lack os.memfd_create.
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_MFD_CLOEXEC: Final = 1
+
+
+@contextmanager
+def memory_file(name: str, content: bytes = b"") -> Iterator[str]:
+    """Yield a path by which this process can open the file. It lives on while it is open. Raise OSError."""
+    descriptor = _LIBC.memfd_create(name.encode(), _MFD_CLOEXEC)
+    if descriptor < 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))
+    with open(descriptor, "wb") as file:
+        file.write(content)
+        file.flush()
+        yield f"/proc/self/fd/{descriptor}"
