@@ -17,7 +17,7 @@ from typing import Final
 try:
     from systemd import journal
 except ImportError:
-    # A development machine may lack libsystemd; the package for the Pi brings it.
+    # Without the extra `systemd`, journald still gets each line through stderr, but not its fields.
     journal = None
 
 STREAM_VARIABLE: Final = "JOURNAL_STREAM"

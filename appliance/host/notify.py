@@ -1,19 +1,20 @@
 """Tells systemd the state of the service (sd_notify(3)).
 
-Invariant: a notification never fails its caller. Without NOTIFY_SOCKET or the systemd bindings nothing is sent, and
-`reason` says why.
+Invariant: a notification never fails its caller. Without NOTIFY_SOCKET nothing is sent, and `reason` says why.
 """
 
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 try:
     from systemd import daemon
 except ImportError:
-    # A development machine may lack libsystemd; the package for the Pi brings it.
+    # pip installs systemd-python only as the extra `systemd`, because it needs a compiler. The packages have it.
     daemon = None
 
 SOCKET_VARIABLE: Final = "NOTIFY_SOCKET"
@@ -84,9 +85,17 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Notifier:
     WATCHDOG_PID is ignored. It names the process that systemd started, which for the one-file executable is the
     unpacker that started this process.
     """
-    if not environment.get(SOCKET_VARIABLE):
+    address = environment.get(SOCKET_VARIABLE)
+    if not address:
         return Notifier(None, reason=f"{SOCKET_VARIABLE} is not set: not started by systemd")
-    if daemon is None:
-        return Notifier(None, reason="systemd-python is not installed")
+    send: Send = partial(_send_datagram, address) if daemon is None else daemon.notify
     watchdog = environment.get(WATCHDOG_VARIABLE, "")
-    return Notifier(daemon.notify, watchdog_us=int(watchdog) if watchdog.isdecimal() else 0)
+    return Notifier(send, watchdog_us=int(watchdog) if watchdog.isdecimal() else 0)
+
+
+def _send_datagram(address: str, state: str) -> None:
+    """Do what sd_notify does, without libsystemd. A leading @ means Linux's abstract namespace."""
+    if address.startswith("@"):
+        address = f"\0{address[1:]}"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+        sender.sendto(state.encode(errors="replace"), socket.MSG_DONTWAIT, address)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import socket
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -104,20 +103,24 @@ def test_without_systemd_the_notifier_does_nothing_and_says_why() -> None:
     assert notifier.reason == "NOTIFY_SOCKET is not set: not started by systemd"
 
 
-def test_notifications_reach_a_real_socket(tmp_path: Path) -> None:
-    address = str(tmp_path / "notify")
-    with (
-        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as service_manager,
-        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as own,
-    ):
-        service_manager.bind(address)
-        own.connect(address)
-        notifier = Notifier(lambda state: own.send(state.encode()))
-        notifier.ready("follower of node-1")
+@pytest.mark.parametrize("has_bindings", [True, False])
+@pytest.mark.parametrize("prefix", ["", "@"])
+def test_notifications_reach_a_real_socket(tmp_path, monkeypatch, has_bindings, prefix):
+    assert notify.daemon is not None
+    if not has_bindings:
+        monkeypatch.setattr(notify, "daemon", None)
+    address = f"{prefix}{tmp_path}/notify"
+    monkeypatch.setenv("NOTIFY_SOCKET", address)
+    monkeypatch.setenv("WATCHDOG_USEC", "30000000")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as service_manager:
+        service_manager.bind(address.replace("@", "\0"))
+        notifier = from_environment()
+        notifier.ready("follower of küche")
         notifier.alive()
         notifier.stopping("handing over")
-        received = [service_manager.recv(1_000).decode() for _ in range(3)]
-    assert received == ["READY=1\nSTATUS=follower of node-1", "WATCHDOG=1", "STOPPING=1\nSTATUS=handing over"]
+        received = [service_manager.recv(1_000, socket.MSG_DONTWAIT).decode() for _ in range(3)]
+    assert received == ["READY=1\nSTATUS=follower of küche", "WATCHDOG=1", "STOPPING=1\nSTATUS=handing over"]
+    assert notifier.watchdog_us == 30_000_000
 
 
 def test_a_notification_that_fails_does_not_fail_the_node() -> None:
@@ -127,11 +130,3 @@ def test_a_notification_that_fails_does_not_fail_the_node() -> None:
     notifier = Notifier(send)
     notifier.ready("serving")
     assert "Connection refused" in notifier.reason
-
-
-def test_the_bindings_may_be_absent(monkeypatch: pytest.MonkeyPatch) -> None:
-    environment = {"NOTIFY_SOCKET": "/run/systemd/notify", "WATCHDOG_USEC": "30000000"}
-    monkeypatch.setattr(notify, "daemon", None)
-    assert from_environment(environment).reason == "systemd-python is not installed"
-    monkeypatch.setattr(notify, "daemon", SimpleNamespace(notify=print))
-    assert from_environment(environment).watchdog_us == 30_000_000

@@ -10,7 +10,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 PINS = {
-    "run": [pin for pin in PROJECT["project"]["dependencies"] if not pin.startswith("systemd-python")],
+    "run": PROJECT["project"]["dependencies"],
     "build": PROJECT["build-system"]["requires"],
     "freeze": PROJECT["dependency-groups"]["freeze"],
 }

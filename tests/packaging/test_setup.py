@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,7 @@ case " $* " in
   done ;;
 esac
 """,
-    ".venv/bin/python": 'echo "python $*" >> "$HOME/calls"',
+    ".venv/bin/python": f'[ "$1" != -c ] || exec {sys.executable} "$@"; echo "python $*" >> "$HOME/calls"',
     "npm": 'echo "npm $*" >> "$HOME/calls"; mkdir -p node_modules',
     ".venv/bin/raftberry": "",
     "broker/usr/sbin/brokerd": 'echo "$1"; ls "$LD_LIBRARY_PATH"',
@@ -72,9 +73,16 @@ def test_each_level_includes_the_lower_ones(clone: Path) -> None:
     assert set_up(clone)[-1].endswith("--editable .")
     assert set_up(clone) == []
     pip, npm = set_up(clone, "--dev")[-2:]
-    assert pip.endswith("--editable .[test]")
+    assert pip.endswith("--editable .[test,systemd]")
     assert npm.startswith("npm ci")
     assert set_up(clone, "--dev") == set_up(clone) == []
+
+
+def test_the_program_alone_needs_no_compiler_and_nothing_from_apt(clone: Path) -> None:
+    (clone / "pkg-config").write_text("#!/bin/sh\nexit 1\n")
+    (clone / "pkg-config").chmod(0o755)
+    (call,) = set_up(clone)
+    assert call.endswith("--editable .")
 
 
 def test_a_server_is_unpacked_with_its_libraries_and_not_installed(clone: Path) -> None:
