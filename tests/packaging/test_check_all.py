@@ -184,7 +184,12 @@ def test_root_gets_missing_packages_without_their_services(monkeypatch, apt_stat
 
 
 @pytest.mark.parametrize(
-    ("need", "reason"), [("root", "needs root"), ("no-such-tool:", "needs no-such-tool")]
+    ("need", "reason"),
+    [
+        ("root", "needs root"),
+        ("no-such-tool:", "needs no-such-tool"),
+        ("root one:a two: three:b", "needs root, and two, and apt-get install --no-install-recommends a b"),
+    ],
 )
 def test_the_table_names_a_need_that_apt_cannot_meet(need, reason):
     add_check("lacking", f"packaging/scripts/require {need}")
