@@ -13,6 +13,7 @@ import click
 from click.core import ParameterSource
 
 from appliance.cli.output import FORMATS
+from appliance.client import dev_socket
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX, ClientCredentials
 from appliance.client.failures import Unreachable
@@ -85,8 +86,9 @@ def _parse_endpoints(_: click.Context, __: click.Parameter, values: tuple[str, .
 
 
 def default_endpoint() -> str:
-    """Return the local service's socket if this user may use it, or else loopback."""
-    return f"{UNIX_PREFIX}{LOCAL_SOCKET}" if os.access(LOCAL_SOCKET, os.W_OK) else DEFAULT_ENDPOINT
+    """Return the local service's socket if this user may use it, else that of `dev`, else loopback."""
+    path = LOCAL_SOCKET if os.access(LOCAL_SOCKET, os.W_OK) else dev_socket.find()
+    return f"{UNIX_PREFIX}{path}" if path else DEFAULT_ENDPOINT
 
 
 def _keep_token(context: click.Context, _: click.Parameter, text: str | None) -> None:
@@ -196,7 +198,7 @@ def connection_options(command: Command) -> Command:
         envvar="RAFTBERRY_ENDPOINTS",
         callback=_parse_endpoints,
         help="The node to ask, as HOST:PORT or unix:PATH. Repeat it to name others, which are tried in turn.  "
-        f"[default: the local service's socket if you may use it, else {DEFAULT_ENDPOINT}]",
+        f"[default: the socket of the local service or of `dev` if you may use it, else {DEFAULT_ENDPOINT}]",
     )(command)
 
 

@@ -30,6 +30,7 @@ WRITE = ("write", "kitchen", "temperature", "1")
 def test_the_default_endpoint_is_the_local_socket_if_there_is_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setattr(common, "LOCAL_SOCKET", tmp_path / "socket")
     assert common.default_endpoint() == "127.0.0.1:7440"
     (tmp_path / "socket").touch()

@@ -13,7 +13,6 @@ from typing import Final
 import click
 from rich.console import Console, Group
 from rich.live import Live
-from rich.panel import Panel
 from rich.table import Table
 from rich.text import Text
 
@@ -33,8 +32,8 @@ RESPONSE_TIMEOUT_S: Final = 1.0
 SNAPSHOT_INTERVAL_S: Final = 5.0
 """The time between two snapshots without a terminal. It keeps a log readable."""
 
-VALUES_MAX: Final = 15
-"""The number of latest values. More would push the nodes off the screen."""
+SNAPSHOT_VALUES_MAX: Final = 15
+"""The number of latest values in a snapshot. A terminal shows as many as fit."""
 
 NODE_COLUMNS: Final = (
     "name",
@@ -52,12 +51,11 @@ ROLE_STYLES: Final = {"leader": "bold green", "unreachable": "bold red", "quaran
 class View:
     """The state of the cluster at one moment."""
 
-    def __init__(self, responses: Sequence[survey.Answer], values: Sequence[Row], value_count: int) -> None:
+    def __init__(self, responses: Sequence[survey.Answer], values: Sequence[Row]) -> None:
         self.nodes = survey.rows(responses)
         self.alarms = [*survey.alarms(responses), *(one.problem for one in responses if one.problem)]
         self.has_quorum = survey.has_quorum(responses)
         self.values = values
-        self.value_count = value_count
         leader = survey.leader_of(responses)
         self.headline = "no leader"
         if leader is not None:
@@ -71,16 +69,22 @@ class View:
         """Return the state as plain lines."""
         parts = [f"{time.strftime('%H:%M:%S')} {self.headline}", render_table(self.nodes, NODE_COLUMNS)]
         if self.values:
-            parts.append(render_table(self.values, VALUE_COLUMNS))
+            parts.append(render_table(self.values[:SNAPSHOT_VALUES_MAX], VALUE_COLUMNS))
         return "\n".join([*parts, *(f"alarm: {readable('alarm', alarm)}" for alarm in self.alarms)]) + "\n"
 
-    def as_renderable(self) -> Group:
-        """Return the state for a terminal."""
-        parts: list[Panel | Table | Text] = [Panel(self.headline, title="raftberry", expand=True)]
-        parts.append(_node_table(self.nodes))
-        parts.append(_value_table(self.values, self.value_count))
-        parts += [Text(f"alarm: {readable('alarm', alarm)}", style="bold red") for alarm in self.alarms]
-        return Group(*parts, Text("ctrl-C ends the view", style="dim"))
+    def as_renderable(self, console: Console) -> Group:
+        """Return the state for a terminal. The values get the lines that the rest leaves, so nothing scrolls."""
+        cluster = Group(
+            Text(self.headline, style="bold"),
+            _node_table(self.nodes),
+            *(Text(f"alarm: {readable('alarm', alarm)}", style="bold red") for alarm in self.alarms),
+        )
+        # Beside the values stand an empty line, their table's header and the last line.
+        fitting = max(0, console.height - len(console.render_lines(cluster)) - 3)
+        hidden = len(self.values) - fitting
+        more = f"{hidden:,} more: raftberry latest. " if hidden > 0 else ""
+        ending = Text(f"{more}Ctrl-C ends the view", style="dim")
+        return Group(cluster, Text(), _value_table(self.values[:fitting]), ending)
 
 
 def show(endpoints: Sequence[str], *, interval: Duration, duration: Duration | None) -> int:
@@ -101,8 +105,7 @@ def show(endpoints: Sequence[str], *, interval: Duration, duration: Duration | N
             for one in responses:
                 if one.status is not None:
                     connection.prefer(one.endpoint)
-            rows = _latest_values(connection)
-            return View(responses, rows[:VALUES_MAX], len(rows))
+            return View(responses, _latest_values(connection))
 
         try:
             if is_terminal:
@@ -126,7 +129,7 @@ def _repeat(look: Callable[[], View], draw: Callable[[View], None], pause_s: flo
 
 
 def _draw(display: Live, view: View) -> None:
-    display.update(view.as_renderable(), refresh=True)
+    display.update(view.as_renderable(display.console), refresh=True)
 
 
 def _latest_values(connection: Connection) -> list[Row]:
@@ -148,9 +151,9 @@ def _number(value: object) -> int:
 
 
 def _node_table(nodes: Sequence[Row]) -> Table:
-    table = Table(expand=True)
+    table = Table(expand=True, box=None)
     for title in ("node", "role", "term", "applied", "lag", "readings/s", "stored"):
-        table.add_column(title, justify="left" if title in ("node", "role") else "right")
+        table.add_column(title, justify="left" if title in ("node", "role") else "right", no_wrap=True)
     for row in nodes:
         size = row["stored_bytes"]
         rate = row["readings_per_second"]
@@ -166,11 +169,11 @@ def _node_table(nodes: Sequence[Row]) -> Table:
     return table
 
 
-def _value_table(values: Sequence[Row], value_count: int) -> Table:
-    more = f"; {value_count - len(values):,} more: raftberry latest" if value_count > len(values) else ""
-    table = Table(expand=True, title=f"latest values{more}", title_justify="left")
+def _value_table(values: Sequence[Row]) -> Table:
+    table = Table(expand=True, box=None)
     for title in VALUE_COLUMNS:
-        table.add_column(title, justify="right" if title == "value" else "left")
+        # Rich narrows the columns that may wrap first. No cell does wrap: each value has one line.
+        table.add_column(title, justify="right" if title == "value" else "left", no_wrap=title == "time")
     for row in values:
-        table.add_row(*(Text(readable(column, row[column])) for column in VALUE_COLUMNS))
+        table.add_row(*(Text(readable(column, row[column]), no_wrap=True) for column in VALUE_COLUMNS))
     return table

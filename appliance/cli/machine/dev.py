@@ -8,14 +8,18 @@ import signal
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
 import click
 
+from appliance.cli.common import DEFAULT_ENDPOINT, note
+from appliance.client import dev_socket
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX
 from appliance.config.load import SOCKET_NAME
-from appliance.errors import RaftberryError
+from appliance.errors import ConfigurationError, RaftberryError
+from appliance.host.listening import listening_sockets
 from appliance.rpc.methods import CREATE_LOGIN
 from appliance.tools.supervisor import (
     PORTS_PER_NODE,
@@ -60,10 +64,31 @@ def dev(nodes: int, data: Path, base_port: int) -> None:
     Example: raftberry dev --nodes 3 --data /tmp/raftberry
     """
     data = data.expanduser().absolute()
-    data.mkdir(parents=True, exist_ok=True, mode=0o700)
     plans = plan_nodes(nodes, base_port=base_port, data=data)
-    click.echo(_introduction(plans, data))
-    asyncio.run(_supervise(plans))
+    _check_ports(plans)
+    data.mkdir(parents=True, exist_ok=True, mode=0o700)
+    with ExitStack() as stack:
+        if plans[0].client_address == DEFAULT_ENDPOINT:
+            try:
+                stack.enter_context(dev_socket.linked(plans[0].data / SOCKET_NAME))
+            except OSError as error:
+                note(f"warning: commands will not find this cluster's local socket by themselves: {error}")
+        click.echo(_introduction(plans, data))
+        asyncio.run(_supervise(plans))
+
+
+def _check_ports(plans: Sequence[NodePlan]) -> None:
+    """Refuse if a port is taken. Its node would restart for ever, and commands would reach another cluster."""
+    for plan in plans:
+        for address in (plan.client_address, plan.peer_address, plan.web_address):
+            try:
+                for listener in listening_sockets(address, backlog=1):
+                    listener.close()
+            except OSError as error:
+                raise ConfigurationError(
+                    f"{plan.name} cannot listen on {address}: {error.strerror}. Nothing was started. Stop the "
+                    "program that has this port, or choose others with --base-port"
+                ) from error
 
 
 async def _supervise(plans: Sequence[NodePlan]) -> None:
@@ -100,7 +125,8 @@ def _show_login_link(plan: NodePlan) -> None:
 
 
 def _introduction(plans: Sequence[NodePlan], data: Path) -> str:
-    endpoints = ",".join(plan.client_address for plan in plans)
+    # Unlike the ports, the sockets also take the owner's commands, such as `login`.
+    endpoints = ",".join(f"{UNIX_PREFIX}{plan.data / SOCKET_NAME}" for plan in plans)
     lines = [f"{len(plans)} nodes on this machine, data in {data}"]
     for plan in plans:
         lines.append(
@@ -109,7 +135,7 @@ def _introduction(plans: Sequence[NodePlan], data: Path) -> str:
         )
     lines += [
         "Try next, in another terminal:",
-        f"  export RAFTBERRY_ENDPOINTS={endpoints}",
+        f"  export RAFTBERRY_ENDPOINTS={shlex.quote(endpoints)}",
         "  raftberry sensor                  stream this machine's sensors",
         "  raftberry status --live           who leads, rates, lag",
         f"  http://{plans[0].web_address}/           the dashboard, in a browser",
