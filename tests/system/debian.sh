@@ -24,6 +24,19 @@ in_house() {
     exit' in_house "$@"
 }
 
+# in_root ROOT COMMAND...: runs a command there, with mounts, processes and a network of its own: nothing leaves it.
+in_root() {
+  unshare --mount --pid --net --fork --kill-child --propagation private bash -euo pipefail -c '
+    root=$1; shift
+    ip link set lo up
+    mount -t proc proc "$root/proc"
+    mount --rbind /dev "$root/dev"
+    mount -t tmpfs tmpfs "$root/dev/shm"
+    exec chroot "$root" /usr/bin/env -i HOME=/root LANG=C.UTF-8 \
+      PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$@"
+  ' in_root "$@"
+}
+
 # unpack_debian RELEASE KIND: sets $base to a Debian with systemd.
 #   bare   has no Python: the package must bring all that it needs
 #   pi     has sudo, mDNS and Python as Raspberry Pi OS does, what script/install would fetch with apt, mosquitto_pub,
@@ -32,6 +45,7 @@ in_house() {
 #   house  has sudo and mDNS, and what the package needs to hold the shared address
 #   devices has Mosquitto, its clients and MicroPython
 #   plain  has no systemd, as the base of a container image
+#   python has no systemd either, but Python with venv, git and tmux
 unpack_debian() {
   local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
   case "$2" in
@@ -41,6 +55,7 @@ unpack_debian() {
     house) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;
     plain) packages=apt ;;
+    python) packages=python3,python3-venv,git,tmux ;;
   esac
   base=$PWD/build/debian/$1-$2
   [ "$(cat "$base.complete" 2>/dev/null)" != "$packages" ] || return 0
