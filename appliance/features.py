@@ -202,6 +202,9 @@ INCREASE_ROLL_UPS: Final = 14
 BROKER_PORTS: Final = 14
 """Claims say whether a node can open the broker's ports, and one that can is preferred: see node/serving/DESIGN.md."""
 
+IMPORTED_HISTORY: Final = 14
+"""Alarms ignore imported readings that are older than a week: see state/reading_writes.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 
