@@ -19,7 +19,8 @@ ROOT = Path(__file__).resolve().parent.parent
 HOUSE = ROOT / "appliance"
 
 FLOOR = {
-    "__init__": 0, "model": 0, "limits": 0, "errors": 0, "features": 0, "names": 0, "times": 0, "util": 0,
+    "__init__": 0, "model": 0, "limits": 0, "errors": 0, "features": 0, "problems": 0,
+    "names": 0, "times": 0, "util": 0,
     "storage": 1,
     "tsdb": 2,
     "state": 3,

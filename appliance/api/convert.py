@@ -46,7 +46,15 @@ _STATUS_SCALARS: Final = tuple(
     descriptor.name
     for descriptor in cluster_pb2.GetStatusResponse.DESCRIPTOR.fields
     if descriptor.name
-    not in ("role", "peers", "peer_statuses", "silent_peers", "wired_sensors", "has_unreadable_wired_sensors")
+    not in (
+        "role",
+        "peers",
+        "problems",
+        "peer_statuses",
+        "silent_peers",
+        "wired_sensors",
+        "has_unreadable_wired_sensors",
+    )
 )
 
 
@@ -169,6 +177,10 @@ def status_message(status: NodeStatus) -> cluster_pb2.GetStatusResponse:
     return cluster_pb2.GetStatusResponse(
         role=_ROLES[status.role],
         peers=[peer_message(peer) for peer in status.peers],
+        problems=[
+            cluster_pb2.Problem(code=one.code, severity=one.severity.value, text=one.text, node=one.node)
+            for one in status.problems or ()
+        ],
         wired_sensors=[cluster_pb2.WiredSensor(**asdict(one)) for one in status.wired_sensors],
         **{name: getattr(status, name) for name in _STATUS_SCALARS},
     )

@@ -37,9 +37,7 @@ async def stand_by_diverged(life: Life, serving: Serving) -> None:
     name = serving.config.node.name
     text = _problem_text(name, serving.directory.diverged_reason)
     log.critical("%s", text)
-    status = with_problems(
-        standby_status(life, Role.QUARANTINED, text), [Problem("diverged", text, stops_writes=True)]
-    )
+    status = with_problems(standby_status(life, Role.QUARANTINED, text), [Problem("diverged", text)])
     telling = asyncio.create_task(tell_stored_targets(serving.config.data, f"Node {name} has {text}."))
     try:
         await stand_by(life, serving.config, status)

@@ -19,13 +19,13 @@ from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent
 from appliance.daemon.standby_notes import retry_notes, standby_notes
 from appliance.errors import ConditionFailed, CorruptData, DataDirectoryRefused, WrittenByNewer
 from appliance.node.advice import salvage_advice
-from appliance.node.alarms.node_problems import TELL_AFTER_NS
 from appliance.node.recovery.force_new_cluster import Holding, examine_moved
 from appliance.node.recovery.moved_member import MovedMember, Step, Verdict
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.node.status.report import REUSE
 from appliance.node.status.status import CONFIRM
 from appliance.peers.roll_call import call_members
+from appliance.problems import TELL_AFTER_NS
 from appliance.state import StateMachine
 from appliance.times.clock import Clock, system_clock
 from appliance.times.nanoseconds import SECOND_NS

@@ -62,7 +62,7 @@ def standby_status(life: Life, role: Role, reason: str) -> NodeStatus:
         cluster_id=hex_id(identity.cluster_id) if identity and identity.cluster_id else "",
         version=__version__,
     )
-    return with_problems(status, [Problem(role.value, reason, stops_writes=True)])
+    return with_problems(status, [Problem(role.value, reason)])
 
 
 async def stand_by(

@@ -179,7 +179,6 @@ class NodeCore:
             self._lack_of_space,
             self.serving,
             self.copies,
-            self.superseding,
         )
         self.interruption_listeners: list[Callable[[], None]] = []
         """Callbacks for the moment when the state is replaced, or the node stops serving."""

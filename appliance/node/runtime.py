@@ -441,7 +441,7 @@ class Node:
         for fill_in in self.other_fields:
             status = fill_in(status)
         return replace(
-            with_problems(status, self._problems(security.problems)),
+            with_problems(status, self._problems()),
             secured=security.secured,
             certificate_expires_unix_nano=security.certificate_expires_unix_nano,
             authority_fingerprint=security.authority_fingerprint,
@@ -449,8 +449,8 @@ class Node:
             address_holder=self.serving.holder_name(),
         )
 
-    def _problems(self, of_security: Iterable[Problem] = ()) -> Iterator[Problem]:
-        yield from own_problems(self._core, self, of_security)
+    def _problems(self) -> Iterator[Problem]:
+        yield from own_problems(self._core, self, self._security().problems)
         for ask in self.other_problems:
             yield from ask()
 

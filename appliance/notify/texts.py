@@ -31,7 +31,7 @@ def text_of(message: Message, fits: Callable[[str], bool] = lambda _: True) -> s
     At most 20 lines, or fewer if the text would not fit.
     """
     if message.note:
-        return cut(message.note, fits)
+        return cut(without_direction_controls(message.note), fits)
     lines = lines_of(message)
     for shown_count in range(min(len(lines), LINES_MAX), 0, -1):
         hidden_count = len(lines) - shown_count

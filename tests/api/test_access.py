@@ -208,7 +208,11 @@ async def test_a_problem_that_is_not_listed_shows_a_limited_token_only_its_code(
     for status in (alone, whole, peer):
         assert status.alarms[0] == "no majority"
         assert status.alarms[1].startswith("cellar/safe" if sees_names else "added_tomorrow: ")
-    assert len(without_codes.alarms) == 2
+        assert [one.text for one in status.problems] == status.alarms
+        assert [one.code for one in status.problems] == ["no_majority", "added_tomorrow"]
+        assert [one.severity for one in status.problems] == ["outage", "warning"]
+    assert [one.code for one in without_codes.problems] == ["", ""]
+    assert ("no majority" in without_codes.alarms) is sees_names
     assert ("cellar" in str(whole)) is sees_names
 
 

@@ -17,8 +17,9 @@ from appliance.config.sections import BackupOptions
 from appliance.daemon import backup_folder, backup_keeper
 from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.errors import ConditionFailed
-from appliance.node.alarms.problem_notifier import END_AFTER_NS, NOTIFY_RULES
+from appliance.node.alarms.problem_notifier import END_AFTER_NS
 from appliance.node.recovery.last_backup import AHEAD_NS_MAX, REMIND_AFTER_NS, is_overdue, record_backup
+from appliance.problems import PROBLEMS
 from appliance.rpc.methods import (
     BACKUP,
     GET_BACKUPS,
@@ -202,7 +203,7 @@ async def test_every_target_is_told_of_a_lasting_lack_of_backups_and_of_its_end(
         await node.commit(operations.set_backup_schedule(BackupSchedule("gone", "/media/usb", DAY_NS, 1)))
         await node.wait(60 * 10**9)
         assert node.outbox.messages == []
-        await node.wait(NOTIFY_RULES["backup"].after_ns)
+        await node.wait(PROBLEMS["backup"].notify.after_ns)
         await api.call(STOP_BACKUPS)
         await node.wait(END_AFTER_NS)
         told, ended = (message.note for message in node.outbox.messages)

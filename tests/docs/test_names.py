@@ -131,6 +131,7 @@ def test_every_finding_of_doctor_says_what_to_do() -> None:
         ("commands_page", "commands"),
         ("configuration_page", "configuration"),
         ("limits_page", "limits"),
+        ("problems_page", "problems"),
     ],
 )
 @pytest.mark.slow

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from appliance.limits import MIB
-from appliance.node.alarms.problem_notifier import NOTIFY_RULES
 from tests.process.support.logins import fetch
 from tests.process.support.nodes import Node
 
@@ -42,7 +41,7 @@ def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
         assert fetch(node, "/write?precision=s", "hall temperature=21.5").status_code == 204
         assert fetch(node, "/readyz").status_code == 200
         problems = fetch(node, "/api/v1/cluster").json()["status"]["problems"]
-        (problem,) = (one for one in problems if one["code"] in NOTIFY_RULES)
+        (problem,) = (one for one in problems if one["code"] == "data_in_memory")
         assert problem["text"].startswith("the data directory is in memory (an overlay")
 
 

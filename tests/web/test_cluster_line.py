@@ -36,7 +36,7 @@ function answer() {
 ALL = {"a": 30, "b": 30, "c": 30}
 B_DEAD = {**ALL, "b": 10}
 ABSENT = Problem("not_connected", "b is not connected", node="b")
-FULL = Problem("no_space", "no space", stops_writes=True, node="c")
+FULL = Problem("no_space", "no space", node="c")
 NO_BACKUP = Problem("backup", "no backup", node="a")
 
 
@@ -104,8 +104,8 @@ def test_a_problem_that_stops_writes_comes_first_and_nothing_says_that_writes_go
     assert problems == ["c: no space", "b is not heard by a", "a: no backup"]
 
 
-def test_a_dead_node_is_one_problem_also_if_an_earlier_version_reports_it_too(tmp_path: Path) -> None:
-    line, problems = shown(tmp_path, B_DEAD, a=has(ABSENT), c={"problems": None, "alarms": [ABSENT.text]})
+def test_a_dead_node_is_one_problem_however_many_report_it(tmp_path: Path) -> None:
+    line, problems = shown(tmp_path, B_DEAD, a=has(ABSENT), c=has(ABSENT))
     assert line.endswith("Readings are still stored.")
     assert problems == [
         "b is not heard by a; the others are a majority, and writes go on (a, c: b is not connected)"
@@ -158,7 +158,7 @@ def test_one_voter_and_its_copy_have_their_own_words(
 
 
 def test_the_line_says_what_to_type_for_moved_cards(tmp_path: Path) -> None:
-    moved = Problem("moved_cards", "moved cards wait: type this on b", stops_writes=True, node="a")
+    moved = Problem("moved_cards", "moved cards wait: type this on b", node="a")
     line, _ = shown(tmp_path, {"a": 30}, a={"has_quorum": False, **has(moved)})
     assert line == "No majority: nothing is stored. The moved cards wait: type this on b."
 

@@ -54,7 +54,7 @@ AskPeers = Callable[[Collection[str], float], Awaitable[Mapping[str, Mapping[str
 def _own_status(status: NodeStatus) -> cluster_pb2.GetStatusResponse:
     """Return this node's status as the caller may see it."""
     message = convert.status_message(status)
-    hide_unreadable(message, {one.text: one.code for one in status.problems or ()}, present_caller())
+    hide_unreadable(message, present_caller())
     return message
 
 
@@ -67,8 +67,10 @@ def _peer_status(fields: Mapping[str, Any] | None) -> cluster_pb2.GetStatusRespo
         message = json_format.ParseDict(named, cluster_pb2.GetStatusResponse(), ignore_unknown_fields=True)
     except json_format.ParseError:
         return None
-    codes = {one.get("text"): one.get("code") for one in fields.get("problems") or ()}
-    hide_unreadable(message, codes, present_caller())
+    if not message.problems:
+        # An earlier version sends only the texts.
+        message.problems.extend(cluster_pb2.Problem(text=text) for text in message.alarms)
+    hide_unreadable(message, present_caller())
     return message
 
 

@@ -20,6 +20,7 @@ from appliance.cli.common import connect, waits_for_node
 from appliance.cli.output import Row
 from appliance.client.connection import ROUND_PAUSE_S, Connection
 from appliance.client.failures import NodeAbsent
+from appliance.problems import Severity, kind_of
 from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
@@ -175,18 +176,25 @@ def rows(responses: Sequence[Answer]) -> list[Row]:
 
 
 def alarms(responses: Sequence[Answer]) -> list[str]:
-    """Return each warning once, with the names of the nodes that report it."""
+    """Return each problem once, worst first, with the names of the nodes that report it."""
     statuses = [status for _, status in statuses_of(responses)]
     reporters: dict[str, list[str]] = {}
-    for status in statuses:
-        for alarm in status.alarms:
-            reporters.setdefault(alarm, []).append(status.name)
+    reported = [(status.name, problem) for status in statuses for problem in _problems(status)]
+    for name, problem in sorted(
+        reported, key=lambda pair: list(Severity).index(kind_of(pair[1].code).severity)
+    ):
+        reporters.setdefault(problem.text, []).append(name)
     names = {status.name for status in statuses}
     for status in statuses:
         for peer in status.peers:
             if peer.connected and peer.name in status.silent_peers and peer.name not in names:
                 reporters.setdefault(f"{peer.name} is connected but does not answer", []).append(status.name)
     return [f"{', '.join(sorted(nodes))}: {text}" for text, nodes in reporters.items()]
+
+
+def _problems(status: cluster_pb2.GetStatusResponse) -> Sequence[cluster_pb2.Problem]:
+    """Return a node's problems. Those of an earlier version have no codes."""
+    return status.problems or [cluster_pb2.Problem(text=text) for text in status.alarms]
 
 
 def address_line(responses: Sequence[Answer]) -> str:
@@ -268,6 +276,7 @@ def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, head: int)
         "scrubbed_unix_nano": status.scrubbed_unix_nano,
         "room_until": room_until(status, time.time()),
         "alarms": list(status.alarms),
+        "problem_codes": [problem.code for problem in _problems(status)],
     }
 
 

@@ -160,7 +160,7 @@ class SourceReader:
     def _describe(self) -> list[Problem]:
         problems = [] if self._node.state.settings.source else describe_settings(self._core)
         if self.subscriber is not None:
-            problems.append(Problem("source_not_reached", self.subscriber.describe(), stops_writes=True))
+            problems.append(Problem("source_not_reached", self.subscriber.describe()))
             problems += self.subscriber.recorder.converter.problems()
         return problems
 
@@ -187,4 +187,4 @@ def describe_settings(core: NodeCore) -> list[Problem]:
         )
         return [Problem("source_settings_differ", text, node=leader_name)]
     text = f"mqtt: a broker is set on {names}, but not on the leader {leader_name}: no message is stored"
-    return [Problem("source_not_on_leader", text, stops_writes=True, node=leader_name)]
+    return [Problem("source_not_on_leader", text, node=leader_name)]

@@ -121,13 +121,14 @@ class AlarmKeeper:
     def problems(self) -> Iterator[Problem]:
         """Yield a problem for each alarm that misses series or readings."""
         alarms = self._node.state.alarms
-        for warning in alarms.pattern_warnings().values():
-            yield Problem("alarm_matches_nothing", warning)
+        for name, warning in alarms.pattern_warnings().items():
+            yield Problem("alarm_matches_nothing", warning, subject=name)
         for name, series in sorted(alarms.ahead.items()):
             yield Problem(
                 "alarm_ignores_readings",
                 f"alarm {name} ignores the readings of {'/'.join(series)}: they are dated more than "
                 f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes",
+                subject=name,
             )
         for name, state in sorted(alarms.rules.items()):
             if state.left_out is not None:
@@ -138,6 +139,7 @@ class AlarmKeeper:
                     "alarm_series_limit",
                     f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: "
                     f"there are {full}, the limit; set it with a narrower pattern",
+                    subject=name,
                 )
 
     def _has_majority(self) -> bool:

@@ -2,7 +2,7 @@
 
 The leader writes the problems that it sees to the log, so these messages are delivered like those of alarms. A node
 that is quarantined or has no majority cannot use the log, and sends a note by itself. Nothing is written while no
-target wants to be told. Loop thread only.
+target wants to be told. problem_notifier.py tells of the other problems. Loop thread only.
 """
 
 from __future__ import annotations
@@ -18,18 +18,15 @@ from appliance.node.alarms.interfaces import NotificationSender
 from appliance.node.alarms.problem_notifier import END_AFTER_NS, ProblemNotifier
 from appliance.node.clocks.problems import clock_faults
 from appliance.node.membership.copies import Copies
-from appliance.node.membership.superseding import Superseding
 from appliance.node.parts import NodeParts
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.status import Problem
+from appliance.problems import TELL_AFTER_NS
 from appliance.state.alarms.node_problems import CLOCK, DOWN, FULL, UNHELD, ProblemKey, report_node
 from appliance.state.alarms.texts import duration_text
 from appliance.times.nanoseconds import SECOND_NS
 
 LOOK_EVERY_NS: Final = SECOND_NS
-
-TELL_AFTER_NS: Final = 120 * SECOND_NS
-"""The time for which a problem must last. A node that only reboots is back by then."""
 
 ANSWERS_WITHIN_NS: Final = 10 * SECOND_NS
 """The time in which a leader hears from each node that runs. A new leader listens for so long before it judges."""
@@ -47,7 +44,6 @@ class NodeProblems:
         lack_of_space: Callable[[MemberId], str],
         serving: ServingKeeper,
         copies: Copies,
-        superseding: Superseding,
     ) -> None:
         """Watch the nodes.
 
@@ -59,16 +55,11 @@ class NodeProblems:
         self._lack_of_space = lack_of_space
         self._serving = serving
         self._copies = copies
-        self._superseding = superseding
         self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
         new_notes = partial(DirectNotes, lambda: node.state.alarms.targets, node.clock, sender)
         self._own = new_notes()
         self.notifier = ProblemNotifier(node, new_notes, is_leading)
         self._rebuilds = new_notes()
-        self._splits = new_notes()
-        self._is_split_told = False
-        self._returns = new_notes()
-        self._returns_told: set[str] = set()
         self._looked_ns = node.clock.monotonic_ns()
         self._leading_since_ns = self._looked_ns
         self._majority_ns = self._looked_ns
@@ -98,8 +89,6 @@ class NodeProblems:
         self._rebuilds.cycle()
         self._follow_members(now_ns)
         self._check_majority(now_ns)
-        self._check_split()
-        self._check_returns()
         if was_paused or not (self._is_on() and node.engine.has_committed_in_term and self._is_leading()):
             self._leading_since_ns = now_ns
             self._true_since_ns.clear()
@@ -149,34 +138,6 @@ class NodeProblems:
         if member.member_id not in configuration.copies:
             return member.is_voter
         return not engine.is_leader or engine.match_index(member.member_id) >= configuration.index
-
-    def _check_split(self) -> None:
-        """Tell that a recovered node and its old cluster both go on. The leader of each does."""
-        self._splits.cycle()
-        problem = self._superseding.problem()
-        if problem and not self._is_split_told and self._is_leading() and self._is_on():
-            self._is_split_told = True
-            self._splits.tell(
-                f"Node {self._node.me.name} has met a second cluster: {problem}.", is_problem=True
-            )
-        elif self._is_split_told and not problem:
-            self._is_split_told = False
-            self._splits.end(f"Node {self._node.me.name} no longer meets a second cluster.")
-
-    def _check_returns(self) -> None:
-        """Tell of old members that came back with more than the recovery kept. Only the recovered node knows them."""
-        self._returns.cycle()
-        problems = self._superseding.left_behind()
-        if problems.keys() - self._returns_told and self._is_on():
-            self._returns_told = set(problems)
-            self._returns.tell(" ".join(f"Node {text}." for text in problems.values()), is_problem=True)
-        elif self._returns_told and not problems:
-            # A problem that has only expired gets no all-clear.
-            joined = sorted(self._returns_told & self._superseding.joined_anew())
-            self._returns_told = set()
-            if joined:
-                clear = "has joined anew. If you saved its readings, `sudo raftberry import FILE` adds them"
-                self._returns.end(" ".join(f"Node {name} {clear}." for name in joined))
 
     def _check_majority(self, now_ns: int) -> None:
         """Tell of an outage. Of the nodes that still reach each other, the first by name does."""

@@ -157,6 +157,7 @@ class NotificationDelivery:
                 "target_not_reached",
                 f"{target}: not reached for {age_ns // (60 * SECOND_NS)} min ({self._queues[target].failure}); "
                 f"{waiting[target]} messages about alarms wait",
+                subject=target,
             )
             for target, age_ns in sorted(oldest_ns.items())
             if age_ns >= UNREACHED_AFTER_NS and target in self._queues and self._queues[target].failure

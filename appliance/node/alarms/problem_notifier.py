@@ -1,20 +1,23 @@
-"""Tells the alarm targets of those problems of a node's status that put readings at risk, and of their end.
+"""Notifies the alarm targets of the problems in a node's status, and of their end, as appliance/problems.py says.
 
-The node that has a problem sends the message by itself, since a problem may keep it from the log. So a problem that
-outlasts a restart is told again. Loop thread only.
+The node sends these messages by itself, since a problem may keep it from the log. So a problem that outlasts a restart
+is notified again, and one that a restart ends gets no all-clear.
+
+Invariant: no problem floods a phone, however it flaps or changes its text. Loop thread only.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
 from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.parts import NodeParts
 from appliance.node.status.status import Problem
+from appliance.problems import Notify, Route, kind_of
 from appliance.state.alarms.rules import Target
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 
 POLL_EVERY_NS: Final = 10 * SECOND_NS
 """Listing all problems takes as long as a status, which an idle node should not pay every second."""
@@ -22,52 +25,33 @@ POLL_EVERY_NS: Final = 10 * SECOND_NS
 END_AFTER_NS: Final = 60 * SECOND_NS
 """The time for which a problem must be gone before its end is told, so that one which flaps is told once."""
 
+END_BACKOFF: Final = 8
+END_AFTER_NS_MAX: Final = 8 * HOUR_NS
+"""That time grows with each return within a day. To delay the all-clear is safe; to delay the bad news is not."""
 
-@dataclass(frozen=True, slots=True)
-class NotifyRule:
-    """How one kind of problem is told."""
+NEW_SUBJECTS_EVERY_NS: Final = 600 * SECOND_NS
+"""The least time between two messages about one code. A wrong clock blinds one alarm after the other."""
 
-    ended: str
-    """The message at its end. It follows "Node NAME: ", as the problem's own text does."""
-
-    after_ns: int = 0
-    """The time for which it must last."""
-
-    by_leader: bool = False
-    """True for a problem of the whole cluster, which several nodes may show. Only the leader tells it."""
-
-    to_all: bool = False
-    """True if it also goes to the targets that have --no-node-problems."""
-
-
-NOTIFY_RULES: Final[Mapping[str, NotifyRule]] = {
-    # A disk may be missing for a moment. The backup is tried again after ten minutes.
-    "backup": NotifyRule("its backups are in order again", after_ns=660 * SECOND_NS, to_all=True),
-    "address_conflict": NotifyRule("no other machine answers for the shared address any more"),
-    "retention_held": NotifyRule("retention is no longer held", by_leader=True),
-    "data_in_memory": NotifyRule("its data directory is on a disk"),
-    # A rebuild sets data aside without the owner. One who has typed a join gets time to finish.
-    "discarded_data": NotifyRule("its old data is no longer on its disk", after_ns=3_600 * SECOND_NS),
-    "disk_low": NotifyRule("its disk is no longer low on space"),
-    "quota_reached": NotifyRule("its store is no longer near its quota"),
-    "spool_damaged": NotifyRule("its spool no longer reports damage"),
-    "spool_failed": NotifyRule("its spool works again"),
-    "spool_full": NotifyRule("its spool has space again"),
-}
-"""The problems that targets are told of, by their code."""
+TEXTS_MAX: Final = 3
 
 
 @dataclass(slots=True)
-class _Occurrence:
-    """A problem that exists, or whose end is still to be told."""
+class _History:
+    """What this node has seen and sent of one code."""
 
+    notify: Notify
     notes: DirectNotes
-    first_seen_ns: int
-    last_seen_ns: int
+    since_ns: int | None = None
+    """The beginning of the problem. None while there is none, and no end is still to be told."""
+
+    last_seen_ns: int = 0
+    end_after_ns: int = END_AFTER_NS
+    subjects: set[str] = field(default_factory=set)
+    """The subjects that were told since the beginning."""
+
+    told_ns: int = 0
     told: dict[str, Target] = field(default_factory=dict)
     """The targets as they were when it was last told. One that is added or changed later is told then."""
-
-    has_ended: bool = False
 
 
 class ProblemNotifier:
@@ -78,61 +62,71 @@ class ProblemNotifier:
         self._new_notes = new_notes
         self._is_leading = is_leading
         self._polled_ns = node.clock.monotonic_ns()
-        self._occurrences: dict[str, _Occurrence] = {}
+        self._histories: dict[str, _History] = {}
         self.list_problems: Callable[[], Iterable[Problem]] = tuple
         """Set by the runtime, which knows the parts that have problems and is made after the core."""
 
     def cycle(self) -> None:
         """Retry the messages that wait, and look for changes if that is due."""
-        for occurrence in self._occurrences.values():
-            occurrence.notes.cycle()
+        for history in self._histories.values():
+            history.notes.cycle()
         now_ns = self._node.clock.monotonic_ns()
         if now_ns - self._polled_ns < POLL_EVERY_NS or not self._node.state.alarms.targets:
             return
         self._polled_ns = now_ns
-        present = self._present()
-        for code, texts in present.items():
-            self._notify(code, "; ".join(texts), now_ns)
-        for code in sorted(self._occurrences.keys() - present.keys()):
-            self._end(code, now_ns)
-
-    def _present(self) -> dict[str, list[str]]:
-        """Return the texts of the problems that this node has to tell, by code."""
-        texts: dict[str, list[str]] = {}
+        present: dict[str, list[Problem]] = {}
         for problem in self.list_problems():
-            if problem.text and problem.code in NOTIFY_RULES and self._is_sender(problem.code):
-                texts.setdefault(problem.code, []).append(problem.text)
-        return texts
+            notify = kind_of(problem.code).notify
+            if problem.text and notify and notify.route in (Route.NODE, Route.LEADER):
+                present.setdefault(problem.code, []).append(problem)
+                if problem.code not in self._histories:
+                    self._histories[problem.code] = _History(notify, self._new_notes())
+        for code, history in self._histories.items():
+            if code in present:
+                self._notify(history, present[code], now_ns)
+            else:
+                self._end(history, now_ns)
 
-    def _is_sender(self, code: str) -> bool:
-        return not NOTIFY_RULES[code].by_leader or self._is_leading()
+    def _is_sender(self, history: _History) -> bool:
+        return history.notify.route is Route.NODE or self._is_leading()
 
-    def _notify(self, code: str, text: str, now_ns: int) -> None:
-        occurrence = self._occurrences.get(code)
-        if occurrence is None or occurrence.has_ended:
-            notes = occurrence.notes if occurrence else self._new_notes()
-            occurrence = self._occurrences[code] = _Occurrence(notes, now_ns, now_ns)
-        occurrence.last_seen_ns = now_ns
-        if now_ns - occurrence.first_seen_ns >= NOTIFY_RULES[code].after_ns:
-            targets = dict(self._node.state.alarms.targets)
-            informed = [name for name, target in occurrence.told.items() if targets.get(name) == target]
-            occurrence.notes.tell(
-                self._message(text), is_problem=True, except_for=informed, to_all=NOTIFY_RULES[code].to_all
-            )
-            occurrence.told = targets
-
-    def _end(self, code: str, now_ns: int) -> None:
-        occurrence = self._occurrences[code]
-        if occurrence.has_ended:
+    def _notify(self, history: _History, problems: list[Problem], now_ns: int) -> None:
+        if history.since_ns is None:
+            history.since_ns = now_ns
+            if now_ns - history.last_seen_ns > DAY_NS:
+                history.end_after_ns = END_AFTER_NS
+        # Followers keep the history too, so a node that leads again does not repeat what it has told.
+        history.last_seen_ns = now_ns
+        if now_ns - history.since_ns < history.notify.after_ns or not self._is_sender(history):
             return
-        if not occurrence.told:
-            # It passed before it was told. The next one must last for the whole time again.
-            occurrence.has_ended = True
-        elif now_ns - occurrence.last_seen_ns >= END_AFTER_NS:
-            occurrence.has_ended = True
+        texts = [one.text for one in sorted(problems, key=lambda one: one.subject in history.subjects)]
+        if len(texts) > TEXTS_MAX:
+            texts[TEXTS_MAX:] = [f"and {len(texts) - TEXTS_MAX} more, which `raftberry status` shows"]
+        subjects = {one.subject for one in problems}
+        is_due = not history.subjects or now_ns - history.told_ns >= NEW_SUBJECTS_EVERY_NS
+        if is_due and subjects - history.subjects:
+            history.subjects |= subjects
+            history.told, history.told_ns = {}, now_ns
+        targets = dict(self._node.state.alarms.targets)
+        skipped = {name for name, target in history.told.items() if targets.get(name) == target}
+        history.notes.tell(
+            self._message("; ".join(texts)),
+            is_problem=True,
+            except_for=skipped | subjects if history.notify.is_about_targets else skipped,
+            to_all=history.notify.to_all,
+        )
+        history.told = targets
+
+    def _end(self, history: _History, now_ns: int) -> None:
+        if history.subjects:
+            if now_ns - history.last_seen_ns < history.end_after_ns:
+                return
+            history.end_after_ns = min(END_BACKOFF * history.end_after_ns, END_AFTER_NS_MAX)
             # A node that no longer leads cannot know of the end. Its successor tells what still holds.
-            if self._is_sender(code):
-                occurrence.notes.end(self._message(NOTIFY_RULES[code].ended))
+            if self._is_sender(history):
+                history.notes.end(self._message(history.notify.ended))
+        # Also if it passed before it was told: the next one must last for the whole delay again.
+        history.since_ns, history.subjects = None, set()
 
     def _message(self, text: str) -> str:
         return f"Node {self._node.me.name}: {text}."

@@ -55,7 +55,7 @@ def clock_problems(
     """Yield a problem for each clock that is more than a minute off. A follower reports only its own."""
     if time.wall_ns() < CLOCK_EARLIEST_UNIX_NANO:
         text = "this node's clock is not set: readings without a time are refused; set it (timedatectl)"
-        yield Problem("clock_not_set", text, stops_writes=True)
+        yield Problem("clock_not_set", text)
         return
     lead_ns = time.wall_ns() - time.log_time_ns
     if (

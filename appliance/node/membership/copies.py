@@ -51,7 +51,7 @@ class Copies:
             return Problem("copy_behind", "this copy is catching up: requests through it wait")
         if takeover := self.takeover():
             text = f"this copy does not hear the only node that votes: writes wait or are refused; {takeover}"
-            return Problem("no_majority", text, stops_writes=True)
+            return Problem("no_majority", text)
         return None
 
     def is_behind(self, member: MemberId) -> bool:

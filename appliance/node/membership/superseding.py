@@ -96,10 +96,6 @@ class Superseding:
             new.name == old.name and new.number > old.last_number for new in self._node.members.values()
         )
 
-    def joined_anew(self) -> set[str]:
-        """Return the names of the old members with more entries that have joined since they came back."""
-        return {one.name for one in self._returned if self._has_joined(one)}
-
     def left_behind(self) -> dict[str, str]:
         """Return a problem for each old member that may hold readings which this cluster lacks, by its name."""
         return {

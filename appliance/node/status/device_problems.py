@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from appliance.devices.changes.shown import Progress, ShownChange, shown_changes
+from appliance.devices.changes.alarms import watched_by_rule
+from appliance.devices.changes.shown import Progress, ShownChange, shown_change, shown_changes
 from appliance.devices.changes.steps import corrections_in
 from appliance.node.status.status import Problem
 from appliance.state import StateMachine
@@ -28,6 +29,7 @@ OUTLASTING_NS: Final = 3_600 * SECOND_NS
 
 def device_problems(state: StateMachine) -> Iterator[Problem]:
     yield from map(_of_change, islice(shown_changes(state, with_done=False), NAMED_MAX))
+    yield from islice(_outdated_alarms(state), NAMED_MAX)
     yield from islice(_still_sending(state), NAMED_MAX)
 
 
@@ -37,7 +39,9 @@ def _of_change(change: ShownChange) -> Problem:
     )
     if change.progress is Progress.UNFINISHED:
         return Problem(
-            "device_change_unfinished", f"{change.text}, and that is unfinished: {apply}, or {undo}"
+            "device_change_unfinished",
+            f"{change.text}, and that is unfinished: {apply}, or {undo}",
+            subject=change.device,
         )
     if change.is_mixed:
         return Problem(
@@ -55,6 +59,23 @@ def _of_change(change: ShownChange) -> Problem:
     )
 
 
+def _outdated_alarms(state: StateMachine) -> Iterator[Problem]:
+    """Yield the alarms on values whose series has a new unit, or a new name that they do not match."""
+    hints = list(filter(is_hint, state.descriptions.changes.by_id.values()))
+    watched = watched_by_rule(state) if hints else {}
+    for hint in hints:
+        new_names = {(one.sensor, one.metric): (one.new_sensor, one.metric) for one in hint.series}
+        old_names = set(new_names)
+        for name, own in sorted(watched.items()):
+            is_outdated = any(new_names[old] not in own for old in own & old_names)
+            if is_outdated and (change := shown_change(state, hint)):
+                text = (
+                    f"alarm {name} may be blind, because {change.text}: apply that hint with its alarms, or check the "
+                    "alarm and dismiss the hint"
+                )
+                yield Problem("alarm_outdated", text, subject=name)
+
+
 def _still_sending(state: StateMachine) -> Iterator[Problem]:
     """Yield the replaced devices whose names are still in use."""
     table = state.descriptions.changes
@@ -66,6 +87,7 @@ def _still_sending(state: StateMachine) -> Iterator[Problem]:
                 "replaced_device_sends",
                 f"{change.old_device} was replaced, but still sends, and no alarm watches it: `{command}` ends "
                 f"that. If the new device has taken its name, `raftberry device undo {change.id}` does",
+                subject=change.old_device,
             )
 
 

@@ -124,17 +124,15 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     """Yield the problems of the node and of its ports' security. Programs get them in this order."""
     house = core.housekeeping
     if core.is_removed:
-        yield Problem("removed", f"{core.quarantine_reason}; {REUSE}", stops_writes=True)
+        yield Problem("removed", f"{core.quarantine_reason}; {REUSE}")
     elif core.quarantine_reason:
-        yield Problem(
-            "quarantined", f"quarantined: {core.quarantine_reason}; {running.remedy()}", stops_writes=True
-        )
+        yield Problem("quarantined", f"quarantined: {core.quarantine_reason}; {running.remedy()}")
     elif not running.has_quorum():
         text = "no majority has confirmed a leader within two election timeouts: writes wait or are refused"
-        yield core.copies.without_majority() or Problem("no_majority", text, stops_writes=True)
+        yield core.copies.without_majority() or Problem("no_majority", text)
     yield Problem("two_clusters", core.superseding.problem())
-    for text in core.superseding.left_behind().values():
-        yield Problem("readings_left_behind", text)
+    for name, text in core.superseding.left_behind().items():
+        yield Problem("readings_left_behind", text, subject=name)
     yield Problem("states_differ", core.verification.problem)
     yield from core.notifications.problems()
     yield from core.alarms.problems()
@@ -149,7 +147,7 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
         yield from _absences(core, has_quorum=running.has_quorum())
         yield from core.copies.problems()
     yield Problem("snapshot_failed", core.receiver.obstacle)
-    yield Problem("no_space", house.space_problem(), stops_writes=True)
+    yield Problem("no_space", house.space_problem())
     yield Problem("disk_low", house.space.low_disk_problem())
     if core.me.member_id in core.state.configuration.voters:
         yield Problem("quota_reached", house.space.quota_problem())

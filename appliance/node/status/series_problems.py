@@ -36,8 +36,15 @@ class SeriesProblems:
         version = state.series_version, state.feature_level
         if version != self._version:
             self._version = version
+            limit = state.series_limit
             self._found = [
-                Problem("series_limit", self._describe(state, is_text=each)) for each in (False, True)
+                Problem(
+                    "series_limit",
+                    self._describe(state, is_text=each),
+                    # To reach the limit is news, also to those who were warned of it.
+                    subject="limit" if limit.counted(is_text=each) >= limit.series_max else "",
+                )
+                for each in (False, True)
             ]
         return self._found
 

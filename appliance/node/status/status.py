@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from appliance.model import Role
+from appliance.problems import Severity, kind_of
 
 CONFIRM: Final = "`sudo raftberry recover --moved-card`"
 """The command for a card in another board, as the problems of several nodes name it."""
@@ -17,19 +18,27 @@ class Problem:
     """Something wrong with a node or the cluster. Logic reads every field but `text`, which is for people."""
 
     code: str
-    """The kind, such as `no_space`. Nodes of different versions exchange it, so it never changes.
-
-    A token with limited rights gets the code in place of the text, unless api/visible_status.py lists the code.
-    """
+    """The row of appliance/problems.py, such as `no_space`."""
 
     text: str
     """The sentence of `raftberry status`. A problem with an empty text does not exist at present."""
 
     stops_writes: bool = False
-    """True if readings are refused, wait, or do not arrive, on at least one way into the node that reports it."""
+    """True for an outage. Given as True, it makes one of a problem that is not always one."""
 
     node: str = ""
     """The member that it concerns. Left empty, it becomes the node that reports it."""
+
+    subject: str = ""
+    """The alarm, target or the like that it concerns. A further subject of one code is news to the alarm targets."""
+
+    severity: Severity = field(default=Severity.WARNING, init=False)
+
+    def __post_init__(self) -> None:
+        # Decoding calls this too, so the problems of a peer that sends no severity get one.
+        severity = Severity.OUTAGE if self.stops_writes else kind_of(self.code).severity
+        object.__setattr__(self, "severity", severity)
+        object.__setattr__(self, "stops_writes", severity is Severity.OUTAGE)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,13 @@
 """Serves /metrics: the node's figures in the text format of Prometheus.
 
-Invariant: the number of time series depends on the members, methods and event kinds, never on what is stored. All
-figures are read when Prometheus asks. Nothing is counted here. Names follow prometheus.io/docs/practices/naming.
+Invariant: the number of time series depends on the members, methods, and kinds of events and problems, never on what
+is stored. All figures are read when Prometheus asks. Nothing is counted here.
+Names follow prometheus.io/docs/practices/naming.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -172,6 +174,12 @@ def _health(status: NodeStatus, figures: NodeFigures) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "raftberry_alarms", "Alarms that `raftberry status` shows for this node.", value=len(status.alarms)
     )
+    problems = GaugeMetricFamily(
+        "raftberry_problems", "Problems that this node has now, by kind.", labels=["code", "severity"]
+    )
+    for labels, count in Counter((one.code, one.severity.value) for one in status.problems or ()).items():
+        problems.add_metric(labels, count)
+    yield problems
     yield GaugeMetricFamily("raftberry_members", "Members of the cluster.", value=len(status.peers))
     yield GaugeMetricFamily(
         "raftberry_storage_limit_bytes",

@@ -1,31 +1,41 @@
 """Targets hear once of each problem of the status that puts readings at risk, and of its end."""
 
 from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from appliance.node.alarms import problem_notifier
+from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
-from appliance.node.alarms.problem_notifier import NotifyRule
+from appliance.node.status.report import own_problems
 from appliance.node.status.status import Problem
+from appliance.problems import PROBLEMS, Notify, ProblemKind, Route, Severity
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
 from tests.memory_node import memory_node
 from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
 from tests.node.alarms.test_node_problems import told
+from tests.node.retention.test_keeper import _Serving
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 def home(home, monkeypatch):
-    table = {
-        "hot": NotifyRule("it is cool again"),
-        "slow": NotifyRule("it is quick again", after_ns=120 * SECOND_NS),
-        "shared": NotifyRule("that is over", by_leader=True),
-    }
-    monkeypatch.setattr(problem_notifier, "NOTIFY_RULES", table)
+    for code, notify in {
+        "hot": Notify(Route.NODE, "it is cool again"),
+        "slow": Notify(Route.NODE, "it is quick again", after_ns=120 * SECOND_NS),
+        "shared": Notify(Route.LEADER, "that is over"),
+    }.items():
+        monkeypatch.setitem(PROBLEMS, code, ProblemKind(Severity.CRITICAL, False, notify))
     return home
+
+
+def report_own_problems(core):
+    """Give a bare core the list of problems that the runtime would."""
+    core.node_problems.notifier.list_problems = lambda: own_problems(core, _Serving())
 
 
 def problems_of(*machines):
@@ -50,6 +60,67 @@ def test_a_problem_that_flaps_or_changes_its_text_is_told_once_and_so_is_its_end
     problems[:] = [Problem("hot", "it is hot again")]
     home.run_for(15 * SECOND_MS)
     assert told(home)[2:] == [(f"Node {name}: it is hot again.", True)]
+
+
+def test_a_problem_that_comes_and_goes_for_hours_is_told_three_times():
+    sent, now = [], SimpleNamespace(ns=0)
+    clock = SimpleNamespace(monotonic_ns=lambda: now.ns)
+    targets = {PHONE.name: PHONE}
+    node = SimpleNamespace(
+        clock=clock,
+        me=SimpleNamespace(name="a"),
+        state=SimpleNamespace(alarms=SimpleNamespace(targets=targets)),
+    )
+
+    def send(message, _may_send, done):
+        sent.append(message.is_problem)
+        done(Delivery(DeliveryVerdict.SENT))
+
+    notes = partial(DirectNotes, lambda: targets, clock, SimpleNamespace(send=send))
+    notifier = problem_notifier.ProblemNotifier(node, notes, lambda: True)
+
+    def run(minutes, *problems):
+        notifier.list_problems = lambda: problems
+        for _ in range(minutes):
+            now.ns += 60 * SECOND_NS
+            notifier.cycle()
+
+    for _ in range(20):
+        run(1, Problem("disk_low", "low"))
+        run(15)
+    # The all-clears wait for 1, 8 and 64 minutes.
+    assert sent == [True, False, True, False, True]
+    run(48)
+    assert len(sent) == 5
+    run(1)
+    assert sent[5:] == [False]
+    run(24 * 60)
+    run(1, Problem("disk_low", "low"))
+    run(1)
+    assert sent[6:] == [True, False]
+
+
+def test_further_subjects_of_a_problem_share_one_message_after_ten_minutes(home):
+    problems = problems_of(home.leader)
+    for name in "abcde":
+        problems.append(Problem("hot", f"{name} is hot", subject=name))
+        home.run_for(MINUTE_MS)
+    assert len(told(home)) == 1
+    home.run_for(6 * MINUTE_MS)
+    assert [text.partition(": ")[2] for text, _ in told(home)] == [
+        "a is hot.",
+        "b is hot; c is hot; d is hot; and 2 more, which `raftberry status` shows.",
+    ]
+
+
+def test_only_the_other_targets_hear_that_one_is_not_reached(home):
+    submit(home, set_alarm_target(replace(PHONE, name="tablet")))
+    problems = problems_of(home.leader)
+    problems.append(Problem("target_not_reached", "phone: not reached", subject=PHONE.name))
+    home.run_for(15 * SECOND_MS)
+    problems.clear()
+    home.run_for(75 * SECOND_MS)
+    assert [message.target.name for _, message in home.receiver.taken] == ["tablet", "tablet"]
 
 
 def test_a_problem_with_a_delay_must_last_without_a_break(home):

@@ -18,6 +18,7 @@ from raftberry.internal.v1 import command_pb2
 from tests.memory_node import memory_cluster
 from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 from tests.node.alarms.test_node_problems import told
+from tests.node.alarms.test_problem_notifier import report_own_problems
 from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster, put
 
 pytestmark = pytest.mark.slow
@@ -107,15 +108,16 @@ def test_an_old_member_with_entries_beyond_the_recovery_is_told_once(home: Clust
     hello.hello.cluster_id = 4
     copy.me = replace(copy.me, superseded=(ClusterId(4),), recovered_index=hello.high_index - lacking)
     copy.options = replace(copy.options, own_command="docker exec -it raftberry raftberry")
+    report_own_problems(copy)
     for _ in range(2):
         assert copy.check_hello(hello) is not None
-        home.run_for(2 * SECOND_MS)
+        home.run_for(12 * SECOND_MS)
     assert list(copy.superseding.left_behind()) == ["n1"] * lacking
     assert all(
         "`sudo raftberry backup --local FILE` there" in text
         for text in copy.superseding.left_behind().values()
     )
-    assert [text.partition(",")[0] for text, _ in told(home)] == ["Node n1 is back"] * lacking
+    assert [text.partition(",")[0] for text, _ in told(home)] == ["Node n2: n1 is back"] * lacking
 
 
 @pytest.mark.parametrize("later_terms", [0, 1])
@@ -138,18 +140,16 @@ def test_the_targets_hear_that_an_old_member_with_more_entries_has_joined_anew(h
     hello = home.machines[COPY].core.hello(FIRST)
     hello.hello.cluster_id = 4
     hello.hello.name = "old"
+    report_own_problems(first)
     first.me = replace(first.me, superseded=(ClusterId(4),), recovered_index=1)
     first.check_hello(hello)
     home.run_for(20 * SECOND_MS)
     assert [is_ringing for _, is_ringing in told(home)] == [True]
     first.change_members(AddLearner(MemberId(9), "old", "old:7441"), 1 << 62, lambda _: None)
-    home.run_for(20 * SECOND_MS)
-    assert told(home)[1:] == [
-        (
-            "Node old has joined anew. If you saved its readings, `sudo raftberry import FILE` adds them.",
-            False,
-        )
-    ]
+    home.run_for(80 * SECOND_MS)
+    ((text, is_ringing),) = told(home)[1:]
+    assert not is_ringing
+    assert text.endswith("If you saved that member's readings, `sudo raftberry import FILE` adds them.")
 
 
 def test_an_earlier_member_of_the_same_name_does_not_pass_for_the_join(
@@ -165,7 +165,6 @@ def test_an_earlier_member_of_the_same_name_does_not_pass_for_the_join(
     monkeypatch.setattr("appliance.node.membership.superseding.RETURNED_SHOWN_NS", 0)
     home.run_for(20 * SECOND_MS)
     assert not first.superseding.left_behind()
-    assert [is_ringing for _, is_ringing in told(home)] == [True]
 
 
 def test_a_level_that_a_member_holds_back_refuses_copies_and_names_that_member() -> None:

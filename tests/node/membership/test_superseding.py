@@ -12,6 +12,7 @@ from appliance.state.alarms.operations import set_alarm_target
 from raftberry.internal.v1 import peer_pb2
 from tests.node.alarms.test_keeper import PHONE, submit
 from tests.node.alarms.test_node_problems import told
+from tests.node.alarms.test_problem_notifier import report_own_problems
 from tests.node.harness import MILLISECOND_NS, RARE_HEARTBEATS, Cluster, Machine, cluster
 
 NEW = ClusterId(6)
@@ -75,18 +76,18 @@ def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_told()
         made.disconnect(1, 2)
         made.disconnect(1, 3)
         made.run_for(LONG_MS)
+        for machine in made.machines.values():
+            report_own_problems(machine.core)
         recovered = made.machines[MemberId(1)].core.superseding
         for second in range(12):
             assert bool(recovered.problem()) == (second > 10)
             told_by_first(made, made.machines[MemberId(2)])
             made.run_for(1_000)
         assert recovered.problem().startswith("n2 goes on with the cluster from which n1 was recovered")
-        made.run_for(60_000)
-        begun, ended = (
-            text for text, _ in told(made) if text.startswith("Node n2") and "second cluster" in text
-        )
-        assert begun.startswith("Node n2 has met a second cluster: n1 was made the new cluster")
-        assert ended == "Node n2 no longer meets a second cluster."
+        made.run_for(100_000)
+        begun, ended = (text for text, _ in told(made) if text.startswith("Node n2:"))
+        assert begun.startswith("Node n2: n1 was made the new cluster")
+        assert ended == "Node n2: it no longer meets a second cluster."
 
 
 @pytest.mark.slow

@@ -103,7 +103,7 @@ class Troubles:
             self._failing_since_s = now_s
         elif now_s - self._failing_since_s >= STUCK_S:
             text = f"broker: messages are delivered, but wait to be stored and acknowledged: {reason}"
-            self._shown["stuck"] = Problem("broker_not_storing", text, stops_writes=True), now_s + STUCK_S
+            self._shown["stuck"] = Problem("broker_not_storing", text), now_s + STUCK_S
 
     def note_own_source(self) -> None:
         if self._monotonic_s() < self._old_source_end_s:
@@ -131,7 +131,7 @@ class Troubles:
             text = f"broker: a limit was reached {count} times: {refusal.text}; last by {example}"
             if refusal in LEFT_BY_CLIENTS:
                 text += "; `raftberry mqtt client list` shows the sessions, and `delete` ends forgotten ones"
-            self._shown[refusal] = Problem("broker_limit", text), now_s + SHOWN_S
+            self._shown[refusal] = Problem("broker_limit", text, subject=refusal.name), now_s + SHOWN_S
         self._seen[refusal] = count
         logged_count, logged_s = self._logged.get(refusal, (0, now_s - LOG_EVERY_S))
         if count > logged_count and now_s - logged_s >= LOG_EVERY_S:

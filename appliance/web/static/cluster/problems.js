@@ -2,7 +2,7 @@
 
 import { rolesOf } from "./members.js";
 
-/** @import { Problem } from "#api" */
+/** @import { ObservedStatus, Problem } from "#api" */
 /** @import { Live } from "../live.js" */
 
 /**
@@ -13,8 +13,11 @@ import { rolesOf } from "./members.js";
 /** @param {ShownProblem} problem */
 export const mayStopWrites = (problem) => problem.stops_writes !== false;
 
+// Worst first. A problem without a severity may stop writes, and "silent" is this page's own.
+const RANKS = ["outage", undefined, "silent", "critical", "warning", "hint"];
+
 /** @param {ShownProblem} problem */
-const rankOf = (problem) => (problem.stops_writes ? 0 : mayStopWrites(problem) ? 1 : problem.code === "silent" ? 2 : 3);
+const rankOf = ({ code, severity }) => RANKS.indexOf(code === "silent" ? code : severity);
 
 /** Return the newest status of each node that is heard. @param {Live} live */
 const heardStatuses = (live) => live.names().flatMap((name) => (!live.isSilent(name) && live.statusOf(name)) || []);
@@ -49,16 +52,20 @@ export function problemsOf(live) {
   return [...silences, ...others].sort((a, b) => rankOf(a) - rankOf(b));
 }
 
+/** @param {ObservedStatus} status @returns {ShownProblem[]} */
+const problemsIn = (status) => status.problems ?? status.alarms.map((text) => ({ text }));
+
 /** Return the problems that the nodes report. Each text begins with the names of its reporters. @param {Live} live */
 function reported(live) {
   /** @type {Map<string, { problem: ShownProblem, reporters: Set<string> }>} */
-  const byText = new Map();
+  const merged = new Map();
   for (const status of heardStatuses(live))
-    for (const problem of status.problems ?? status.alarms.map((text) => ({ text }))) {
-      const { problem: known, reporters = new Set() } = byText.get(problem.text) ?? {};
-      byText.set(problem.text, { problem: { ...known, ...problem }, reporters: reporters.add(status.name) });
+    for (const problem of problemsIn(status)) {
+      const key = `${problem.code} ${problem.text}`;
+      const { reporters = new Set() } = merged.get(key) ?? {};
+      merged.set(key, { problem, reporters: reporters.add(status.name) });
     }
-  return [...byText.values()].map(({ problem, reporters }) => ({
+  return [...merged.values()].map(({ problem, reporters }) => ({
     ...problem,
     text: `${[...reporters].join(", ")}: ${problem.text}`,
   }));

@@ -10,9 +10,6 @@ import { html } from "../ui/preact.js";
 /** @import { Problem } from "#api" */
 /** @import { Live } from "../live.js" */
 
-// The line has its own words for the first two, and a device's card shows the others.
-const TOLD_OTHERWISE = ["no_copy", "two_voters", "unit_changed", "device_renamed"];
-
 /** @param {{ onlyProblems?: boolean }} props */
 export function ClusterLine({ onlyProblems }) {
   const { text, look = "", link = "#/cluster" } = clusterLine(useLive());
@@ -56,7 +53,8 @@ export function clusterLine(live) {
     return { text: `No majority${when}: ${fateOfReadings(own)} You see what ${live.own} had then.`, look: "bad" };
   }
   const problems = problemsOf(live);
-  const [worst, ...others] = problems.filter(({ code }) => !TOLD_OTHERWISE.includes(code ?? ""));
+  // The line has its own words for the hints about nodes, and a device's tile shows the others.
+  const [worst, ...others] = problems.filter(({ severity }) => severity !== "hint");
   if (worst) {
     const count = others.length ? `${others.length + 1} problems: ${worst.text} …` : `1 problem: ${worst.text}`;
     // A silent node is always named. Beside it, only a problem that may stop writes is told.

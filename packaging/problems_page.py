@@ -1,0 +1,35 @@
+"""Prints docs/reference/problems.md, with its last table made from the program's. Called by script/generate."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from appliance.problems import PROBLEMS, Notify, Route
+from appliance.state.alarms.texts import duration_text
+
+PAGE: Final = Path(__file__).resolve().parents[1] / "docs/reference/problems.md"
+HEAD: Final = "| code | severity | text | alarm targets are told |\n|---|---|---|---|\n"
+
+SENDERS: Final = {
+    Route.NODE: "by the node",
+    Route.LEADER: "by the leader",
+    Route.LOG: "through the log",
+    Route.MINORITY: "as a lost majority",
+    Route.STANDBY: "by the node",
+}
+
+
+def told(notify: Notify | None) -> str:
+    if notify is None:
+        return "no"
+    delay = f"after {duration_text(notify.after_ns)}" if notify.after_ns else "at once"
+    return f"{SENDERS[notify.route]}, {delay}{', also with `--no-node-problems`' if notify.to_all else ''}"
+
+
+if __name__ == "__main__":
+    print(PAGE.read_text("utf-8").partition(HEAD)[0] + HEAD, end="")
+    for code, kind in sorted(PROBLEMS.items()):
+        print(
+            f"| `{code}` | {kind.severity} | {'public' if kind.is_public else 'private'} | {told(kind.notify)} |"
+        )
