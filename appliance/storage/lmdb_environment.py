@@ -11,6 +11,8 @@ other process can share it.
 
 from __future__ import annotations
 
+import errno
+import mmap
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,7 +20,7 @@ from typing import Final
 
 import lmdb
 
-from appliance.errors import CorruptData, InDoubt, StorageFailed
+from appliance.errors import ConfigurationError, CorruptData, InDoubt, StorageFailed
 from appliance.limits import PAGE_BYTES, SCANS_MAX
 from appliance.storage.files import disable_copy_on_write, file_errors, sync_directory, write_file
 from appliance.storage.lmdb_files import DATA_FILE, check_data_file, empty_data_file
@@ -145,12 +147,38 @@ def _translate(where: str, error: BaseException) -> None:
         ) from error
 
 
+@contextmanager
+def _requiring(directory: Path, feature: str, *refusals: int) -> Iterator[None]:
+    """Raise ConfigurationError for the errnos by which a file system says that it lacks a feature.
+
+    No restart helps then, and that error's exit status tells systemd so.
+    """
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in refusals:
+            raise
+        raise ConfigurationError(
+            f"the file system of {directory} lacks {feature}: no data was changed; use a folder on a disk with "
+            "ext4 or XFS"
+        ) from error
+
+
 def _open(directory: Path, *, map_bytes: int) -> lmdb.Environment:
     lock_path = directory / _LOCK_FILE
     with file_errors(f"opening {directory}"), memory_file("raftberry-lmdb-lock") as lock:
+        # LMDB would report this only as "No such device".
+        with (
+            (directory / DATA_FILE).open("rb") as file,
+            _requiring(directory, "shared memory maps, as mergerfs does with cache.files=off", errno.ENODEV),
+        ):
+            mmap.mmap(file.fileno(), 1, prot=mmap.PROT_READ).close()
         try:
             lock_path.unlink(missing_ok=True)
-            lock_path.symlink_to(lock)
+            with _requiring(
+                directory, "symbolic links, as FAT does", errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP
+            ):
+                lock_path.symlink_to(lock)
             with lmdb_errors(f"opening {directory}"):
                 return lmdb.Environment(
                     str(directory),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import random
 import shutil
@@ -12,7 +13,7 @@ from unittest.mock import patch
 import lmdb
 import pytest
 
-from appliance.errors import CorruptData, DataDirectoryRefused, StorageFailed
+from appliance.errors import ConfigurationError, CorruptData, DataDirectoryRefused, StorageFailed
 from appliance.model import Entry, HardState, MemberId, PeerMemory, Position
 from appliance.storage import lmdb_environment, lmdb_files, lmdb_journal, lmdb_store
 from appliance.storage.batch import Append, SetHardState, SetPeers, TrimTo
@@ -166,6 +167,26 @@ def test_a_full_map_is_fatal_and_says_what_to_do(tmp_path: Path) -> None:
     with pytest.raises(StorageFailed, match=r"journal commit: .*map is full.*raise the size limit"):
         journal.commit([Append(entries(2, 3, 2 * MIB))])
     assert journal.recover().last == Position(1, 0)
+
+
+@pytest.mark.parametrize(
+    ("call", "number", "kind", "words"),
+    [
+        (
+            "mmap.mmap",
+            errno.ENODEV,
+            ConfigurationError,
+            "lacks shared memory maps, as mergerfs .* ext4 or XFS",
+        ),
+        ("pathlib.Path.symlink_to", errno.EPERM, ConfigurationError, "lacks symbolic links"),
+        ("pathlib.Path.symlink_to", errno.EIO, StorageFailed, "check the card"),
+    ],
+)
+def test_a_file_system_that_lacks_a_feature_is_told_from_a_failing_card(
+    tmp_path: Path, call: str, number: int, kind: type[Exception], words: str
+) -> None:
+    with patch(call, side_effect=OSError(number, os.strerror(number))), pytest.raises(kind, match=words):
+        LmdbJournal.create(tmp_path / "journal", map_bytes=MIB)
 
 
 def test_errors_of_lmdb_are_translated_by_what_they_mean() -> None:
