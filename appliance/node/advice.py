@@ -1,9 +1,13 @@
-"""The clauses by which messages name the commands that save readings, so that all name the same ones."""
+"""The clauses by which messages name the commands that save readings or set a clock, so that all name the same ones."""
 
 from __future__ import annotations
 
 import shlex
 from pathlib import Path
+from typing import Final
+
+SET_CLOCK: Final = "timedatectl set-ntp false, then set-time, then set-ntp true"
+"""`set-time` fails while NTP is on, also if no server answers. Left off, the clock would never be synchronised."""
 
 
 def save_advice(backup_on: str = "here", import_on: str = "on a member", *, option: str = "--local") -> str:

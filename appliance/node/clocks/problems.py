@@ -11,6 +11,7 @@ from typing import Final
 
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Member, MemberId
+from appliance.node.advice import SET_CLOCK
 from appliance.node.clocks.cluster_clock import ClusterClock, MemberClock, TimeSource, agree
 from appliance.node.status.status import Problem
 from appliance.state.alarms.texts import duration_text
@@ -46,7 +47,7 @@ def _fault(time: ClusterClock, name: str, clock: MemberClock) -> str:
         return (
             f"the clock of {name} is synchronised, but {amount} {side} another: check the nodes' time servers"
         )
-    return f"the clock of {name} is {amount} {side} a synchronised one, which dates the readings: set it (timedatectl)"
+    return f"the clock of {name} is {amount} {side} a synchronised one, which dates the readings: set it ({SET_CLOCK})"
 
 
 def clock_problems(
@@ -54,7 +55,7 @@ def clock_problems(
 ) -> Iterator[Problem]:
     """Yield a problem for each clock that is more than a minute off. A follower reports only its own."""
     if time.wall_ns() < CLOCK_EARLIEST_UNIX_NANO:
-        text = "this node's clock is not set: readings without a time are refused; set it (timedatectl)"
+        text = f"this node's clock is not set: readings without a time are refused; set it ({SET_CLOCK})"
         yield Problem("clock_not_set", text)
         return
     lead_ns = time.wall_ns() - time.log_time_ns

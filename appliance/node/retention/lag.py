@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from appliance.node.advice import SET_CLOCK
 from appliance.node.parts import NodeParts
 from appliance.state.alarms.texts import duration_text
 from appliance.state.retention.clock import UNCONFIRMED_LAG_NS_MAX
@@ -41,5 +42,5 @@ def lag_problem(node: NodeParts, table: PolicyTable | None = None) -> str:
     return (
         f"the cluster was off for {duration_text(lag_ns)}, or its clock jumped ahead by that much, and now says "
         f"{format_time(cluster_ns)[:10]}; old readings stay that much longer until {until}. If it is wrong, set the "
-        f"clock (timedatectl). If it is right, type `{node.options.own_command} policy confirm-time`"
+        f"clock ({SET_CLOCK}). If it is right, type `{node.options.own_command} policy confirm-time`"
     )

@@ -226,7 +226,8 @@ def test_targets_are_told_of_a_wrong_clock_and_of_its_end(home: Cluster) -> None
     home.run_for(2 * MINUTE_MS)
     assert told(home) == [
         (
-            "The clock of n3 is 3 d behind a synchronised one, which dates the readings: set it (timedatectl)",
+            "The clock of n3 is 3 d behind a synchronised one, which dates the readings: set it "
+            "(timedatectl set-ntp false, then set-time, then set-ntp true)",
             True,
         ),
         ("The clock of n3 agrees with the cluster's time again", False),
