@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from appliance.errors import Fatal
-from appliance.host.filesystem import memory_below
+from appliance.host.filesystem import RECOMMENDED_TYPES, memory_below, mount_of
 from appliance.host.kernel import counts_memory_of_services, memory_total_bytes
 from appliance.host.memory import give_back
 from appliance.host.memory_bound import MAX_PERCENT, MemoryBound
@@ -46,6 +46,8 @@ def watching_disk(core: NodeCore, data: Path, end: Callable[[BaseException], Non
 
     `end` ends the process. It is called if the process exceeds a memory limit that the kernel does not enforce.
     """
+    mount = mount_of(data)
+    core.housekeeping.budget.is_count_uncertain = mount is None or mount.type not in RECOMMENDED_TYPES
     total_bytes = memory_total_bytes()
     is_bounded = counts_memory_of_services() is not False
     bound = None if is_bounded or not total_bytes else MemoryBound(total_bytes)

@@ -51,6 +51,7 @@ def test_status_in_json_has_the_documented_figures_of_the_card(
         "written_bytes": 5 << 30,
         "written_bytes_per_day": 1 << 30,
         "card_written_bytes": 9 << 30,
+        "written_bytes_uncertain": True,
         "card_life_used_percent": 20,
         "scrubbed_unix_nano": 1_790_000_000 * 10**9,
     }

@@ -43,6 +43,7 @@ def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
         problems = fetch(node, "/api/v1/cluster").json()["status"]["problems"]
         (problem,) = (one for one in problems if one["code"] == "data_in_memory")
         assert problem["text"].startswith("the data directory is in memory (an overlay")
+        assert "raftberry_written_bytes_uncertain 1.0" in fetch(node, "/metrics").text
 
 
 def make_btrfs(image: Path, size_bytes: int) -> None:

@@ -272,6 +272,7 @@ def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, head: int)
         "written_bytes_per_day": status.written_bytes_per_day,
         "card_written_bytes": status.card_written_bytes or None,
         "card_written_bytes_per_day": _card_bytes_per_day(status),
+        "written_bytes_uncertain": status.written_bytes_uncertain,
         "card_life_used_percent": status.card_life_used_percent or None,
         "scrubbed_unix_nano": status.scrubbed_unix_nano,
         "room_until": room_until(status, time.time()),

@@ -38,6 +38,7 @@ def arrivals(
         response = connection.call(LIST_ARRIVALS, cluster_pb2.ListArrivalsRequest())
     if is_by_wear:
         emit(_wear_rows(response), WEAR_COLUMNS, output)
+        note("the bytes are estimates for a card with ext4 or XFS")
     else:
         emit(_arrival_rows(response, is_refused_only=is_refused_only), COLUMNS, output)
     if response.silent_peers:

@@ -106,6 +106,10 @@ def bench(
         f"{status.name} sent {sent_bytes:,} bytes to its disk meanwhile, {sent_bytes / one.written_count:.0f} for each "
         f"of the {one.written_count:,} readings written here, all else that the cluster did included"
     )
+    if status.written_bytes_uncertain:
+        note(
+            "that count holds for ext4 and XFS; on this node's file system the disk may get many times as much"
+        )
     if one.was_limited:
         note(
             "(client) marks what this command itself limited: one Python process; more of them would show more"

@@ -83,6 +83,7 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
         stores_text=core.state.takes_batches,
         written_bytes=house.budget.written_bytes,
         written_bytes_per_day=house.budget.per_day_bytes(),
+        written_bytes_uncertain=house.budget.is_count_uncertain,
         write_budget_bytes_per_day=house.budget.budget_bytes,
         card_life_used_percent=house.budget.card_life_used_percent,
         scrubbed_unix_nano=house.scrub.ended_wall_ns,

@@ -126,6 +126,7 @@ class NodeStatus:
     last_index: int = 0
     written_bytes: int = 0
     written_bytes_per_day: int = 0
+    written_bytes_uncertain: bool = False
     write_budget_bytes_per_day: int = 0
     card_written_bytes: int = 0
     card_counted_seconds: int = 0

@@ -39,6 +39,9 @@ class WriteBudget:
         self._commit_bytes = float(COMMIT_BYTES_FIRST)
         self._commit_count = 0
         self.written_bytes = 0
+        self.is_count_uncertain = False
+        """Whether the file system may send the disk many times the bytes that are counted."""
+
         self.card_life_used_percent = 0
         """Used life of the SD card as it reports it, the upper end of a step of ten. 0 if it reports nothing."""
 
@@ -85,6 +88,8 @@ class WriteBudget:
         now = f"{self.per_day_bytes() // 1_000_000:,}"
         budget = f"{self.budget_bytes // 1_000_000:,}"
         waits = f"commits wait up to {PACE_MAX_NS // 1_000_000} ms for each other"
+        if self.is_count_uncertain:
+            waits += "; on this file system the disk may get many times as much"
         if self.per_day_bytes() > self.budget_bytes:
             return f"writing {now} MB a day, more than storage.write_budget_per_day ({budget} MB): {waits}"
         return (

@@ -118,7 +118,7 @@ class NodeCollector(Collector):
         if found.written_bytes is not None:
             yield CounterMetricFamily(
                 "raftberry_written_bytes_total",
-                "Bytes this process sent to disks: what wears a card.",
+                "Bytes this process sent to disks: what wears a card with ext4 or XFS.",
                 value=found.written_bytes,
             )
         if found.disk_free_bytes is not None and found.disk_size_bytes is not None:
@@ -185,6 +185,11 @@ def _health(status: NodeStatus, figures: NodeFigures) -> Iterator[Metric]:
         "raftberry_storage_limit_bytes",
         "Quota for journal and store; writes are refused at 85% of it.",
         value=figures.store_bytes_max,
+    )
+    yield GaugeMetricFamily(
+        "raftberry_written_bytes_uncertain",
+        "1 if the file system is neither ext4 nor XFS. The disk may then get many times the bytes counted.",
+        value=float(status.written_bytes_uncertain),
     )
     if status.card_written_bytes:
         # No counter: it falls back a little at a power cut, which Prometheus would take for a reset to 0.

@@ -51,6 +51,9 @@ def test_a_budget_that_is_too_small_costs_a_second_per_commit_and_raises_an_alar
     spend(budget, clock, seconds=3_600, commits_per_second=20, commit_bytes=20_000)
     assert budget.pace_ns() == PACE_MAX_NS
     assert "more than storage.write_budget_per_day (100 MB)" in budget.problem()
+    assert budget.problem().endswith("for each other")
+    budget.is_count_uncertain = True
+    assert budget.problem().endswith("the disk may get many times as much")
 
 
 def test_a_past_burst_is_not_mistaken_for_the_daily_or_the_current_rate() -> None:

@@ -176,6 +176,7 @@ class Machine:
             kernel.load_1m: lambda: 0.1,
             kernel.is_voltage_low: nothing,
             resources.read_resources: steady_resources,
+            filesystem.mount_of: lambda *_: filesystem.Mount(Path("/"), "ext4", "", "", ""),
             filesystem.memory_below: lambda _path: "",
             machine_id.host_name: lambda: "pi-1",
             # Loading the system's certificates takes longer than a whole scenario.

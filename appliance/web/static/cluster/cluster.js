@@ -158,7 +158,9 @@ function factsOf(status, best) {
 }
 
 /** Return the facts about the wear of a node's card. @param {ObservedStatus} status */
-function wearOf({ card_written_bytes, card_counted_seconds, written_bytes_per_day, resources, uptime_seconds }) {
+function wearOf(status) {
+  if (status.written_bytes_uncertain) return [["Written to card", "known only on ext4 and XFS"]];
+  const { card_written_bytes, card_counted_seconds, written_bytes_per_day, resources, uptime_seconds } = status;
   // A node of an earlier version counts only since its start.
   const [written, span_s] = card_written_bytes
     ? [card_written_bytes, card_counted_seconds]

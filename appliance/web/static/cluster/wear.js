@@ -34,6 +34,7 @@ export function WearCard() {
         </li>`,
       )}
     </ul>
-    <p class="hint">An estimate for each card, in the last hour. A sender that writes less often wears them less.</p>
+    <p class="hint">An estimate for each card with ext4 or XFS, in the last hour.
+      A sender that writes less often wears them less.</p>
   </section>`;
 }
