@@ -411,7 +411,8 @@ def _csv(data: bytes) -> None:
     file = Path(_folder.name, "rows.csv")
     file.write_bytes(data)
     lenient = ImportOptions(skips_bad_cells=True, takes_switches=True)
-    for options in (ImportOptions(), lenient, ImportOptions(sensor="s", metric="m", dates="ymd")):
+    stated = ImportOptions(time_format="%F %H:%M", skips_bad_cells=True)
+    for options in (ImportOptions(), lenient, stated, ImportOptions(sensor="s", metric="m", dates="ymd")):
         collected = Collected()
         try:
             check_is_text(file)

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import sys
 import time
-from contextlib import closing, nullcontext
+from contextlib import ExitStack, closing, nullcontext
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
 import click
 
 from appliance.cli.common import connect, connection_options, note
+from appliance.cli.data.import_advice import Adviser
 from appliance.cli.data.import_options import reading_options
-from appliance.cli.data.import_retention import add_zones, find_dropped, zones_of
-from appliance.cli.data.import_roll_ups import RollUpCheck
-from appliance.cli.data.import_source import ImportSource, SourceType, read_source, source_name
+from appliance.cli.data.import_retention import RollUpCheck, add_zones, find_dropped, zones_of
+from appliance.cli.data.import_source import ImportSource, SourceType, open_source, read_source, source_name
 from appliance.cli.questions import confirm
 from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType
@@ -25,7 +25,7 @@ from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
 from appliance.names.roll_ups import format_width
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.conflict_check import check_conflicts
+from appliance.tools.importer.conflict_check import check_conflicts, conflict_remedies
 from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.summary import describe_changes, describe_outcome, describe_series
@@ -64,6 +64,7 @@ from appliance.util.units import Duration
 )
 @click.option(
     "--keep-last",
+    "keeps_last",
     is_flag=True,
     help="Of rows with one series and time, keep the last value, and list the others.",
 )
@@ -79,7 +80,6 @@ def import_files(
     dry_run: bool,
     yes: bool,
     again: bool,
-    keep_last: bool,
     endpoints: tuple[str, ...],
     timeout: Duration,
     **decisions: Any,
@@ -90,8 +90,8 @@ def import_files(
     Home Assistant's database, or a backup. To read a running InfluxDB 1, give http://USER@HOST:8086/DATABASE, with its
     password in INFLUX_PASSWORD.
 
-    If a file is ambiguous, the command refuses it and names the option that decides. After an interruption, run it
-    again, and it writes the missing readings. It warns before it replaces a stored value.
+    If a file is ambiguous, the command refuses it and names the options with which a dry run succeeds. After an
+    interruption, run it again, and it writes the missing readings. It warns before it replaces a stored value.
 
     \b
     Example: raftberry import kitchen.csv --sensor kitchen --metric temperature
@@ -100,11 +100,17 @@ def import_files(
     f"{sensor}{metric}{prefix}".encode()
     options = ImportOptions(sensor=sensor, metric=metric, **decisions)
     collected = Collected(prefix, start)
-    with closing(collected):
+    with closing(collected), ExitStack() as copies:
+        adviser = Adviser(options, prefix, start, policy)
+        sources = []
+        summaries = []
         # A connection calls no node before a source asks what is stored.
         with nullcontext() if dry_run else connect(endpoints, timeout) as early:
             destination = Destination(early, replaces=again, has_other_sources=len(files) > 1)
-            summaries = [read_source(file, collected, options, policy, destination) for file in files]
+            for file in files:
+                sources.append(source := copies.enter_context(open_source(file)))
+                with adviser.advising([source], is_alone=len(files) == 1):
+                    summaries.append(read_source(source, collected, options, policy, destination))
         # A backup is older than what the cluster has stored since.
         keeps_stored = any(summary.is_backup for summary in summaries)
         if keeps_stored and not again and not all(summary.is_backup for summary in summaries):
@@ -119,8 +125,14 @@ def import_files(
         for line in describe_series(collected):
             click.echo(line, err=not dry_run)
         tables = [plan for summary in summaries for plan in summary.tables]
-        for line in check_conflicts(collected, tables, keeps_last=keep_last):
+        with_tables = [source for source, summary in zip(sources, summaries, strict=True) if summary.tables]
+        with adviser.advising(with_tables, is_alone=len(with_tables) == len(files)):
+            warning = check_conflicts(collected, tables, keeps_last=options.keeps_last)
+        if warning:
+            warning += adviser.keeping_all(with_tables, conflict_remedies(collected, tables))
+        for line in warning:
             click.echo(line, err=not dry_run)
+        copies.close()
         if dry_run:
             return
         names = ", ".join(map(source_name, files))

@@ -11,6 +11,7 @@ import click
 from appliance.tools.importer.table.number_times import UNITS
 from appliance.tools.importer.table.written_times import DATE_ORDERS
 from appliance.tools.importer.table.zones import UTC_ZONE, Zone, parse_zone
+from appliance.tools.importer.time_format import compile_format
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -45,6 +46,21 @@ class EncodingType(click.ParamType[str]):
         return str(value)
 
 
+class TimeFormatType(click.ParamType[str]):
+    """A format of times in the codes of strftime."""
+
+    name = "FORMAT"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return the text if it is such a format."""
+        try:
+            if value:
+                compile_format(str(value))
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+        return str(value)
+
+
 _OPTIONS: Final = (
     click.option(
         "--time",
@@ -52,6 +68,12 @@ _OPTIONS: Final = (
         default="",
         metavar="NAME",
         help="The column of the times, or two columns as DATE+TIME.",
+    ),
+    click.option(
+        "--time-format",
+        default="",
+        type=TimeFormatType(),
+        help="Format of the times in the codes of strftime, such as '%Y%m%d:%H%M'.",
     ),
     click.option(
         "--time-unit",

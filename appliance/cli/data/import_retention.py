@@ -1,21 +1,28 @@
-"""Finds the readings of an import that the cluster's retention policies would drop, and keeps its roll-ups from it."""
+"""Finds the readings of an import that the cluster's retention policies would drop, or not add to their roll-ups."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance.cli.retention_warning import keep_ns_of, read_policies
 from appliance.client.connection import Connection
 from appliance.errors import NotApplied
-from appliance.names.roll_ups import CalendarWidth, rolled_from
-from appliance.rpc.methods import ADD_TIME_ZONE
-from appliance.times.calendar_windows import ZoneOffsets
+from appliance.names.roll_ups import CalendarWidth, Width, roll_up_metric, rolled_from
+from appliance.rpc.methods import ADD_TIME_ZONE, QUERY
+from appliance.state.retention.policies import PolicyTable, RollUp
+from appliance.state.retention.roll_up_windows import FixedWindows, RollUpWindows, ZonedWindows
+from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.importer.collected import Collected, CollectedSeries
-from raftberry.v1 import policy_pb2
+from appliance.tools.importer.readings import Readings
+from raftberry.v1 import policy_pb2, reading_pb2
 
 _FOR_EVER: Final = -(1 << 63)
 
@@ -61,3 +68,95 @@ def add_zones(connection: Connection, zones: Iterable[str]) -> list[str]:
             connection.call(ADD_TIME_ZONE, policy_pb2.AddTimeZoneRequest(time_zone=zone))
             known.append(zone)
     return known
+
+
+class RollUpCheck:
+    """Finds the readings that the cluster will not add to its roll-ups.
+
+    A window whose readings are gone, at least in part, keeps the roll-up that it has (state/retention/late_windows.py).
+    A node does not say where it has dropped readings, so this goes by the stored counts, and warns in doubt.
+
+    missed: the number of readings that a roll-up will lack, by the name of the series and the width.
+    """
+
+    def __init__(self, connection: Connection, policies: PolicyTable, now_unix_nano: int) -> None:
+        self._connection = connection
+        self._policies = policies
+        self._now_unix_nano = now_unix_nano
+        self.missed: Counter[tuple[str, Width]] = Counter()
+
+    def count_missed(self, collected: Collected, pieces: Iterable[tuple[int, Readings]]) -> None:
+        """Check the readings to write, which come in ascending pieces with the number of their series."""
+        imported = {series.key for series in collected.present()}
+        for number, readings in pieces:
+            series = collected.series[number]
+            for one in self._roll_ups_of(series):
+                # A backup or an export brings the windows of its readings along.
+                if (series.sensor, roll_up_metric(series.metric, one.width, "count"), False) in imported:
+                    continue
+                if count := self._count_in_closed_windows(series, one.width, readings.times):
+                    self.missed[series.name, one.width] += count
+
+    def complete_widths(self, series: CollectedSeries) -> list[Width]:
+        """Return the widths whose roll-ups will hold all imported readings of a series."""
+        return [
+            one.width
+            for one in self._roll_ups_of(series)
+            if (series.name, one.width) not in self.missed
+            and _windows_of(one.width).begin_of(series.first_unix_nano) >= self._kept_from(one.keep_ns)
+        ]
+
+    def _roll_ups_of(self, series: CollectedSeries) -> tuple[RollUp, ...]:
+        policy = self._policies.find(series.sensor, series.metric)
+        is_source = not series.is_text and self._policies.rolled_from(series.metric)[1] is None
+        return policy.roll_ups if policy and is_source else ()
+
+    def _kept_from(self, keep_ns: int) -> int:
+        return self._now_unix_nano - keep_ns if keep_ns else TIME_MIN
+
+    def _count_in_closed_windows(
+        self, series: CollectedSeries, width: Width, times: NDArray[np.int64]
+    ) -> int:
+        windows = _windows_of(width)
+        span = {
+            "start_time_unix_nano": max(windows.begin_of(times.item(0)), TIME_MIN),
+            "end_time_unix_nano": min(windows.end_of(times.item(-1)), TIME_MAX),
+        }
+        written = self._read(series.sensor, roll_up_metric(series.metric, width, "count"), **span)
+        if not written:
+            return 0
+        step = (
+            {"step_nano": width}
+            if isinstance(width, int)
+            else {"step": str(width.step), "time_zone": width.zone}
+        )
+        stored = self._read(
+            series.sensor, series.metric, aggregations=[reading_pb2.AGGREGATION_COUNT], **span, **step
+        )
+        # A drop also closes the window in which it ends, even if that has lost no reading.
+        first_stored = min(self._read(series.sensor, series.metric, limit=1), default=TIME_MAX)
+        policy = self._policies.find(series.sensor, series.metric)
+        open_from = min(first_stored, self._kept_from(policy.keep_ns if policy else 0))
+        closed = [
+            begin
+            for begin, count in written.items()
+            if count > stored.get(begin, 0) or (count and begin < open_from)
+        ]
+        begins, firsts = windows.grid().split(times)
+        return int(np.diff(firsts, append=len(times))[np.isin(begins, closed)].sum())
+
+    def _read(self, sensor: str, metric: str, **fields: Any) -> dict[int, float]:
+        """Return the stored values of a query by their times."""
+        request = reading_pb2.QueryRequest(sensor=sensor, metric=metric, raw=True, **fields)
+        return {
+            time: value
+            for response in self._connection.stream(QUERY, request)
+            for found in response.readings
+            for time, value in zip(found.time_unix_nano, found.int_value or found.value, strict=True)
+        }
+
+
+def _windows_of(width: Width) -> RollUpWindows:
+    if isinstance(width, int):
+        return FixedWindows(width)
+    return ZonedWindows(CalendarWindows(width.step, ZoneInfo(width.zone)))

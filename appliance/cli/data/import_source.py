@@ -9,7 +9,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +22,7 @@ from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.influxdb import Database, parse_address, read_database
 from appliance.tools.importer.lines import holds_lines, read_lines
 from appliance.tools.importer.opening import check_is_text, is_workbook
-from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.refusal import FileRefused, NoTable
 from appliance.tools.importer.sorted_runs import SPOOL_FOLDER
 from appliance.tools.importer.summary import (
     SourceSummary,
@@ -33,6 +33,7 @@ from appliance.tools.importer.summary import (
     describe_typed_export,
     describe_workbook,
 )
+from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.number_times import WALL_UNITS
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import read_table
@@ -73,16 +74,32 @@ def source_name(source: ImportSource) -> str:
     return "standard input" if source == STANDARD_INPUT else click.format_filename(source.name)
 
 
+@dataclass(frozen=True, slots=True)
+class OpenFile:
+    """A file as the user names it, and a path at which it can be read several times."""
+
+    named: Path
+    path: Path
+
+
+OpenSource = OpenFile | Database
+
+
 def read_source(
-    source: ImportSource, collected: Collected, options: ImportOptions, policy: str, destination: Destination
+    source: OpenSource, collected: Collected, options: ImportOptions, policy: str, destination: Destination
 ) -> SourceSummary:
     """Read everything into `collected`. FileRefused names the source."""
+    count = collected.understood_count
     try:
         if isinstance(source, Database):
             return _read_influxdb(source, collected, options, policy)
-        return _read_file(source, collected, options, policy, destination)
+        summary = _read_file(source.named, source.path, collected, options, policy, destination)
+        bad = next((one for one in summary.bad if one.count), None)
+        if bad and collected.understood_count == count:
+            raise NoTable(f"none of its rows can be read: {bad.listed[0]}", *bad.remedies)
     except FileRefused as error:
-        raise FileRefused(f"{source_name(source)}: {error}") from error
+        raise error.within(source_name(source if isinstance(source, Database) else source.named)) from error
+    return summary
 
 
 def _read_influxdb(
@@ -105,51 +122,55 @@ def _read_influxdb(
 
 
 def _read_file(
-    file: Path, collected: Collected, options: ImportOptions, policy: str, destination: Destination
+    file: Path,
+    path: Path,
+    collected: Collected,
+    options: ImportOptions,
+    policy: str,
+    destination: Destination,
 ) -> SourceSummary:
     """Read one file."""
-    with _regular(file) as path:
-        if is_backup(path):
-            return _read_backup(path, source_name(file), collected, options, policy)
-        is_database = is_sqlite(path)
-        has_sheets = is_workbook(path)
-        if options.sheets and not has_sheets:
-            raise FileRefused("it is no workbook: leave out --sheet")
-        form = None
-        if not is_database and not has_sheets:
-            check_is_text(path)
-            form = typed_form(path)
-            if form is None and holds_lines(path):
-                return _read_lines(path, source_name(file), collected, options, policy)
-        if policy:
-            raise FileRefused("it is not InfluxDB's and has no retention policies: leave out --policy")
-        if is_database:
-            return _read_history(path, source_name(file), collected, options, destination)
-        file_sensor = options.sensor or _sensor_of(file)
-        if has_sheets:
-            return _read_workbook(path, source_name(file), file_sensor, collected, options)
-        if form:
-            return _read_typed_export(path, form, source_name(file), collected, options)
-        size = path.stat().st_size
-        with click.progressbar(
-            length=size, label=f"reading {source_name(file)}", file=sys.stderr
-        ) as progress:
+    if is_backup(path):
+        return _read_backup(path, source_name(file), collected, options, policy)
+    is_database = is_sqlite(path)
+    has_sheets = is_workbook(path)
+    if options.sheets and not has_sheets:
+        raise FileRefused("it is no workbook: leave out --sheet")
+    form = None
+    if not is_database and not has_sheets:
+        check_is_text(path)
+        form = typed_form(path)
+        if form is None and holds_lines(path):
+            return _read_lines(path, source_name(file), collected, options, policy)
+    if policy:
+        raise FileRefused("it is not InfluxDB's and has no retention policies: leave out --policy")
+    if is_database:
+        return _read_history(path, source_name(file), collected, options, destination)
+    file_sensor = options.sensor or _sensor_of(file)
+    if has_sheets:
+        return _read_workbook(path, source_name(file), file_sensor, collected, options)
+    if form:
+        return _read_typed_export(path, form, source_name(file), collected, options)
+    size = path.stat().st_size
+    with click.progressbar(length=size, label=f"reading {source_name(file)}", file=sys.stderr) as progress:
 
-            def show(position: int) -> None:
-                if position < progress.pos:
-                    # The file is read a second time.
-                    progress.pos = 0
-                progress.update(position - progress.pos)
+        def show(position: int) -> None:
+            if position < progress.pos:
+                # The file is read a second time.
+                progress.pos = 0
+            progress.update(position - progress.pos)
 
-            report = read_table(
-                path,
-                collected,
-                options,
-                file_sensor=file_sensor,
-                now_unix_nano=time.time_ns(),
-                on_progress=show,
-            )
-        return SourceSummary(report.row_count, tuple(describe_file(source_name(file), report)), report.plans)
+        report = read_table(
+            path,
+            collected,
+            options,
+            file_sensor=file_sensor,
+            now_unix_nano=time.time_ns(),
+            on_progress=show,
+        )
+    return SourceSummary(
+        report.row_count, tuple(describe_file(source_name(file), report)), report.plans, (report.bad,)
+    )
 
 
 def _read_backup(
@@ -178,7 +199,7 @@ def _read_typed_export(
         report = read_typed_export(
             path, form, collected, options, lambda position: progress.update(position - progress.pos)
         )
-    return SourceSummary(report.row_count, tuple(describe_typed_export(name, report)))
+    return SourceSummary(report.row_count, tuple(describe_typed_export(name, report)), bad=(report.bad,))
 
 
 def _read_workbook(
@@ -196,7 +217,9 @@ def _read_workbook(
         )
     rows = sum(table.row_count for table in report.tables.values())
     plans = tuple(plan for table in report.tables.values() for plan in table.plans)
-    return SourceSummary(rows, tuple(describe_workbook(name, report)), plans)
+    return SourceSummary(
+        rows, tuple(describe_workbook(name, report)), plans, tuple(one.bad for one in report.tables.values())
+    )
 
 
 def _read_history(
@@ -232,14 +255,17 @@ def _read_lines(
             skips_bad=options.skips_bad_cells,
             on_progress=lambda position: progress.update(position - progress.pos),
         )
-    return SourceSummary(report.reading_count + report.text_count, tuple(describe_lines(name, report)))
+    bad = BadCells(options.skips_bad_cells, report.unreadable_count, [report.first_unreadable])
+    return SourceSummary(
+        report.reading_count + report.text_count, tuple(describe_lines(name, report)), bad=(bad,)
+    )
 
 
 @contextmanager
-def _regular(file: Path) -> Iterator[Path]:
-    """Yield a file that can be read twice. Input from a pipe is kept on disk meanwhile."""
-    if file != STANDARD_INPUT and file.is_file():
-        yield file
+def open_source(file: ImportSource) -> Iterator[OpenSource]:
+    """Yield a source that can be read again. Input from a pipe is kept on disk meanwhile."""
+    if isinstance(file, Database) or (file != STANDARD_INPUT and file.is_file()):
+        yield file if isinstance(file, Database) else OpenFile(file, file)
         return
     folder = SPOOL_FOLDER if os.access(SPOOL_FOLDER, os.W_OK) else None
     with tempfile.NamedTemporaryFile(prefix="raftberry-import-", dir=folder) as kept:
@@ -249,7 +275,7 @@ def _regular(file: Path) -> Iterator[Path]:
             with file.open("rb") as source:
                 shutil.copyfileobj(source, kept)
         kept.flush()
-        yield Path(kept.name)
+        yield OpenFile(file, Path(kept.name))
 
 
 def _sensor_of(file: Path) -> str:

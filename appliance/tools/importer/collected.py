@@ -99,6 +99,10 @@ class Collected:
         self._long_texts_before = 0
         self._series_before = 0
         self._gaps_before = 0
+        self._early_count = 0
+        """The number of readings before the start."""
+
+        self._early_before = 0
 
     def close(self) -> None:
         """Delete the temporary files."""
@@ -109,6 +113,7 @@ class Collected:
         """Begin to read another file. `undo_source` returns to this state."""
         self._series_before = len(self.series)
         self._gaps_before = self.gap_count
+        self._early_before = self._early_count
         self._long_texts_before = self.long_text_count
         self.runs.mark()
 
@@ -119,6 +124,7 @@ class Collected:
             self._counts[series.kind] -= 1
         del self.series[self._series_before :]
         self.gap_count = self._gaps_before
+        self._early_count = self._early_before
         self.long_text_count = self._long_texts_before
         self.runs.undo()
 
@@ -206,7 +212,9 @@ class Collected:
     def add_readings(self, readings: Readings) -> None:
         """Add readings, but not those before the start."""
         if self.start_unix_nano is not None:
-            readings = readings.at(readings.times >= self.start_unix_nano)
+            is_wanted = readings.times >= self.start_unix_nano
+            self._early_count += int((~is_wanted).sum())
+            readings = readings.at(is_wanted)
         self.runs.add(readings)
 
     def finish(self) -> None:
@@ -251,6 +259,11 @@ class Collected:
     def reading_count(self) -> int:
         """Return the number of readings. Readings of one series with the same time count once."""
         return sum(series.count for series in self.series)
+
+    @property
+    def understood_count(self) -> int:
+        """Return how many readings and gaps the sources have given so far, also those that are left out."""
+        return self.runs.count + self._early_count + self.gap_count + self.long_text_count
 
     def readings(self) -> Iterator[Readings]:
         """Yield all readings, ordered by series and time."""

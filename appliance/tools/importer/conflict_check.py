@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from appliance.times.text import format_time
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflicts import EXAMPLES_MAX
-from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.refusal import FileRefused, Remedy, quoted
+from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import PLAIN_FORM
 from appliance.tools.importer.table.survey import TablePlan
+from appliance.tools.importer.table.zones import zone_remedies
 
 CORRECTIONS_SHARE_MAX: Final = 0.01
 """The share of readings that later rows may replace in a table that has only `timestamp` and `value`."""
+
+DEVICE_COLUMNS_MAX: Final = 3
+"""The most columns that are tried as the numbers of devices."""
 
 
 def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_last: bool) -> list[str]:
@@ -26,18 +31,18 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
     if not conflicts.total:
         return []
     examples = [describe_conflict(collected, index) for index in range(conflicts.earlier.size)]
-    remedies = "; ".join(_remedies(tables))
     are_few = conflicts.total <= max(EXAMPLES_MAX, CORRECTIONS_SHARE_MAX * collected.reading_count)
     if not keeps_last and not all(_takes_corrections(plan, are_few=are_few) for plan in tables):
         raise FileRefused(
             f"{conflicts.total} readings would be lost, because a series keeps one value per time: "
-            f"{'; '.join(examples[:3])}. Nothing was written. Use {remedies}; or --keep-last if the later row counts"
+            f"{'; '.join(examples[:3])}. Nothing was written",
+            *conflict_remedies(collected, tables),
+            hint="With --keep-last, the later row counts",
         )
     lines = [
         f"  warning: {conflicts.total} readings are left out, because a later one has their time and another value:"
     ]
-    lines += [f"    {example}" for example in examples]
-    return [*lines, f"    to keep both, use {remedies}"] if remedies else lines
+    return lines + [f"    {example}" for example in examples]
 
 
 def _takes_corrections(plan: TablePlan, *, are_few: bool) -> bool:
@@ -55,15 +60,34 @@ def describe_conflict(collected: Collected, index: int) -> str:
     return f"{collected.series[earlier.series[index]].name} has {both} at {format_time(int(earlier.times[index]))}"
 
 
-def _remedies(tables: Sequence[TablePlan]) -> Iterator[str]:
-    """Yield the options that may tell the rows of these tables apart."""
-    if dated := next((plan for plan in tables if plan.times.has_only_dates), None):
-        yield f"--time {quoted(dated.layout.names[dated.times.columns[0]] + '+HOUR')} if a column HOUR holds the hour"
-    elif any(
-        plan.times.zone_source == "--timezone" and plan.times.zone.fixed_ns is not None for plan in tables
-    ):
-        yield "--timezone with a place, such as Europe/Rome, if the clock was put back in autumn"
-    if tables:
-        yield "--sensor-column NAME if a column tells devices apart"
-    if len(tables) > 1:
-        yield "a command with its own --sensor for each file if the files are of different devices"
+def conflict_remedies(collected: Collected, tables: Sequence[TablePlan]) -> list[Remedy]:
+    """Return the options that may tell apart the rows that have one time."""
+    earlier = collected.conflicts.earlier
+    series = (collected.series[number] for number in earlier.series.tolist())
+    numbered = {one.metric for one in series if one.is_whole}
+    are_many = collected.conflicts.total > CORRECTIONS_SHARE_MAX * collected.reading_count
+    clocks: list[Remedy] = []
+    devices: list[str] = []
+    for plan in tables:
+        offset_ns = plan.times.zone.fixed_ns
+        is_open = plan.times.zone_source == "--timezone" and not plan.times.has_only_dates
+        if is_open and offset_ns is not None and (zones := zone_remedies(earlier.times + offset_ns)):
+            # Both passes of the hour that a clock repeats are readings, so --keep-last is not offered for them.
+            return zones
+        if plan.may_have_periods:
+            clocks += plan.format_remedies(plan.times.columns)
+        # A column of hours or of devices makes many rows collide, and leaves another column for the readings.
+        for column in plan.columns.values if are_many and len(plan.columns.values) > 1 else ():
+            name = plan.layout.names[column.place]
+            if column.place == plan.times.columns[-1] + 1 or names_time(name):
+                clocks += plan.clock_remedies(column.place)
+            if column.name in numbered:
+                devices.append(name)
+    return [
+        *clocks,
+        *(
+            Remedy("only if its numbers tell devices apart", is_last_resort=True, sensor_columns=(name,))
+            for name in devices[:DEVICE_COLUMNS_MAX]
+        ),
+        Remedy("the later row counts", is_last_resort=True, keeps_last=True),
+    ]

@@ -22,7 +22,7 @@ from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, head_of, open_bytes
 from appliance.tools.importer.readings import Readings
-from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.refusal import SKIP_BAD, FileRefused, quoted
 from appliance.tools.importer.table.number_times import EARLIEST_NS, EPOCH_UNITS, YEAR_NS
 
 PIECE_BYTES: Final = 1 << 20
@@ -232,7 +232,7 @@ class _FileReader:
             line, reason = reader.first_unreadable
             complaint = f"{quoted(line.decode('utf-8', 'replace'))}: {reason}"
             if not self._skips_bad:
-                raise FileRefused(f"{complaint}; --skip-bad leaves such lines out")
+                raise FileRefused(complaint, SKIP_BAD)
             report.unreadable_count += reader.unreadable_count
             report.first_unreadable = report.first_unreadable or complaint
 

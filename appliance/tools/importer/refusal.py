@@ -1,8 +1,8 @@
-"""The error of an import that refuses a file."""
+"""The error of an import that refuses a file, and the options that may help."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from appliance.errors import RaftberryError
@@ -10,8 +10,37 @@ from appliance.errors import RaftberryError
 LISTED_NAMES_MAX: Final = 30
 
 
+class Remedy:
+    """Options that may get a file past one check. The user sees them if a dry run confirms them: see advice.py."""
+
+    def __init__(self, effect: str = "", *, is_last_resort: bool = False, **changes: object) -> None:
+        """Take fields of ImportOptions. `effect` says what they mean for this file, if their names do not.
+
+        A last resort leaves data out or is unlikely. It is tried only if the other remedies of its refusal fail.
+        """
+        self.effect = effect
+        self.is_last_resort = is_last_resort
+        self.changes = changes
+
+
+SKIP_BAD: Final = Remedy(
+    "leaves out what cannot be read, and lists it", is_last_resort=True, skips_bad_cells=True
+)
+ON_OFF: Final = Remedy("reads words such as on and off as 1 and 0", takes_switches=True)
+
+
 class FileRefused(RaftberryError):
-    """A file that cannot be read, or can be read in two ways. The text names the cause and the remedy."""
+    """A file that cannot be read, or can be read in two ways. The text names the cause."""
+
+    def __init__(self, text: str, *remedies: Remedy, hint: str = "") -> None:
+        """Take the remedies to try. `hint` is shown if none of them works."""
+        super().__init__(text)
+        self.remedies = remedies
+        self.hint = hint
+
+    def within(self, place: str, *further: Remedy) -> FileRefused:
+        """Return this refusal with the name of its file or sheet, and with further remedies."""
+        return type(self)(f"{place}: {self}", *self.remedies, *further, hint=self.hint)
 
 
 class Unreadable(FileRefused):
@@ -19,7 +48,7 @@ class Unreadable(FileRefused):
 
 
 class NoTable(FileRefused):
-    """The text has no row with a time."""
+    """The text has no row that can be read."""
 
 
 def another_table(line: int) -> FileRefused:
@@ -30,6 +59,11 @@ def another_table(line: int) -> FileRefused:
 def column_label(name: str) -> str:
     """Return how a message names a column. Without a header, its name is `column 3` already."""
     return name if name.startswith("column ") else f"column {name}"
+
+
+def option_name(names: Sequence[str], index: int) -> str:
+    """Return how --time names a column, which may have no name."""
+    return names[index] or f"column {index + 1}"
 
 
 def listed(names: Iterable[str]) -> str:

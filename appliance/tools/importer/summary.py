@@ -15,7 +15,7 @@ from appliance.tools.importer.influxdb import DatabaseReport
 from appliance.tools.importer.lines import LinesReport
 from appliance.tools.importer.numbers import COMMA
 from appliance.tools.importer.opening import encoding_name
-from appliance.tools.importer.refusal import listed, quoted
+from appliance.tools.importer.refusal import listed, option_name, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.columns import Naming
 from appliance.tools.importer.table.number_times import BY_SIZE, SECONDS_OR_NANO
@@ -37,6 +37,9 @@ class SourceSummary:
     lines: tuple[str, ...]
     tables: tuple[TablePlan, ...] = ()
     """The plans of its tables. Other sources have none."""
+
+    bad: tuple[BadCells, ...] = ()
+    """What --skip-bad has left out."""
 
     is_backup: bool = False
 
@@ -152,9 +155,10 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     columns = plan.columns
 
     def names(indexes: Iterable[int]) -> list[str]:
-        return [plan.layout.names[index] or f"column {index + 1}" for index in indexes]
+        return [option_name(plan.layout.names, index) for index in indexes]
 
-    unit = f", as {_UNITS.get(times.unit, times.unit)}" if times.unit else ""
+    form = times.time_format or _UNITS.get(times.unit, times.unit)
+    unit = f", as {form}" if form else ""
     zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
     hours = ", in hours since midnight" if times.counts_hours else ""
     yield f"  time: {' + '.join(names(times.columns))}{unit}{hours}{zone}"

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.numbers import COMMA
-from appliance.tools.importer.refusal import FileRefused, NoTable, listed, quoted
+from appliance.tools.importer.refusal import FileRefused, NoTable, Remedy, listed, quoted
 from appliance.tools.importer.sorted_runs import SPOOL_FOLDER
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import Grid, TableReport, check_is_table, read_table
@@ -60,6 +60,7 @@ def read_workbook(
     ):
         wanted = _wanted(sheets, options, report)
         tables: dict[str, tuple[Path, Grid]] = {}
+        remedies: list[Remedy] = []
         for number, name in enumerate(sheets.names):
             if name not in wanted and name in sheets.hidden:
                 continue
@@ -71,7 +72,8 @@ def read_workbook(
                 tables[name] = file, grid
             except NoTable as error:
                 if name in wanted and (options.sheets or len(sheets.names) == 1):
-                    raise FileRefused(f"sheet {quoted(name)}: {error}") from error
+                    raise error.within(f"sheet {quoted(name)}") from error
+                remedies += error.remedies
                 report.left_out.setdefault(name, str(error))
             on_progress((number + 1) / len(sheets.names))
         for name in filter(wanted.__contains__, tables):
@@ -88,13 +90,16 @@ def read_workbook(
                     grid=grid,
                 )
             except FileRefused as error:
-                hint = "; --sheet NAME reads only some sheets" if len(wanted) > 1 else ""
-                raise FileRefused(f"sheet {quoted(name)}: {error}{hint}") from error
+                others = tuple(one for one in tables if one in wanted and one != name)
+                without = (
+                    [Remedy(is_last_resort=True, sheets=others)] if others and not options.sheets else []
+                )
+                raise error.within(f"sheet {quoted(name)}", *without) from error
     if not report.tables:
         reasons = "; ".join(
             f"{quoted(name)}: {reason}" for name, reason in islice(report.left_out.items(), 3)
         )
-        raise FileRefused(f"no sheet holds readings; {reasons}")
+        raise FileRefused(f"no sheet holds readings; {reasons}", *remedies)
     return report
 
 

@@ -146,7 +146,7 @@ def test_a_clock_of_twelve_hours_may_have_a_point(tmp_path: Path) -> None:
     "row", ["13/02/21   0:10    8.2    99", "13.02.21 0:10 8,2", "1767607200 8.2", "| 2021-02-13 | 8.2 |"]
 )
 def test_columns_that_are_aligned_are_refused_with_that_cause(tmp_path: Path, row: str) -> None:
-    with pytest.raises(FileRefused, match=r"line 4: .* spaces and bars do not separate columns"):
+    with pytest.raises(FileRefused, match=r"line 4: .*\nSpaces and bars do not separate columns"):
         read(tmp_path, f"     Temp\n Date  Time  Out\n-------\n{row}\n")
 
 
@@ -161,7 +161,7 @@ def test_columns_that_are_aligned_are_refused_with_that_cause(tmp_path: Path, ro
 def test_the_options_for_times_apply_without_a_header(
     tmp_path: Path, row: str, options: dict[str, str]
 ) -> None:
-    with pytest.raises(FileRefused, match="--time-unit"):
+    with pytest.raises(FileRefused, match=r"--time-unit (digits|excel-days)|--time 'column 2'"):
         read(tmp_path, f"{row}\n")
     assert read(tmp_path, f"{row}\n", **options) == {("logger", "value"): ONE}
 
@@ -173,14 +173,14 @@ def test_a_row_of_units_may_have_a_date_and_a_time_of_day(tmp_path: Path, header
 
 def test_a_time_of_day_apart_from_its_date_is_no_sensor(tmp_path: Path) -> None:
     content = "date,t,clock\n2026-01-05,1,10:00\n2026-01-05,2,11:00\n"
-    with pytest.raises(FileRefused, match=r"--time 'date\+clock'"):
+    with pytest.raises(FileRefused, match=r"--time date\+clock"):
         read(tmp_path, content)
     assert len(read(tmp_path, content, time_column="DATE+clock")["logger", "t"]) == 2
 
 
 def test_the_end_of_a_period_is_blamed_last(tmp_path: Path) -> None:
     content = f"time,until,kind,t\n{TEN},10:15,in,1\n{TEN},10:30,out,2\n"
-    with pytest.raises(FileRefused, match="--sensor-column 'kind'"):
+    with pytest.raises(FileRefused, match="--sensor-column kind"):
         read(tmp_path, content)
 
 
@@ -201,7 +201,7 @@ def test_an_unknown_row_of_the_header_is_not_called_bad(tmp_path: Path) -> None:
     with pytest.raises(FileRefused, match=r"line 2.* belongs to the header") as refusal:
         read(tmp_path, f"time,Hall\nCEST,warmth\n{ROW}")
     assert "--skip-bad" not in str(refusal.value)
-    with pytest.raises(FileRefused, match=r"line 3.*--skip-bad"):
+    with pytest.raises(FileRefused, match=r"(?s)line 3.*--skip-bad"):
         read(tmp_path, f"time,Hall\n{ROW}sensor,failed\n")
 
 

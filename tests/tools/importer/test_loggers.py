@@ -40,7 +40,7 @@ def test_a_file_needs_no_header_that_names_a_time(tmp_path: Path, content: str, 
 
 def test_large_numbers_below_another_name_are_times_only_by_the_option(tmp_path: Path) -> None:
     content = "serial,t\n1767607200,21.5\n"
-    with pytest.raises(FileRefused, match="--time names"):
+    with pytest.raises(FileRefused, match="--time serial"):
         read(tmp_path, content)
     assert read(tmp_path, content, time_column="serial") == {("logger", "t"): ONE}
 
@@ -297,7 +297,7 @@ def test_hours_as_numbers_and_english_months_are_read(tmp_path: Path, content: s
     assert read(tmp_path, content)["logger", "t"] == ONE
 
 
-@pytest.mark.parametrize("header", ["", "time,t\n", f"time,t\n{ROW}"])
+@pytest.mark.parametrize("header", ["", "time,t\n"])
 def test_the_output_of_date_is_refused_with_a_remedy(tmp_path: Path, header: str) -> None:
-    with pytest.raises(FileRefused, match="date -Iseconds"):
+    with pytest.raises(FileRefused, match=r"--time-format .%a %b %d %H:%M:%S %Z %Y. --timezone ZONE"):
         read(tmp_path, f"{header}Mon Jul  1 12:00:00 CEST 2024,45.1\n")

@@ -38,7 +38,7 @@ def test_devices_that_ran_at_the_same_time_need_an_option(
     tmp_path: Path, name: str, cells: str, minutes: str
 ) -> None:
     content = table(name, cells, minutes)
-    with pytest.raises(FileRefused, match=f"--sensor-column '{name}'"):
+    with pytest.raises(FileRefused, match=f"--sensor-column '?{name}"):
         read(tmp_path, content)
     found = read(tmp_path, content, sensor_columns=(name,))
     assert {key: len(rows) for key, rows in found.items()} == {(cell, "t"): 2 for cell in cells.split()}
@@ -83,7 +83,7 @@ def test_changing_models_get_a_warning(tmp_path: Path) -> None:
 
 
 def test_channels_with_letters_need_an_option(tmp_path: Path) -> None:
-    with pytest.raises(FileRefused, match="--sensor-column 'channel'"):
+    with pytest.raises(FileRefused, match="--sensor-column channel"):
         read(tmp_path, table("channel", "A B A B", "0 1 2 3"))
 
 
@@ -92,7 +92,7 @@ def test_weather_codes_get_a_warning_unless_they_share_a_time(tmp_path: Path) ->
     assert {key: len(rows) for key, rows in found.items()} == {("logger", "t"): 4}
     assert "warning: column 'id' has '800' and '500'" in "".join(report.notes)
     for cells, minutes in (("800 500 800 500", "0 0 5 5"), ("800 805 800 805", "0 5 10 15")):
-        with pytest.raises(FileRefused, match="--sensor-column 'id'"):
+        with pytest.raises(FileRefused, match="--sensor-column id"):
             read(tmp_path, table("id", cells, minutes))
 
 
@@ -164,14 +164,14 @@ def test_hourly_rows_of_one_column_each_keep_both_passes(tmp_path: Path) -> None
 @pytest.mark.parametrize("second", [TEN, "2026-01-06 10:00:00"])
 def test_rows_in_two_units_become_a_series_each(tmp_path: Path, name: str, second: str) -> None:
     content = f"time,Volume,{name}\n{TEN},0.25,m³\n{second},2.81,kWh\n"
-    with pytest.raises(FileRefused, match=f"tells 'm³' from 'kWh': --sensor-column '{name}'"):
+    with pytest.raises(FileRefused, match=f"(?s)tells 'm³' from 'kWh'.*--sensor-column '?{name}"):
         read(tmp_path, content)
     found = read(tmp_path, content, sensor_columns=(name,))
     assert found == {("m³", "Volume"): [(TEN, 0.25)], ("kWh", "Volume"): [(second, 2.81)]}
 
 
 def test_the_number_of_a_sensor_may_have_a_point(tmp_path: Path) -> None:
-    with pytest.raises(FileRefused, match="--sensor-column 'SensorId'"):
+    with pytest.raises(FileRefused, match="--sensor-column SensorId"):
         read(tmp_path, table("SensorId", "1.1 1.2 1.1 1.2", "0 1 5 6"))
 
 
@@ -188,7 +188,7 @@ def hourly(*days: tuple[str, range]) -> str:
     ids=["autumn", "spring"],
 )
 def test_hours_that_count_from_midnight_need_their_option(tmp_path: Path, content: str, first: str) -> None:
-    with pytest.raises(FileRefused, match="Give --count-hours"):
+    with pytest.raises(FileRefused, match="--count-hours"):
         read(tmp_path, content, time_column="day+hour", zone=ROME, skips_bad_cells=True)
     found = read(tmp_path, content, time_column="day+hour", zone=ROME, counts_hours=True)
     hours = range(content.count("\n") - 1)

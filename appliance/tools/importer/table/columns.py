@@ -10,7 +10,16 @@ from typing import Final
 
 from appliance.names.from_tags import switch_value
 from appliance.tools.importer.numbers import COMMA, POINT, Kind, separator_in, value_shape
-from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
+from appliance.tools.importer.refusal import (
+    ON_OFF,
+    SKIP_BAD,
+    FileRefused,
+    Remedy,
+    Unreadable,
+    column_label,
+    listed,
+    quoted,
+)
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.influx_columns import Role, roles_of_version_1, roles_of_version_2
 from appliance.tools.importer.table.layout import Layout, TableForm
@@ -153,7 +162,9 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
     if options.metric and len(values) > 1:
         columns = listed(quoted(names[one.place]) for one in values)
         raise FileRefused(
-            f"the columns {columns} hold numbers, and --metric names one: leave it out, or the others with --leave-out"
+            f"the columns {columns} hold numbers, and --metric names one",
+            Remedy("the same as without --metric", metric=""),
+            Remedy(left_out=tuple(names[one.place] for one in values[1:])),
         )
     used = {*times.columns, *keys, *(one.place for one in values), *(one.place for one in units)}
     left_out = tuple(index for index in range(len(names)) if index not in used)
@@ -267,8 +278,10 @@ def _fields(
             example = next(iter(table.columns[index].shapes_of_kind(Kind.TEXT).values()))
             name = quoted(names[index])
             raise Unreadable(
-                f"line {example.line}, column {name}: {quoted(example.cell)} is not a number, and other cells are; "
-                f"--sensor-column {name} if it is a tag, --leave-out {name} if it is text, else --skip-bad"
+                f"line {example.line}, column {name}: {quoted(example.cell)} is not a number, and other cells are",
+                Remedy("if it is a tag", is_last_resort=True, sensor_columns=(names[index],)),
+                Remedy("if it is text", is_last_resort=True, left_out=(names[index],)),
+                SKIP_BAD,
             )
         return Holds.NUMBERS if roles[index] in (Role.NUMBER, Role.BOOLEAN, Role.MIXED) else None
 
@@ -323,12 +336,14 @@ def _is_value(name: str, table: TableStats, index: int, options: ImportOptions) 
         texts = {shape: example for shape, example in texts.items() if shape not in switches}
     if numbers and texts and not options.skips_bad_cells:
         example = next(iter(texts.values()))
-        hint = "" if switch_value(example.cell) is None else "--on-off reads it as 1 or 0, "
-        raise Unreadable(
-            f"line {example.line}, {column_label(name)}: {quoted(example.cell)} is not a number; {hint}"
-            f"--skip-bad leaves such cells out, --leave-out {quoted(name)} the column"
-        )
+        raise _not_a_number(name, example, SKIP_BAD, Remedy(is_last_resort=True, left_out=(name,)))
     return bool(numbers)
+
+
+def _not_a_number(name: str, example: Example, *remedies: Remedy) -> Unreadable:
+    switches = [] if switch_value(example.cell) is None else [ON_OFF]
+    text = f"line {example.line}, {column_label(name)}: {quoted(example.cell)} is not a number"
+    return Unreadable(text, *switches, *remedies)
 
 
 def _refuse_without_values(names: Sequence[str], table: TableStats, times: TimePlan, keys: set[int]) -> None:
@@ -336,15 +351,9 @@ def _refuse_without_values(names: Sequence[str], table: TableStats, times: TimeP
         texts = stats.shapes_of_kind(Kind.TEXT)
         if index in times.columns or index in keys or not texts:
             continue
-        example = next(iter(texts.values()))
-        if switch_value(example.cell) is not None:
-            raise FileRefused(
-                f"line {example.line}, {column_label(names[index])}: {quoted(example.cell)} is not a number; "
-                "--on-off reads such words as 1 and 0"
-            )
-        raise FileRefused(
-            f"line {example.line}, {column_label(names[index])}: {quoted(example.cell)} is not a number"
-        )
+        # This is no Unreadable: without a cut-off last line, the column would have no numbers either.
+        refusal = _not_a_number(names[index], next(iter(texts.values())))
+        raise FileRefused(str(refusal), *refusal.remedies)
     raise FileRefused(f"no column holds numbers beside the time; the columns are {listed(names)}")
 
 
@@ -399,7 +408,8 @@ def _decimal(columns: Sequence[ColumnStats], options: ImportOptions) -> str:
         comma = found[COMMA]
         raise FileRefused(
             f"{quoted(point.cell)} in line {point.line} has a decimal point, {quoted(comma.cell)} in line {comma.line} "
-            "a decimal comma: --decimal comma|point, with --skip-bad for the others"
+            "a decimal comma",
+            *(Remedy(decimal=one) for one in (COMMA, POINT)),
         )
     if found:
         return next(iter(found))
@@ -408,7 +418,8 @@ def _decimal(columns: Sequence[ColumnStats], options: ImportOptions) -> str:
             if separator_in(shape) == "," and len(value_shape(shape).decimals) == 2:
                 plain = example.cell.replace(",", "")
                 raise FileRefused(
-                    f"line {example.line}: {quoted(example.cell)} can be {example.cell.replace(',', '.')} or {plain}: "
-                    "--decimal comma|point"
+                    f"line {example.line}: {quoted(example.cell)} can be {example.cell.replace(',', '.')} or {plain}",
+                    Remedy(f"reads it as {example.cell.replace(',', '.')}", decimal=COMMA),
+                    Remedy(f"reads it as {plain}", decimal=POINT),
                 )
     return POINT

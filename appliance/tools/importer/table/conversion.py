@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from appliance.tools.importer.cells import Distinct
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.numbers import CellState, read_values
+from appliance.tools.importer.numbers import GAPS, CellState, read_values
 from appliance.tools.importer.refusal import column_label
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
@@ -58,7 +58,7 @@ class Converter:
         self._guesses = Guesses(collected)
         self._short_rows = ShortRows(plan)
         names = " + ".join(plan.layout.names[index] for index in plan.times.columns)
-        self._times = RowTimes(plan.times, column_label(names or "of times"), self.bad)
+        self._times = RowTimes(plan.times, column_label(names or "of times"), self.bad, self._is_blank)
 
     def add(self, block: Block) -> None:
         """Convert the rows of the next block."""
@@ -112,6 +112,9 @@ class Converter:
                 )
             self._collected.add(series, times[good], values.at(cells.rows[good]))
 
+    def _is_blank(self, block: Block, row: int) -> bool:
+        return all(block.cell(row, one.place).strip().lower() in GAPS for one in self.plan.columns.values)
+
     def _add_texts(
         self,
         series: NDArray[np.uint32],
@@ -129,6 +132,6 @@ class Converter:
             *self._devices.finish(),
             self._sources.check_spans(),
             self._short_rows.note(),
-            self._times.note(),
+            *self._times.notes(),
             *self._guesses.notes(),
         )

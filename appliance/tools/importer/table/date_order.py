@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.importer.cells import Distinct, group_by_shape
-from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.refusal import FileRefused, Remedy, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import Example
 from appliance.tools.importer.table.number_times import YEAR_NS
@@ -96,7 +96,7 @@ class DateEvidence:
                 may_be_monthly = self._all_begin_with_1 or not self._has_short_years
                 if may_be_monthly and steps.shortest_s > OVERNIGHT_S:
                     return order, f"dates are read as {order}: {meanings}"
-                raise FileRefused(f"line {after.line}: {meanings}: choose with --dates dmy|mdy|ymd")
+                raise FileRefused(f"line {after.line}: {meanings}", *order_remedies(order, other))
         return order, ""
 
     def _usual_order(self) -> str:
@@ -106,15 +106,16 @@ class DateEvidence:
         if day and month:
             raise FileRefused(
                 f"{quoted(day.cell)} in line {day.line} begins with a day, {quoted(month.cell)} in line {month.line} "
-                "with a month: --dates dmy|mdy and --skip-bad read one of both"
+                "with a month",
+                *order_remedies(DAY_FIRST, MONTH_FIRST),
             )
         if self._first_without_dots is None or day:
             return DAY_FIRST
         if month:
             return MONTH_FIRST
         example = self._first_without_dots
-        options = "dmy|mdy|ymd" if self._has_short_years else "dmy|mdy"
-        raise FileRefused(f"line {example.line}: {_two_dates(example.cell)} --dates {options}")
+        orders = DATE_ORDERS if self._has_short_years else (DAY_FIRST, MONTH_FIRST)
+        raise FileRefused(f"line {example.line}: {_two_dates(example.cell)}", *order_remedies(*orders))
 
     def _number_dates(self, column: Distinct[str], block: Block) -> NDArray[np.int64]:
         """Return for each row a number that stands for its date, or 0 if the date needs no order."""
@@ -150,6 +151,11 @@ class DateEvidence:
             lengths = lengths[~np.isnan(lengths)]
             steps.sum_s += float(lengths.sum())
             steps.shortest_s = float(lengths.min(initial=steps.shortest_s))
+
+
+def order_remedies(*orders: str, is_last_resort: bool = False) -> list[Remedy]:
+    """Return a remedy for each of these orders in dates."""
+    return [Remedy(is_last_resort=is_last_resort, dates=order) for order in orders]
 
 
 def _seconds(cells: list[str], order: str) -> NDArray[np.float64]:

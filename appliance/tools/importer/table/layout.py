@@ -40,6 +40,7 @@ from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, i
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.stated_zone import PLACE, StatedZone, find_stated_zone
 from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
+from appliance.tools.importer.time_format import in_usual_form
 
 COLUMNS_MAX: Final = 100_100
 """The most series that a cluster can hold, and some columns for times and names."""
@@ -139,6 +140,8 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
         (_, sensors), (line, metrics) = [row for row in rows if any(row[1])][:2]
         return Layout(separator, tuple(metrics), line, line, 0, tuple(sensors))
     filled = [(line, cells) for line, row in rows if any(cells := [cell.strip() for cell in row])]
+    if options.time_format:
+        filled = _with_usual_times(filled, options)
     header = _find_header(filled, options.time_column)
     layout = (
         _with_zone_below(filled, separator)
@@ -156,6 +159,22 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
         stated_zone=find_stated_zone(above, skipped[len(above) :]),
         note=layout.note or note_left_out(above, filled[len(above) :], separator),
     )
+
+
+def _with_usual_times(rows: Sequence[Row], options: ImportOptions) -> list[Row]:
+    """Return the rows with the times of --time-format in a form by which readings are told from titles."""
+    chosen: tuple[int, ...] = ()
+    if options.time_column:
+        chosen = next(filter(None, (options.time_columns(cells) for _, cells in rows)), ())
+    usual = []
+    for line, cells in rows:
+        row = list(cells)
+        for indexes in [chosen] if chosen else [(index,) for index in range(len(cells))]:
+            if max(indexes) < len(cells):
+                joined = " ".join(cells[index] for index in indexes)
+                row[indexes[0]] = in_usual_form(joined, options.time_format) or cells[indexes[0]]
+        usual.append((line, row))
+    return usual
 
 
 def _is_wide_export(rows: Sequence[Row]) -> bool:

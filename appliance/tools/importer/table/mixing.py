@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import GAPS
-from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.refusal import FileRefused, Remedy, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import ROW_NUMBERS
 from appliance.tools.importer.table.layout import TableForm
@@ -62,15 +62,16 @@ COUNTER_SHARE: Final = 0.9
 class _Difference(NamedTuple):
     """The different cells of a column in two rows with one time."""
 
-    column: str
+    place: int
     cells: list[str]
     lines: str
 
 
 def _may_name_sensors(column: str, evidence: str) -> FileRefused:
-    name = quoted(column)
     return FileRefused(
-        f"{evidence}: does it name sensors? --sensor-column {name} makes series of each, --leave-out {name} one of all"
+        f"{evidence}: does it name sensors?",
+        Remedy("makes series of each", sensor_columns=(column,)),
+        Remedy("makes one series of all", left_out=(column,)),
     )
 
 
@@ -84,7 +85,7 @@ class MixingGuard:
     def __init__(self, plan: TablePlan, options: ImportOptions) -> None:
         self._names = plan.layout.names
         self._is_plain = plan.layout.form is TableForm.PLAIN
-        self._date_name = self._names[plan.times.columns[0]] if plan.times.has_only_dates else None
+        self._plan = plan
         self._sample = np.empty((3, 0), np.int64)
         """The sampled rows, each with its line number, its source and a hash of its time."""
 
@@ -123,26 +124,25 @@ class MixingGuard:
             cells = np.concatenate((sample, np.array(column.cells, object)[column.rows[good]]))[order]
             self._sample_cells[index] = cells[:SAMPLE_ROWS].copy()
             if not _describes_rows(self._names[index], cells, len(repeated)):
-                differences += _first_difference(self._names[index], cells, rows[0], repeated)
+                differences += _first_difference(index, cells, rows[0], repeated)
         if differences:
             raise self._refusal(differences)
 
     def _refusal(self, differences: list[_Difference]) -> FileRefused:
         """Blame the most likely column. Times, such as the ends of periods, rarely name sensors."""
-        clock = next((one for one in differences if all(map(is_clock, shapes_of(one.cells)))), None)
-        if clock and self._date_name is not None:
-            return FileRefused(
-                f"{clock.lines} differ in the time of day in column {quoted(clock.column)}: name it with the column of "
-                f"the dates, as in --time {quoted(f'{self._date_name}+{clock.column}')}, or --leave-out "
-                f"{quoted(clock.column)}"
-            )
-        found = min(
-            differences, key=lambda one: all(is_clock(s) or time_shape(s) for s in shapes_of(one.cells))
-        )
+        clocks = ((one, self._plan.clock_remedies(one.place)) for one in differences)
+        found, remedies = next(((one, some) for one, some in clocks if some), (None, []))
+        found = found or min(differences, key=_holds_times)
+        name = self._names[found.place]
         both = " and ".join(map(quoted, found.cells))
-        return _may_name_sensors(
-            found.column, f"{found.lines} have the same time, and {both} in column {quoted(found.column)}"
-        )
+        evidence = f"{found.lines} have the same {'date' if remedies else 'time'}, and {both} in column {quoted(name)}"
+        if remedies or _holds_times(found):
+            return FileRefused(evidence, *remedies, Remedy(is_last_resort=True, left_out=(name,)))
+        return _may_name_sensors(name, evidence)
+
+
+def _holds_times(difference: _Difference) -> bool:
+    return all(is_clock(shape) or time_shape(shape) for shape in shapes_of(difference.cells))
 
 
 def _describes_rows(name: str, cells: NDArray[np.object_], repeated_count: int) -> bool:
@@ -152,13 +152,13 @@ def _describes_rows(name: str, cells: NDArray[np.object_], repeated_count: int) 
 
 
 def _first_difference(
-    name: str, cells: NDArray[np.object_], lines: NDArray[np.int64], repeated: NDArray[np.intp]
+    place: int, cells: NDArray[np.object_], lines: NDArray[np.int64], repeated: NDArray[np.intp]
 ) -> list[_Difference]:
     """Return the first filled cell at the places `repeated` that differs from the next, or nothing."""
     for row in repeated.tolist():
         first, second = (cell.strip() for cell in cells[row : row + 2])
         if first and second and first != second:
-            return [_Difference(name, [first, second], f"lines {lines[row]} and {lines[row + 1]}")]
+            return [_Difference(place, [first, second], f"lines {lines[row]} and {lines[row + 1]}")]
     return []
 
 
@@ -259,5 +259,7 @@ class DeviceGuard:
                 refusal = _may_name_sensors(column.name, evidence)
                 if not column.is_doubtful and not column.has_weather_codes():
                     raise refusal
-                warnings.append(f"warning: {refusal}")
+                warnings.append(
+                    f"warning: {refusal} --sensor-column {quoted(column.name)} makes series of each"
+                )
         return warnings

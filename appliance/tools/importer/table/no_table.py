@@ -8,12 +8,22 @@ from itertools import pairwise
 from typing import Final
 
 from appliance.tools.importer.cells import shapes_of
-from appliance.tools.importer.refusal import NoTable, quoted
+from appliance.tools.importer.numbers import Kind, value_shape
+from appliance.tools.importer.refusal import NoTable, Remedy, option_name, quoted
 from appliance.tools.importer.table.above_header import is_title
 from appliance.tools.importer.table.blocks import Row
 from appliance.tools.importer.table.header_rows import names_time
-from appliance.tools.importer.table.number_times import NUMBER_SHAPE, is_epoch
-from appliance.tools.importer.table.written_times import time_shape, words_hint
+from appliance.tools.importer.table.number_times import NUMBER_SHAPE, is_epoch, number_remedies
+from appliance.tools.importer.table.written_times import time_shape
+from appliance.tools.importer.time_format import FORMAT_HINT, format_remedies
+
+SEARCHED_COLUMNS_MAX: Final = 20
+"""The first columns, in which times of an unknown form are looked for."""
+
+_CONVERT: Final = (
+    "Spaces and bars do not separate columns, only commas, semicolons and tabs do. Convert it, as in: "
+    "sed -E '/^[-=+| ]*$/d; s/^[ |]+//; s/[ |]+/;/g' FILE | raftberry import - --sensor NAME"
+)
 
 _OTHER_SEPARATOR: Final = re.compile(r"[ |]+")
 _NUMBER: Final = re.compile(r"-?\d[\d.,]*")
@@ -30,18 +40,24 @@ def no_table(rows: Sequence[Row], separator: str) -> NoTable:
     below_header = [row for above, row in numbered if any(map(names_time, above)) and not is_title(above)]
     line, cells = next(iter(below_header or [row for _, row in numbered]), rows[1 if has_header else 0])
     text = separator.join(cells)
-    if _is_aligned(text):
-        return NoTable(
-            f"line {line}: {quoted(text)}: spaces and bars do not separate columns, only commas, semicolons and tabs "
-            "do. Convert it, as in: sed -E '/^[-=+| ]*$/d; s/^[ |]+//; s/[ |]+/;/g' FILE | "
-            "raftberry import - --sensor NAME"
-        )
-    is_number = NUMBER_SHAPE.fullmatch(shapes_of(cells)[0])
-    return NoTable(
-        f"line {line}: {quoted(text)} has no time that can be read. Times are like "
-        "2026-01-31 12:00:00 or 31.01.2026 12:00, or seconds since 1970 in the first column or below the name timestamp"
-        f"{'; --time-unit names the unit of other numbers' if is_number else ''}{words_hint(text)}"
-    )
+    remedies = row_remedies([""] * len(cells), cells) if len(cells) > 1 else []
+    hint = _CONVERT if _is_aligned(text) else FORMAT_HINT
+    return NoTable(f"line {line}: {quoted(text)} has no time that can be read", *remedies, hint=hint)
+
+
+def row_remedies(names: Sequence[str], cells: Sequence[str]) -> list[Remedy]:
+    """Return the options with which a row may have a time."""
+    written: list[Remedy] = []
+    numbers: list[Remedy] = []
+    for index, shape in enumerate(shapes_of(list(cells[:SEARCHED_COLUMNS_MAX]))):
+        if is_epoch(cells[index]):
+            numbers.append(Remedy(time_column=option_name(names, index)))
+        elif value_shape(shape).kind is Kind.TEXT:
+            written += format_remedies(cells[index])
+        elif index == 0 and NUMBER_SHAPE.fullmatch(shape):
+            numbers += number_remedies(cells[index])
+    # Beside a written time, a large number is that of a meter.
+    return written or numbers
 
 
 def _may_be_reading(cells: Sequence[str]) -> bool:

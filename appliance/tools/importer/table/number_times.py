@@ -13,8 +13,9 @@ from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.importer.cells import shapes_of
-from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
+from appliance.tools.importer.refusal import FileRefused, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.written_times import SECONDS_MAX, Times, civil_days
+from appliance.tools.importer.time_format import format_remedies
 
 EPOCH_UNITS: Final = {"s": SECOND_NS, "ms": 1_000_000, "us": 1_000, "ns": 1}
 """The nanoseconds in each unit."""
@@ -97,15 +98,25 @@ def choose_unit(found: NumberRange, *, now_unix_nano: int) -> str:
         return fitting[0]
     lowest = found.lowest
     if len(fitting) > 1:
-        raise FileRefused(f"the time {quoted(lowest)} can be {' or '.join(fitting)}: choose with --time-unit")
+        raise FileRefused(
+            f"the time {quoted(lowest)} can be {' or '.join(fitting)}",
+            *(Remedy(time_unit=one) for one in fitting),
+        )
     year = 1970 + int(Decimal(lowest) // (365 * 86_400)) if abs(Decimal(lowest)) < 10**11 else 0
     meaning = f"{quoted(lowest)} as seconds would be in {year}" if year else f"{quoted(lowest)} fits no unit"
-    if Decimal(lowest) >= 10_000 and Decimal(found.highest) < 100_000:
-        raise Unreadable(f"the time {meaning}; a spreadsheet's days? --time-unit excel-days")
-    raise Unreadable(
-        f"the time {meaning}: name the unit with --time-unit ({', '.join(UNITS)}); milliseconds since a device was "
-        "switched on say no time"
+    as_seconds = Remedy(
+        "only if that is true: a counter since power-on says no time", is_last_resort=True, time_unit="s"
     )
+    raise Unreadable(f"the time {meaning}", *number_remedies(lowest), as_seconds)
+
+
+def number_remedies(cell: str) -> list[Remedy]:
+    """Return the options with which a number may be a time, although it counts from 1970 in no unit."""
+    if 10_000 <= Decimal(cell) < 100_000:
+        return [Remedy("reads the numbers as the days of a spreadsheet", time_unit=EXCEL_DAYS)]
+    if _compact_times([cell]).is_good[0]:
+        return [Remedy(time_unit=DIGITS)]
+    return format_remedies(cell) if cell.isdecimal() else []
 
 
 def read_number_times(cells: list[str], unit: str) -> Times:

@@ -27,6 +27,9 @@ class ImportOptions:
     time_unit: str = ""
     """A key of number_times.UNITS."""
 
+    time_format: str = ""
+    """The format of the times in the codes of strftime: see time_format.py."""
+
     counts_hours: bool = False
     """The column beside the dates counts the hours since midnight, also on days with 23 or 25 of them."""
 
@@ -53,9 +56,24 @@ class ImportOptions:
     is_integer: bool = False
     """Refuse numbers with decimals."""
 
+    keeps_last: bool = field(default=False, compare=False)
+    """Of two values for one series and time, keep the later. It is not compared, because every source takes it."""
+
     def leaves_out(self, name: str) -> bool:
         """Return whether --leave-out names this column."""
         return name.casefold() in map(str.casefold, self.left_out)
+
+    def time_columns(self, names: Sequence[str]) -> tuple[int, ...]:
+        """Return the columns that --time names, by name or as `column 3`. Empty if one of them is missing.
+
+        A plus joins two columns, or with --time-format any number.
+        """
+        places = {f"column {index + 1}": index for index in range(len(names))}
+        places |= {name.casefold(): index for index, name in reversed(list(enumerate(names)))}
+        whole = self.time_column.strip().casefold()
+        parts = [whole] if whole in places else [part.strip() for part in whole.split("+")]
+        is_known = all(part in places for part in parts) and (len(parts) <= 2 or self.time_format)
+        return tuple(places[part] for part in parts) if is_known else ()
 
     def takes_plain_form(self, names: Sequence[str]) -> bool:
         """Return whether to read only the columns `timestamp` and `value`, into one series."""

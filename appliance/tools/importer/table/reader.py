@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
-from appliance.tools.importer.refusal import FileRefused, NoTable, Unreadable, quoted
+from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block, read_blocks
 from appliance.tools.importer.table.columns import check_named_columns
@@ -257,11 +257,13 @@ class _TableReader:
                     failure = layout, error
         check_named_columns([name for one in (first, *filled) for name in one.names], self._source.options)
         plans = {layout: survey.plan() for layout, survey in filled.items()}
+        for survey in () if plans else self._surveys.values():
+            survey.check_has_times()
         if not plans and first.form is not TableForm.PLAIN:
             raise NoTable("it has a header and no readings")
         if plans and not any(plan.columns.values for plan in plans.values()):
             raise FileRefused(
-                "its fields hold no readings; --metric takes numbers only, and --on-off reads on and off as 1 and 0"
+                "its fields hold no readings", ON_OFF, Remedy("without --metric, text is read too", metric="")
             )
         return plans, failure
 

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 from appliance.tools.importer.cells import Distinct, distinct_cells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.numbers import GAPS
-from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
+from appliance.tools.importer.refusal import FileRefused, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import ColumnPlan, Holds, Naming
@@ -141,7 +141,10 @@ class RowSources:
         named = [name_series(self._plan, keys, one, self._file_sensor) for one in self._plan.values]
         if not all(sensor for sensor, _ in named):
             if not keys:
-                raise FileRefused("it names no sensor, and a pipe has no name: give --sensor")
+                raise FileRefused(
+                    "it names no sensor, and a pipe has no name",
+                    Remedy("for NAME, type the name that the sensor gets", sensor="NAME"),
+                )
             return []
         found: dict[int, None] = {}
         for (sensor, metric), column in zip(named, self._plan.values, strict=True):
@@ -152,7 +155,8 @@ class RowSources:
             )
             if number in found:
                 raise FileRefused(
-                    f"two columns of numbers would be one series, {sensor} {metric}: leave one out with --leave-out"
+                    f"two columns of numbers would be one series, {sensor} {metric}",
+                    hint="--leave-out skips one",
                 )
             origin = cells
             if self._plan.naming in (Naming.INFLUX_1, Naming.INFLUX_2):
@@ -178,10 +182,10 @@ class RowSources:
             if text.lower() in GAPS:
                 continue
             if not is_same_unit(first := self._units.setdefault((series[0], column.place), text), text):
-                name = quoted(column.name)
                 raise Unreadable(
-                    f"line {line}: column {name} tells {quoted(first)} from {quoted(text)}: --sensor-column {name} "
-                    f"makes a series of each; --leave-out {name} only if the readings are all in one unit"
+                    f"line {line}: column {quoted(column.name)} tells {quoted(first)} from {quoted(text)}",
+                    Remedy("makes series of each", sensor_columns=(column.name,)),
+                    Remedy("only if the readings are all in one unit", left_out=(column.name,)),
                 )
             units |= dict.fromkeys(column.readings, column.unit_in(first))
         for number, value in zip(series, self._plan.values, strict=True):
@@ -191,16 +195,12 @@ class RowSources:
         """Refuse the file because two sources would share a series."""
         column = next(name for name, cell in first.items() if cell != second.get(name))
         both = f"{quoted(first[column])} from {quoted(second.get(column, ''))}"
-        option = "--sensor" if self._options.sensor else "--metric"
-        if not column:
-            raise FileRefused(
-                f"line {line}: the file tells {both}, and {option} would make one series of them: import without "
-                f"{option}"
-            )
-        name = quoted(column)
+        option = "sensor" if self._options.sensor else "metric"
+        teller = f"column {quoted(column)}" if column else "the file"
         raise FileRefused(
-            f"line {line}: column {name} tells {both}, and {option} would make one series of them: import without "
-            f"{option}, or with --leave-out {name} if they are one"
+            f"line {line}: {teller} tells {both}, and --{option} would make one series of them",
+            Remedy(f"the same as without --{option}", is_last_resort=False, **{option: ""}),
+            *([Remedy("only if they are one", left_out=(column,))] if column else []),
         )
 
 

@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
-from appliance.tools.importer.cells import distinct_cells, group_by_shape, shapes_of
-from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
+from appliance.tools.importer.cells import Distinct, distinct_cells, group_by_shape, shapes_of
+from appliance.tools.importer.refusal import FileRefused, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.number_times import NUMBER_SHAPE, WALL_UNITS, read_number_times
+from appliance.tools.importer.table.date_order import order_remedies
+from appliance.tools.importer.table.number_times import (
+    NUMBER_SHAPE,
+    WALL_UNITS,
+    number_remedies,
+    read_number_times,
+)
 from appliance.tools.importer.table.time_plan import TimePlan
-from appliance.tools.importer.table.written_times import Times, read_times, time_shape
-from appliance.tools.importer.table.zones import WallClock
+from appliance.tools.importer.table.written_times import DATE_ORDERS, Times, read_times, time_shape
+from appliance.tools.importer.table.zones import WallClock, parse_zone, zone_remedies
+from appliance.tools.importer.time_format import format_remedies, formatted_shape
 
 _WHOLE_HOUR: Final = re.compile(r"(\d\d?)(?::00){0,2}", re.ASCII)
 _NO_HOUR: Final = -1
@@ -39,8 +47,17 @@ def _whole_hours(block: Block, index: int) -> NDArray[np.int64]:
 class RowTimes:
     """Reads the times of one block after another, as a plan says."""
 
-    def __init__(self, plan: TimePlan, where: str, bad: BadCells) -> None:
-        """Take the plan. `where` names the column in error messages."""
+    def __init__(
+        self,
+        plan: TimePlan,
+        where: str,
+        bad: BadCells,
+        is_blank: Callable[[Block, int], bool] = lambda *_: False,
+    ) -> None:
+        """Take the plan. `where` names the column in error messages. `is_blank` tells a row without values."""
+        self._is_blank = is_blank
+        self._blank_count = 0
+        self._has_clock_column = len(plan.columns) == 2 and not plan.time_format
         self._plan = plan
         self._where = where
         self._bad = bad
@@ -50,7 +67,10 @@ class RowTimes:
         """Return the time of each row, and whether it is valid. `sources` holds the source number of each row."""
         indexes = self._plan.columns
         cells = block.columns[indexes[0]]
-        if len(indexes) == 2:
+        if self._plan.time_format and len(indexes) > 1:
+            parts = zip(*(block.columns[index].by_row() for index in indexes), strict=True)
+            cells = distinct_cells([" ".join(map(str.strip, row)) for row in parts])
+        elif self._has_clock_column:
             clocks = block.columns[indexes[1]].by_row()
             if self._plan.counts_hours:
                 clocks = ["0"] * len(clocks)
@@ -65,42 +85,59 @@ class RowTimes:
                 nano[group.places] = found.nano
                 is_good[group.places] = found.is_good
                 is_wall[group.places] = names_no_zone
-        if len(indexes) == 2 and not self._plan.counts_hours and not is_good.all():
-            self._check_no_hour_25(block)
-        self._bad.refuse_cells(~is_good, cells, block, self._where, self._complaint(cells.cells, is_good))
+        if not is_good.all():
+            self._refuse_bad(block, cells, is_good)
         times = nano[cells.rows]
+        is_valid = is_good[cells.rows]
         rows = np.flatnonzero((is_wall & is_good)[cells.rows])
         if self._plan.counts_hours:
             times[rows] = self._add_hours(times[rows], rows, block)
         elif len(rows):
-            self._check_not_skipped(times[rows], rows, block)
+            is_valid[self._skipped_rows(times, rows, block)] = False
+            rows = rows[is_valid[rows]]
             times[rows] = self._clock.to_utc(times[rows], sources[rows], lambda row: block.filled(rows[row]))
-        return times, is_good[cells.rows]
+        return times, is_valid
 
-    def note(self) -> str:
-        """Return a note if the order of rows in a repeated hour was assumed. Else return an empty text."""
-        if not self._clock.has_paired:
-            return ""
-        return "the hour that the clock repeats in autumn has each time twice: the two rows are taken in their order"
+    def notes(self) -> Iterator[str]:
+        """Yield what the user should know about the hours in which the clock changes."""
+        if self._clock.has_paired:
+            yield "the hour that the clock repeats in autumn has each time twice: the two rows are taken in their order"
+        if self._blank_count:
+            yield f"{self._blank_count} rows without values are left out: the clock skips their times in spring"
 
     def _read_group(self, shape: str, cells: list[str]) -> tuple[Times | None, bool]:
         """Return the times of cells of one shape, and whether they are local times."""
         unit = self._plan.unit
         if unit and NUMBER_SHAPE.fullmatch(shape):
             return read_number_times(cells, unit), unit in WALL_UNITS
-        found = time_shape(shape)
-        if found is None or (found.is_date_in_zone and not self._plan.takes_dates_in_zones):
+        stated = self._plan.time_format
+        found = formatted_shape(shape, stated) if stated else time_shape(shape)
+        if found is None or (found.is_date_in_zone and not (stated or self._plan.takes_dates_in_zones)):
             return None, False
         return read_times(cells, found, self._plan.order), not found.has_zone
 
-    def _complaint(self, cells: list[str], is_good: NDArray[np.bool_]) -> str:
-        """Return what is wrong with the first cell that is no time."""
-        (shape,) = shapes_of([cells[int(is_good.argmin())].strip()])
-        if NUMBER_SHAPE.fullmatch(shape):
-            return "is no likely time; --time-unit names the unit of numbers"
-        if (found := time_shape(shape)) and found.needs_order:
-            return f"is not a time that exists if dates are {self._plan.order}; --dates names another order"
-        return "is not a time that exists between 1678 and 2261"
+    def _refuse_bad(self, block: Block, cells: Distinct[str], is_good: NDArray[np.bool_]) -> None:
+        """Refuse the cells that are no times, for what is wrong with the first."""
+        if self._has_clock_column and not self._plan.counts_hours:
+            self._check_no_hour_25(block)
+        first = int(is_good.argmin())
+        (shape,) = shapes_of([cells.cells[first].strip()])
+        found = time_shape(shape)
+        complaint = "is not a time that exists between 1678 and 2261"
+        remedies = (
+            format_remedies(self._written(block, cells.first_rows()[first])) if not self._bad.count else []
+        )
+        if self._plan.time_format:
+            complaint = f"is no time in the format {quoted(self._plan.time_format)}"
+        elif NUMBER_SHAPE.fullmatch(shape):
+            complaint = "is no likely time"
+            remedies = number_remedies(cells.cells[first].strip())
+        elif found and found.needs_order:
+            complaint = f"is not a time that exists if dates are {self._plan.order}"
+            # One mistyped date must not hide --skip-bad: most dates exist with the year first, too.
+            others = (order for order in DATE_ORDERS if order != self._plan.order)
+            remedies = order_remedies(*others, is_last_resort=True)
+        self._bad.refuse_cells(~is_good, cells, block, self._where, complaint, *remedies)
 
     def _add_hours(self, dates: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> NDArray[np.int64]:
         """Return the times that lie the hours of these rows after the beginning of their dates."""
@@ -109,8 +146,8 @@ class RowTimes:
         is_outside = (hours == _NO_HOUR) | (times > self._clock.first_utc(dates + DAY_NS))
         if is_outside.any():
             raise Unreadable(
-                f"{self._cite(block, rows[is_outside][0])} is no whole hour of that day in {self._clock.zone.name}: "
-                "--count-hours needs the --timezone of the place, such as Europe/Madrid"
+                f"{self._cite(block, rows[is_outside][0])} is no whole hour of that day in {self._clock.zone.name}",
+                *zone_remedies(dates[is_outside][0] + np.arange(24) * HOUR_NS),
             )
         return times
 
@@ -120,15 +157,16 @@ class RowTimes:
         if _NO_HOUR not in hours and 25 in hours:
             raise self._counted_hours(block, int((hours == 25).argmax()))
 
-    def _check_not_skipped(self, wall: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> None:
-        """Refuse local times that do not exist in the zone."""
+    def _skipped_rows(self, wall: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> list[int]:
+        """Return those of the rows whose local times do not exist in the zone. Refuse one that has a value."""
         if self._clock.zone.fixed_ns is not None:
-            return
-        skipped = np.flatnonzero(self._clock.skipped(wall))
-        if not len(skipped):
-            return
-        row = int(rows[skipped[0]])
-        if len(self._plan.columns) == 2:
+            return []
+        skipped: list[int] = rows[self._clock.skipped(wall[rows])].tolist()
+        row = next((one for one in skipped if not self._is_blank(block, one)), None)
+        if row is None:
+            self._blank_count += len(skipped)
+            return skipped
+        if self._has_clock_column:
             dates = block.columns[self._plan.columns[0]].rows
             hours = _whole_hours(block, self._plan.columns[1])
             of_day = hours[dates == dates[row]]
@@ -136,17 +174,23 @@ class RowTimes:
                 raise self._counted_hours(block, row)
         raise FileRefused(
             f"{self._cite(block, row)} does not exist in {self._clock.zone.name}, where clocks were put forward. If "
-            "the device keeps winter time all year, and so has all 24 hours of that day, give --timezone "
-            f"{self._clock.offset_before(int(wall[skipped[0]]))}. Else correct the times of that day"
+            "the device follows summer time, delete the rows of that hour or correct their times",
+            Remedy(
+                "only if the device keeps winter time all year. Otherwise the summer's readings get wrong times",
+                zone=parse_zone(self._clock.offset_before(int(wall[row]))),
+            ),
         )
 
     def _counted_hours(self, block: Block, row: int) -> FileRefused:
         return FileRefused(
             f"{self._cite(block, row)} is no time of the clock: the file counts the hours since midnight, and a day "
-            "may have 23 or 25. Give --count-hours, and the --timezone of the place, such as Europe/Madrid"
+            "may have 23 or 25",
+            Remedy(counts_hours=True),
         )
+
+    def _written(self, block: Block, row: int) -> str:
+        return " ".join(block.cell(row, index).strip() for index in self._plan.columns)
 
     def _cite(self, block: Block, row: int) -> str:
         """Return the line and the time of a row, for a message."""
-        cell = " ".join(block.cell(row, index).strip() for index in self._plan.columns)
-        return f"line {block.lines[row]}: {quoted(cell)}"
+        return f"line {block.lines[row]}: {quoted(self._written(block, row))}"

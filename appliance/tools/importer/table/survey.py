@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import Kind, value_shape
-from appliance.tools.importer.refusal import Unreadable, another_table, quoted
+from appliance.tools.importer.refusal import (
+    SKIP_BAD,
+    FileRefused,
+    Remedy,
+    Unreadable,
+    another_table,
+    option_name,
+    quoted,
+)
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import ColumnPlan, ValueColumn, plan_columns, plan_wide_columns
@@ -18,10 +27,16 @@ from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
 from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
+from appliance.tools.importer.time_format import format_remedies
 from appliance.tools.importer.units_of_measure import is_same_unit
 
 DAY_HOURS_MAX: Final = 25
 """The hours of the day on which clocks are put back."""
+
+_OTHER_CLOCK: Final = re.compile(r"\d\d?(?:\D{0,3}\d|\D?[-–]\D?)\d.*")
+"""Cells that may be times of day in an unknown form, such as `00 - 01` or `0930`."""
+
+_PERIOD: Final = re.compile(r"(?:^| )\d\d?:\d\d-\d\d:\d\d$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +48,34 @@ class TablePlan:
     columns: ColumnPlan
     note: str = field(default="", compare=False)
     """A doubt that the user should know of."""
+
+    first_row: tuple[str, ...] = field(default=(), compare=False)
+
+    @property
+    def may_have_periods(self) -> bool:
+        """Whether the first time of day is one like `10:00-11:00`, which is read as a time and its offset."""
+        last = self.first_row[self.times.columns[-1]]
+        return not self.times.time_format and _PERIOD.search(last) is not None
+
+    def format_remedies(self, indexes: tuple[int, ...]) -> list[Remedy]:
+        """Return the options that read these columns together as the time."""
+        return format_remedies(
+            " ".join(self.first_row[index] for index in indexes), time_column=self._joined(indexes)
+        )
+
+    def _joined(self, indexes: tuple[int, ...]) -> str:
+        return "+".join(option_name(self.layout.names, index) for index in indexes)
+
+    def clock_remedies(self, place: int) -> list[Remedy]:
+        """Return the options that take a column for the time of day, if the times are dates and its cells fit."""
+        if not self.times.has_only_dates:
+            return []
+        indexes = (*self.times.columns, place)
+        clock = self.first_row[place]
+        is_known = is_clock(shapes_of([clock])[0]) or (clock.isdecimal() and len(clock) <= 2)
+        if is_known and not self.times.time_format:
+            return [Remedy(f"takes {quoted(clock)} for the time of day", time_column=self._joined(indexes))]
+        return self.format_remedies(indexes) if is_known or _OTHER_CLOCK.fullmatch(clock) else []
 
 
 class Survey:
@@ -48,6 +91,7 @@ class Survey:
         self._now_unix_nano = now_unix_nano
         self._stats = self._no_stats(frozenset())
         self._time_columns: tuple[int, ...] = ()
+        self._first_row: tuple[str, ...] = ()
         self._untimed_count = 0
         self._first_untimed_line = 0
         self._undated_hour: tuple[int, str] | None = None
@@ -96,8 +140,11 @@ class Survey:
     def add(self, block: Block) -> None:
         """Add the facts of the next block."""
         self._stats.add(block)
+        self._first_row = self._first_row or tuple(cell.strip() for cell in block.row(0))
         shapes = map(time_shape, self._stats.columns[self._time_columns[0]].shapes)
-        if not self._options.dates and any(shape and shape.needs_order for shape in shapes):
+        if not (self._options.dates or self._options.time_format) and any(
+            shape and shape.needs_order for shape in shapes
+        ):
             self._dates.add(block, self._time_columns)
 
     def plan(self) -> TablePlan:
@@ -120,12 +167,27 @@ class Survey:
                 f"warning: {self._untimed_count} rows have numbers and no time, the first in line "
                 f"{self._first_untimed_line}, and are left out"
             )
-        if self._layout.form is TableForm.OTHER and (line := self._first_bare_date()):
+        if (
+            self._layout.form is TableForm.OTHER
+            and not times.time_format
+            and (line := self._first_bare_date())
+        ):
             notes.append(
                 f"warning: line {line} has a date and no time of day, unlike others. Such rows are stored at 00:00: "
                 "delete them if they hold totals"
             )
-        return TablePlan(self._layout, times, columns, "; ".join(filter(None, notes)))
+        plan = TablePlan(self._layout, times, columns, first_row=self._first_row)
+        if plan.may_have_periods:
+            notes.append(
+                f"warning: {quoted(self._first_row[times.columns[-1]])} is read as a time and its offset from UTC; "
+                "a period needs a --time-format that ends in %H:%M-%H:%M"
+            )
+        return replace(plan, note="; ".join(filter(None, notes)))
+
+    def check_has_times(self) -> None:
+        """Raise FileRefused if a table without readings has rows with numbers."""
+        if self._untimed_count:
+            raise FileRefused(f"its {self._untimed_count} rows with numbers have no time")
 
     def _with_unit(self, column: ValueColumn) -> ValueColumn:
         """Return a column with the unit from the rows of units. Raise Unreadable if that changes."""
@@ -135,8 +197,8 @@ class Survey:
             if not is_same_unit(first, unit):
                 name = quoted(self._layout.names[column.place])
                 raise Unreadable(
-                    f"line {line}: the unit of column {name} changes from {first} to {unit}: make a file of each "
-                    f"part, or give --leave-out {name}"
+                    f"line {line}: the unit of column {name} changes from {first} to {unit}: make a file of each part",
+                    Remedy(left_out=(self._layout.names[column.place],)),
                 )
         return replace(column, unit=column.unit or first)
 
@@ -190,6 +252,5 @@ class Survey:
 
 def _no_date(line: int, clock: str) -> Unreadable:
     return Unreadable(
-        f"line {line}: the row has the time of day {quoted(clock)} and no date: fill in the dates, or leave such "
-        "rows out with --skip-bad"
+        f"line {line}: the row has the time of day {quoted(clock)} and no date: fill in the dates", SKIP_BAD
     )

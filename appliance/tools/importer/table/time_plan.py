@@ -5,15 +5,25 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, replace
+from typing import Final, NoReturn
 
 from appliance.tools.importer.numbers import Kind
-from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
+from appliance.tools.importer.refusal import (
+    SKIP_BAD,
+    FileRefused,
+    Remedy,
+    Unreadable,
+    column_label,
+    listed,
+    option_name,
+    quoted,
+)
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import Layout, TableForm
+from appliance.tools.importer.table.no_table import row_remedies
 from appliance.tools.importer.table.number_times import (
     BY_SIZE,
     NUMBER_SHAPE,
@@ -26,8 +36,9 @@ from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import plain_time_unit
 from appliance.tools.importer.table.stated_zone import PLACE, StatedZone
 from appliance.tools.importer.table.twin_times import find_twin
-from appliance.tools.importer.table.written_times import DAY_FIRST, is_clock, is_date, time_shape, words_hint
-from appliance.tools.importer.table.zones import UTC_ZONE, Zone, parse_zone
+from appliance.tools.importer.table.written_times import DAY_FIRST, is_clock, is_date, time_shape
+from appliance.tools.importer.table.zones import ANY_ZONE, UTC_ZONE, Zone, parse_zone
+from appliance.tools.importer.time_format import FORMAT_HINT, compile_format, format_remedies, formatted_shape
 
 _NO_READINGS_TEXT: Final = """
     total totals sum average avg mean min max minimum maximum std count summe gesamt durchschnitt mittel
@@ -38,6 +49,11 @@ NO_READINGS: Final = frozenset(_NO_READINGS_TEXT.split())
 
 _ZONE_IN_NAME: Final = re.compile(
     r"(?:^|[^a-z])((?:UTC|GMT)(?:\s?[-+]\d{1,2}(?::?\d{2})?)?)(?![a-z])", re.IGNORECASE
+)
+
+_NAME_ZONE: Final = Remedy(
+    f"for {ANY_ZONE}, type the zone, such as Europe/Rome, +01:00 or UTC. UTC was tried",
+    zone=replace(UTC_ZONE, name=ANY_ZONE),
 )
 
 _EXACT_NAMES: Final = ("_time", "timestamp", "time")
@@ -71,6 +87,9 @@ class TimePlan:
     counts_hours: bool = False
     """Whether the second of the columns counts the hours since midnight."""
 
+    time_format: str = ""
+    """The format of the cells of all `columns`, joined by spaces. Empty if their shapes decide."""
+
 
 def is_no_reading(cell: str) -> bool:
     """Return whether this cell in the time column marks a row without a reading."""
@@ -83,17 +102,26 @@ def find_time_columns(
     """Return the column of the times, or the columns of the date and the time of day. `table` describes `block`."""
     names = layout.names
     if options.time_column:
-        return _chosen(names, options.time_column)
+        return options.time_columns(names) or _refuse_name(names, options.time_column)
     if options.takes_plain_form(names):
-        return _chosen(names, "timestamp")
+        return ([name.casefold() for name in names].index("timestamp"),)
     if layout.time_index is not None:
         return (layout.time_index,)
+    if options.time_format:
+        fitting: list[tuple[int, ...]] = [
+            (index,)
+            for index, stats in enumerate(table.columns)
+            if any(formatted_shape(shape, options.time_format) for shape in stats.shapes)
+        ]
+        return _preferred(names, fitting, block)
     candidates = _candidates(names, table.columns, table.now_unix_nano)
     if len(candidates) == 2:
         twins = {find_twin(one, names, table, block) for one in candidates}
         if len(twins) == 1:
             return twins.pop()
-    return _with_hour(find_twin(_preferred(names, candidates), names, table, block), names, table.columns)
+    return _with_hour(
+        find_twin(_preferred(names, candidates, block), names, table, block), names, table.columns
+    )
 
 
 def plan_times(
@@ -101,6 +129,9 @@ def plan_times(
 ) -> TimePlan:
     """Return how to read the times in these columns. Raise FileRefused if there is no way, or more than one."""
     stats = table.columns[indexes[0]]
+    names = [layout.names[index] for index in indexes]
+    if options.time_format:
+        return _plan_by_format(layout, names, indexes, options)
     is_plain = layout.form is TableForm.PLAIN and not options.skips_bad_cells
     shapes = time_cells(stats)
     numbers = [shape for shape in shapes if NUMBER_SHAPE.fullmatch(shape)]
@@ -120,9 +151,8 @@ def plan_times(
         unit = choose(stats.numbers, now_unix_nano=table.now_unix_nano)
     else:
         unit = _unit_among_others(stats, table.now_unix_nano, is_plain=is_plain)
-    zone, source = _zone_of(
-        [layout.names[index] for index in indexes], layout.stated_zone, stats, unit, options
-    )
+    has_local_times = unit in WALL_UNITS or any(not one.has_zone for one in map(time_shape, shapes) if one)
+    zone, source = _zone_of(names, layout.stated_zone, options) if has_local_times else (UTC_ZONE, "")
     return TimePlan(
         indexes,
         unit,
@@ -132,6 +162,25 @@ def plan_times(
         source,
         has_only_dates=_has_only_dates(indexes, table.columns),
         counts_hours=options.counts_hours,
+    )
+
+
+def _plan_by_format(
+    layout: Layout, names: Sequence[str], indexes: tuple[int, ...], options: ImportOptions
+) -> TimePlan:
+    """Return the plan for times whose format the user states."""
+    if options.counts_hours:
+        raise FileRefused("--time-format reads times of the clock: leave out --count-hours, or the format")
+    parts = compile_format(options.time_format).groupindex
+    zone, source = (UTC_ZONE, "") if "zone" in parts else _zone_of(names, layout.stated_zone, options)
+    if "utc" in parts and source == "--timezone" and zone is UTC_ZONE:
+        raise FileRefused("the abbreviation of a zone (%Z) may stand for several places", _NAME_ZONE)
+    return TimePlan(
+        indexes,
+        zone=zone,
+        zone_source=source,
+        has_only_dates="H" not in parts,
+        time_format=options.time_format,
     )
 
 
@@ -172,14 +221,7 @@ def _is_written(shape: str) -> bool:
     return time_shape(shape) is not None or is_clock(shape)
 
 
-def _chosen(names: Sequence[str], name: str) -> tuple[int, ...]:
-    """Return the columns that --time names: one, or two joined by a plus."""
-    folded = [one.casefold() for one in names]
-    if name.strip().casefold() in folded:
-        return (folded.index(name.strip().casefold()),)
-    parts = [part.strip().casefold() for part in name.split("+")]
-    if len(parts) == 2 and all(part in folded for part in parts):
-        return tuple(folded.index(part) for part in parts)
+def _refuse_name(names: Sequence[str], name: str) -> NoReturn:
     raise FileRefused(f"there is no column {quoted(name)} for --time; the columns are {listed(names)}")
 
 
@@ -236,12 +278,13 @@ def _date_and_clock(names: Sequence[str], columns: Sequence[ColumnStats]) -> lis
     ]
 
 
-def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple[int, ...]:
+def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]], block: Block) -> tuple[int, ...]:
     """Return the only candidate, or the one whose name decides. Raise FileRefused if none does."""
     if not candidates:
         raise FileRefused(
-            f"no column holds times that can be read; the columns are {listed(filter(None, names))}. "
-            "Times are like 2026-01-31 12:00:00 or 31.01.2026 12:00; --time names their column"
+            f"no column holds times that can be read; the columns are {listed(filter(None, names))}",
+            *row_remedies(names, [cell.strip() for cell in block.row(0)]),
+            hint=FORMAT_HINT,
         )
     if len(candidates) == 1:
         return candidates[0]
@@ -252,23 +295,25 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple
     named = [one for one in candidates if any(names_time(names[index]) for index in one)]
     if len(named) == 1:
         return named[0]
-    choices = [" + ".join(names[index] for index in one) for one in candidates]
+    choices = ["+".join(option_name(names, index) for index in one) for one in candidates[:4]]
     raise FileRefused(
-        f"{' and '.join(map(quoted, choices[:4]))} are times: name the readings' own with --time NAME"
+        f"{' and '.join(map(quoted, choices))} are times: which are those of the readings?",
+        *(Remedy(time_column=one) for one in choices),
     )
 
 
 def _refuse_cell(example: Example, name: str, table: TableStats) -> None:
-    remedy = f"--skip-bad leaves such rows out{words_hint(example.cell)}"
-    if _continues_header(example.line, table):
-        remedy = (
-            "if the line belongs to the header, make one line of names with their units, such as Power (W), and name "
-            "a zone with --timezone; else delete the line"
-        )
-    raise Unreadable(
+    text = (
         f"line {example.line}, {column_label(name or 'of times')}: {quoted(example.cell)} is not a time like "
-        f"2026-01-31 12:00:00; {remedy}"
+        "2026-01-31 12:00:00"
     )
+    if _continues_header(example.line, table):
+        raise Unreadable(
+            f"{text}; if the line belongs to the header, make one line of names with their units, such as Power (W), "
+            "and name a zone with --timezone; else delete the line",
+            *format_remedies(example.cell),
+        )
+    raise Unreadable(text, *format_remedies(example.cell), SKIP_BAD, hint=FORMAT_HINT)
 
 
 def _continues_header(line: int, table: TableStats) -> bool:
@@ -278,15 +323,8 @@ def _continues_header(line: int, table: TableStats) -> bool:
     return sum(one.line == line for one in texts) > 1 and all(one.line > line for one in numbers)
 
 
-def _zone_of(
-    names: Sequence[str], stated: StatedZone | None, stats: ColumnStats, unit: str, options: ImportOptions
-) -> tuple[Zone, str]:
+def _zone_of(names: Sequence[str], stated: StatedZone | None, options: ImportOptions) -> tuple[Zone, str]:
     """Return the zone of times that name none, and the source of this zone."""
-    has_local_times = unit in WALL_UNITS or any(
-        not found.has_zone for shape in time_cells(stats) if (found := time_shape(shape))
-    )
-    if not has_local_times:
-        return UTC_ZONE, ""
     for name in names:
         # A name such as `UTC+99` names no zone.
         with suppress(ValueError):
@@ -297,8 +335,8 @@ def _zone_of(
     if stated and options.zone is UTC_ZONE:
         if stated.zone is None:
             raise FileRefused(
-                f"line {stated.line} states the time zone {quoted(stated.text)}, which leaves a doubt: name it with "
-                "--timezone, such as Europe/Rome, +01:00 or UTC"
+                f"line {stated.line} states the time zone {quoted(stated.text)}, which leaves a doubt",
+                _NAME_ZONE,
             )
         return stated.zone, f"line {stated.line}"
     return options.zone, "--timezone"

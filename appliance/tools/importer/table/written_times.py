@@ -44,16 +44,15 @@ _MONTHS: Final = {
     for number, name in enumerate(_MONTHS_TEXT.split(), start=1)
     for spelling in (name, name[:3], name[:4] if name == "september" else name)
 }
-_MONTH: Final = rf"(?P<month>(?ai:{'|'.join(_MONTHS)}))\.?"
-_WEEKDAY: Final = r"(?:(?ai:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?ai:day)?,? {1,2})?"
+MONTH: Final = rf"(?P<month>(?ai:{'|'.join(_MONTHS)}))\.?"
+WEEKDAY: Final = r"(?ai:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?ai:day)?"
 _IN_WORDS: Final = tuple(
-    re.compile(rf"{_WEEKDAY}{date}(?:,?\s{{1,2}}{_CLOCK}(?:{_ZONE})?)?")
+    re.compile(rf"(?:{WEEKDAY},? {{1,2}})?{date}(?:,?\s{{1,2}}{_CLOCK}(?:{_ZONE})?)?")
     for date in (
-        rf"(?P<d>00?)\.?[- /]{_MONTH}[- /](?P<Y>0000|00)",
-        rf"{_MONTH} {{1,2}}(?P<d>00?),? (?P<Y>0000)",
+        rf"(?P<d>00?)\.?[- /]{MONTH}[- /](?P<Y>0000|00)",
+        rf"{MONTH} {{1,2}}(?P<d>00?),? (?P<Y>0000)",
     )
 )
-_WORD_AND_CLOCK: Final = re.compile(r"[^\W\d_]{3}\.? [ \d]{1,8}:\d\d")
 
 _TIME: Final = re.compile(rf"{_DATE}(?:(?:[Tt]|,?\s{{1,2}}){_CLOCK}(?:{_ZONE})?)?")
 _BASIC: Final = re.compile(rf"{_COMPACT}(?:{_ZONE})?")
@@ -94,23 +93,16 @@ def time_shape(shape: str) -> TimeShape | None:
     """Return how to read cells of this shape as times. None if they are not times."""
     forms = (_TIME, _BASIC, _DATE_IN_ZONE, _DWD, *_IN_WORDS)
     match = next(filter(None, (form.fullmatch(shape) for form in forms)), None)
-    if match is None:
-        return None
+    return shape_of_match(match) if match else None
+
+
+def shape_of_match(match: re.Match[str]) -> TimeShape:
+    """Return how to read the cells whose shape has matched. The names of the groups are those of the parts."""
     parts = {name: slice(*match.span(name)) for name, found in match.groupdict().items() if found}
     if match.groupdict().get("t") == ".":
         parts["dots"] = parts["t"]
     month = _MONTHS[match["month"].lower()] if "month" in parts else 0
-    return TimeShape(parts, "zone" in parts, "sign" not in parts, month)
-
-
-def words_hint(text: str) -> str:
-    """Return the end of a refusal, if the text seems to have a date in words. Else return an empty text."""
-    if not _WORD_AND_CLOCK.search(text):
-        return ""
-    return (
-        "; a month's name is read only in English and before the year and the time of day, as in 31 Jan 2026 12:00; "
-        "`date -Iseconds` writes a time that is read, and `date -Iseconds -f FILE` converts a list of its others"
-    )
+    return TimeShape(parts, "zone" in parts or "utc" in parts, "sign" not in parts, month)
 
 
 def is_date(shape: str) -> bool:
@@ -199,7 +191,13 @@ def _days(digits: Digits, order: str) -> tuple[NDArray[np.int64], NDArray[np.boo
     if not digits.has("a"):
         year = digits.number("Y")
         year = _with_century(year) if digits.digit_count("Y") == 2 else year
-        return civil_days(year, digits.number("m", digits.named_month), digits.number("d"))
+        if digits.has("j"):
+            first, following = (
+                civil_days(one, np.ones_like(one), np.ones_like(one))[0] for one in (year, year + 1)
+            )
+            days = first + digits.number("j") - 1
+            return days, (days >= first) & (days < following)
+        return civil_days(year, digits.number("m", digits.named_month), digits.number("d", 1))
     part_of = dict(zip(order, "aby", strict=True))
     year, month, day = (digits.number(part_of[letter]) for letter in "ymd")
     if digits.digit_count(part_of["y"]) <= 2:

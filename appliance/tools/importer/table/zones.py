@@ -2,7 +2,7 @@
 
 Invariant: an hour that the clock repeats in autumn is resolved by the order of the rows, separately for each source.
 The rows may run through the hour twice, or be sorted by local time and have each of its times twice.
-A time that the clock skips in spring is refused, because the file cannot be in that zone.
+A reading at a time that the clock skips in spring is refused, because the file cannot be in that zone.
 """
 
 from __future__ import annotations
@@ -19,10 +19,19 @@ from numpy.typing import NDArray
 
 from appliance.times.calendar_windows import find_zone
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
+from appliance.tools.importer.refusal import Remedy
 
 GRID_NS: Final = 15 * 60 * SECOND_NS
 """Clocks change only at multiples of a quarter of an hour."""
 
+ANY_ZONE: Final = "ZONE"
+"""The word that advice shows in place of a zone, because only the user knows the place."""
+
+_STAND_INS: Final = (
+    "Europe/Rome", "Europe/London", "Europe/Helsinki", "America/New_York", "Australia/Sydney", "Pacific/Auckland",
+    "America/Santiago",
+)  # fmt: skip
+"""One zone for each widespread rule of summer time. A dry run uses it in place of the user's."""
 
 _EPOCH: Final = datetime(1970, 1, 1)
 _OFFSET: Final = re.compile(r"(?:UTC|GMT)?\s*([+-])(\d{1,2})(?::?(\d{2}))?", re.ASCII | re.IGNORECASE)
@@ -57,6 +66,16 @@ def parse_zone(text: str) -> Zone:
         return Zone(word, timezone(-offset if match[1] == "-" else offset))
     zone = find_zone(word)
     return Zone(zone.key, zone)
+
+
+def zone_remedies(wall: NDArray[np.int64]) -> list[Remedy]:
+    """Return the remedy for local times that came twice, if the clock of some zone repeats one of them."""
+    for name in _STAND_INS:
+        zone = Zone(ANY_ZONE, find_zone(name))
+        if WallClock(zone).repeated(wall).any():
+            effect = f"for {ANY_ZONE}, type your place's zone, if its clocks change as in {name}. That one was tried"
+            return [Remedy(effect, zone=zone)]
+    return []
 
 
 def offset_text(seconds: int) -> str:
@@ -107,6 +126,11 @@ class WallClock:
         """Return which of the times the clock skips in spring."""
         first, second = self._offsets_of(wall)
         return first < second
+
+    def repeated(self, wall: NDArray[np.int64]) -> NDArray[np.bool_]:
+        """Return which of the times the clock shows twice in autumn."""
+        first, second = self._offsets_of(wall)
+        return first > second
 
     def first_utc(self, wall: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return the times since the epoch at which the clock first reaches these local times."""

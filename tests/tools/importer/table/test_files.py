@@ -12,6 +12,8 @@ from typing import Any, Final
 
 import pytest
 
+from appliance.cli.data.import_advice import Adviser
+from appliance.cli.data.import_source import OpenFile
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, check_is_text
 from appliance.tools.importer.refusal import FileRefused
@@ -33,14 +35,11 @@ def read_with_report(folder: Path, content: str | bytes, **options: Any) -> tupl
     path.write_bytes(content if isinstance(content, bytes) else content.encode())
     collected = Collected()
     check_is_text(path)
-    report = read_table(
-        path,
-        collected,
-        ImportOptions(**options),
-        file_sensor="logger",
-        now_unix_nano=NOW,
-        on_progress=lambda _: None,
-    )
+    given = ImportOptions(**options)
+    with Adviser(given, "", None, "").advising([OpenFile(path, path)], is_alone=True):
+        report = read_table(
+            path, collected, given, file_sensor="logger", now_unix_nano=NOW, on_progress=lambda _: None
+        )
     collected.finish()
     found: Found = {(one.sensor, one.metric): [] for one in collected.present()}
     for part in collected.readings():
@@ -97,11 +96,11 @@ def test_an_unambiguous_file_is_read(
     ("content", "complaint", "options", "expected"),
     [
         ("time,t\n03/04/2026 10:00,1\n", "3 April or 4 March", {"dates": "dmy"}, ("2026-04-03 10:00:00", 1)),
-        ("time,t\n03/04/2026 10:00,1\n", "--dates dmy|mdy", {"dates": "mdy"}, ("2026-03-04 10:00:00", 1)),
-        ('time,t\n2026-01-05 10:00,"21,537"\n', "--decimal comma|point", {"decimal": "comma"}, (TEN, 21.537)),
+        ("time,t\n03/04/2026 10:00,1\n", "--dates mdy", {"dates": "mdy"}, ("2026-03-04 10:00:00", 1)),
+        ('time,t\n2026-01-05 10:00,"21,537"\n', "--decimal comma", {"decimal": "comma"}, (TEN, 21.537)),
         ('time,t\n2026-01-05 10:00,"21,537"\n', "21.537 or 21537", {"decimal": "point"}, (TEN, 21537)),
         ("time,t\n46027,1\n", "--time-unit excel-days", {"time_unit": "excel-days"}, ("2026-01-05 00:00:00", 1)),
-        ("from,to,t\n2026-01-05 10:00,2026-01-05 11:00,1\n", "--time NAME", {"time_column": "from"}, (TEN, 1)),
+        ("from,to,t\n2026-01-05 10:00,2026-01-05 11:00,1\n", "--time from", {"time_column": "from"}, (TEN, 1)),
         ("time,t\n2026-01-05 10:00,on\n", "--on-off", {"takes_switches": True}, (TEN, 1)),
         ("time,t\n2026-01-05 10:00,1\n2026-01-05 11:00,x\n", "--skip-bad", {"skips_bad_cells": True}, (TEN, 1)),
     ],

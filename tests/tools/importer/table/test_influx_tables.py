@@ -131,7 +131,7 @@ def test_one_metric_takes_the_numbers_beside_text(tmp_path: Path) -> None:
     assert list(read(tmp_path, text + table("double", "room", "1,t,air,hall"), metric="m")) == [
         ("room=hall", "m")
     ]
-    with pytest.raises(FileRefused, match="--metric takes numbers only"):
+    with pytest.raises(FileRefused, match="without --metric, text is read too"):
         read(tmp_path, text, metric="m")
 
 
@@ -145,7 +145,10 @@ def test_one_sensor_for_two_tables_is_refused(tmp_path: Path) -> None:
     ("content", "complaint"),
     [
         (f"{BUCKET}#datatype,string,string\n,error,reference\n,out of memory,\n", "with an error"),
-        (f"name,tags,time,t\nair,,{T},21.5\nair,,{U},#DIV/0!\n", "--sensor-column 't' if it is a tag"),
+        (
+            f"name,tags,time,t\nair,,{T},21.5\nair,,{U},#DIV/0!\n",
+            "'#DIV/0!' is not a number, and other cells are",
+        ),
         (table("double", "room", "1,t,air,hall", "x,t,air,attic"), "line 6, column _value: 'x'"),
     ],
 )

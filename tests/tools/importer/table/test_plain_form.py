@@ -192,7 +192,7 @@ def test_times_of_all_forms_and_years_share_a_column(
 
 @pytest.mark.parametrize("cells", [("1000", "86400000"), ("46027",), ("05012026",), (str(2**63),)])
 def test_counters_and_dates_are_not_taken_for_seconds(tmp_path: Path, cells: tuple[str, ...]) -> None:
-    with pytest.raises(FileRefused, match="--time-unit"):
+    with pytest.raises(FileRefused, match=r"would be in 1970|no likely time"):
         read_text(tmp_path, "timestamp,value\n" + "".join(f"{cell},1\n" for cell in cells))
 
 

@@ -1,0 +1,193 @@
+"""Finds the options with which a refused import succeeds, by dry runs.
+
+The check that refuses a file knows only its own concern, so its remedies are candidates. A candidate that leads to
+another refusal is extended by the remedies of that one.
+
+Invariant: only options with which a dry run has read the whole file are advised.
+"""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from appliance.times.text import format_time
+from appliance.tools.importer.refusal import SKIP_BAD, FileRefused, NoTable, Remedy
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.zones import Zone
+
+DRY_RUNS_MAX: Final = 40
+CPU_S_MAX: Final = 30
+"""No further dry run begins after this much time. The first is always made, however large the file is."""
+
+DEAD_ENDS_MAX: Final = 2
+
+_FLAGS: Final = {
+    "time_column": "--time",
+    "zone": "--timezone",
+    "sensor_columns": "--sensor-column",
+    "left_out": "--leave-out",
+    "sheets": "--sheet",
+    "counts_hours": "--count-hours",
+    "skips_bad_cells": "--skip-bad",
+    "takes_switches": "--on-off",
+    "keeps_last": "--keep-last",
+}
+"""The options that are not named as their fields of ImportOptions."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The result of a dry run that succeeded."""
+
+    reading_count: int
+    series_count: int
+    span_unix_nano: tuple[int, int]
+    lost_count: int
+    """The number of cells, rows and readings that are left out as unreadable, or for a later value."""
+
+    assumes_utc: bool
+    """Whether times have no zone, and nothing names one."""
+
+    @property
+    def keeps_most(self) -> bool:
+        """Whether more is imported than left out."""
+        return self.reading_count > self.lost_count
+
+
+DryRun = Callable[[ImportOptions], Outcome]
+"""A function that reads the whole input and writes nothing. It raises FileRefused."""
+
+_Steps = tuple[Remedy, ...]
+_Way = tuple[_Steps, Outcome]
+
+
+def advise(
+    refusal: FileRefused, options: ImportOptions, dry_run: DryRun, subject: str = "A dry run"
+) -> list[str]:
+    """Return lines that say with which further options a refused import succeeds, and what they give."""
+    search = _Search(options, dry_run)
+    ways = search.ways(refusal.remedies)
+    lines = []
+    if ways:
+        lines = [f"{subject} succeeds with{' each of' if len(ways) > 1 else ''}:", *_describe(ways)]
+    elif refusal.hint:
+        lines = [refusal.hint]
+    if not ways:
+        lines += [
+            f"{_typed(steps)} is not enough: {text}" for steps, text in search.dead_ends[:DEAD_ENDS_MAX]
+        ]
+    if search.untried:
+        untried = "; ".join(map(_typed, search.untried))
+        lines.append(f"Not tried, because that takes long: {untried}. --dry-run shows what they give")
+    return lines
+
+
+def advise_keeping_all(remedies: Sequence[Remedy], options: ImportOptions, dry_run: DryRun) -> list[str]:
+    """Return lines that say with which further options an import that succeeds would leave out nothing."""
+    ways = [way for way in _Search(options, dry_run).ways(remedies) if not way[1].lost_count]
+    return ["A dry run keeps all with:", *_describe(ways)] if ways else []
+
+
+class _Search:
+    """Tries remedies depth first, within the limits. Only one dry run holds memory at a time."""
+
+    def __init__(self, options: ImportOptions, dry_run: DryRun) -> None:
+        self.dead_ends: list[tuple[_Steps, str]] = []
+        """The single remedies that led to another refusal, each with its text."""
+
+        self.untried: list[_Steps] = []
+        self._options = options
+        self._dry_run = dry_run
+        self._tried = {_identity(options)}
+        self._deadline_s = time.process_time() + CPU_S_MAX
+
+    def ways(self, remedies: Sequence[Remedy]) -> list[_Way]:
+        """Return the ways that begin with one of these remedies, without those that a better one makes needless."""
+        ways = self._follow((), remedies)
+        ways = [way for way in ways if way[1].keeps_most] or ways
+        words = [set(_words(steps)) for steps, _ in ways]
+        return [way for way, own in zip(ways, words, strict=True) if not any(other < own for other in words)]
+
+    def _follow(self, steps: _Steps, remedies: Sequence[Remedy]) -> list[_Way]:
+        rivals = [found for one in remedies if not one.is_last_resort and (found := self._try((*steps, one)))]
+        # With --skip-bad, even a wrong order in dates reads some rows. So only the remedies that lose least count.
+        losses = [min(outcome.lost_count for _, outcome in found) for found in rivals]
+        ways = [
+            way for found, loss in zip(rivals, losses, strict=True) if loss == min(losses) for way in found
+        ]
+        if not any(outcome.keeps_most for _, outcome in ways):
+            ways += [way for one in remedies if one.is_last_resort for way in self._try((*steps, one))]
+        return ways
+
+    def _try(self, steps: _Steps) -> list[_Way]:
+        options = replace(self._options, **_changes(steps, self._options))
+        if _identity(options) in self._tried:
+            return []
+        if len(self._tried) > DRY_RUNS_MAX or (
+            len(self._tried) > 1 and time.process_time() > self._deadline_s
+        ):
+            self.untried.append(steps)
+            return []
+        self._tried.add(_identity(options))
+        try:
+            outcome = self._dry_run(options)
+        except FileRefused as refusal:
+            # The refusal's traceback holds the rows of that run, so it must be gone before the next one.
+            remedies = refusal.remedies
+            if len(steps) == 1 and not isinstance(refusal, NoTable):
+                self.dead_ends.append((steps, str(refusal)))
+        else:
+            # A later remedy may have made the cells readable that an earlier --skip-bad was for.
+            strict = () if outcome.lost_count else tuple(one for one in steps if one is not SKIP_BAD)
+            return self._try(strict) or [(steps, outcome)]
+        return self._follow(steps, remedies)
+
+
+def _identity(options: ImportOptions) -> tuple[ImportOptions, bool]:
+    return options, options.keeps_last
+
+
+def _changes(steps: _Steps, given: ImportOptions) -> dict[str, Any]:
+    """Return the fields that remedies set. An option that may be repeated keeps its earlier values."""
+    changes: dict[str, Any] = {}
+    for remedy in steps:
+        for name, value in remedy.changes.items():
+            is_repeatable = isinstance(value, tuple)
+            changes[name] = changes.get(name, getattr(given, name)) + value if is_repeatable else value
+    if "time_format" in changes:
+        # A format has the order in dates.
+        changes.pop("dates", None)
+    return changes
+
+
+def _words(steps: _Steps) -> Iterator[str]:
+    """Yield each option of the remedies as it is typed in a shell."""
+    for name, value in _changes(steps, ImportOptions()).items():
+        flag = _FLAGS.get(name, f"--{name.replace('_', '-')}")
+        for one in value if isinstance(value, tuple) else (value,):
+            yield flag if one is True else f"{flag} {shlex.quote(one.name if isinstance(one, Zone) else one)}"
+
+
+def _typed(steps: _Steps) -> str:
+    return " ".join(_words(steps))
+
+
+def _describe(ways: Sequence[_Way]) -> Iterator[str]:
+    for steps, outcome in ways:
+        yield f"  {_typed(steps)}"
+        final = _changes(steps, ImportOptions())
+        for remedy in steps:
+            # A later step may have replaced what this one set.
+            if remedy.effect and all(
+                isinstance(v, tuple) or final.get(k) == v for k, v in remedy.changes.items()
+            ):
+                yield f"      {remedy.effect}"
+        span = ", " + " to ".join(map(format_time, outcome.span_unix_nano)) if outcome.reading_count else ""
+        lost = f"; {outcome.lost_count} left out" if outcome.lost_count else ""
+        yield f"      gives {outcome.reading_count} readings in {outcome.series_count} series{span}{lost}"
+    if any(outcome.assumes_utc for _, outcome in ways):
+        yield "If the times are local ones, add --timezone with their place. Otherwise they count as UTC."
