@@ -32,6 +32,8 @@ NO_OP = b"\1"
 CONFIGURATION = b"\2"
 """The first byte of an entry that holds only a Configuration. The encoded message follows."""
 
+IMPORT_PRODUCER_PREFIX: Final = "import-"
+"""With 32 hex digits, the producer id of `raftberry import`. Nodes tell imported readings by it."""
 
 NODE_HOST = "raftberry.internal"
 """A host name in every node's certificate. Clients check it and the CA, because a node's address may change."""

@@ -500,7 +500,7 @@ class StateMachine(StateReads):
         )
         written = self._tables.corrections.rolled_up(operation.roll_up)
         if self._tables.alarms.rules:
-            self._tables.alarms.written(written, self._now)
+            self._tables.alarms.rolled_up(written, self._now)
         if self._tables.series.count < series_count and self._tables.alarms.instances:
             sensors = {drop.sensor for drop in operation.drop_readings.series}
             self._tables.alarms.series_deleted(sensors, self._now)

@@ -6,6 +6,7 @@ given by name or by ref. Each form is recognized as a retry of the others. Loop 
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -16,7 +17,7 @@ import numpy as np
 
 from appliance import features
 from appliance.errors import ConditionFailed, InvalidArgument, SeriesGone
-from appliance.model import Verdict
+from appliance.model import IMPORT_PRODUCER_PREFIX, Verdict
 from appliance.state.alarms.instances import Now
 from appliance.state.broker.latest_times import latest_checksum
 from appliance.state.broker.stamps import LAST_ORDERED
@@ -48,6 +49,10 @@ Writer = Callable[[command_pb2.Operation, OperationResult, Now], OperationResult
 
 _VALUE: Final = struct.Struct("<Q")
 _BITS: Final = struct.Struct("<q")
+_IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
+
+HISTORY_AFTER_NS: Final = 7 * 86_400 * 1_000_000_000
+"""The age from which an imported reading is history, which alarms ignore. A live one may be old by a wrong clock."""
 
 
 class ReadingWrites:
@@ -63,13 +68,14 @@ class ReadingWrites:
         """Write the readings of a batch."""
         write = operation.write_batch
         stats = self.tables.series.stats
-        if few := self._few(write):
+        is_import = self._is_import(operation)
+        if not is_import and (few := self._few(write)):
             first = few[0][0]
             apply = partial(self._store_few, few, now)
         else:
             decoded = decode_batch(write)
             first = decoded.parts.item(0)
-            apply = partial(self.store, decoded, now, is_from_mqtt=write.is_from_mqtt)
+            apply = partial(self.store, decoded, now, is_from_mqtt=write.is_from_mqtt, is_import=is_import)
 
         def earlier_fingerprint() -> int:
             batch = decode_batch(write).batch
@@ -114,6 +120,10 @@ class ReadingWrites:
             return plain
         return OperationResult(Verdict.APPLIED, plain.index, plain.term, skipped_count=skipped_count)
 
+    def _is_import(self, operation: command_pb2.Operation) -> bool:
+        is_known = self.tables.feature_level >= features.IMPORTED_HISTORY
+        return is_known and _IMPORT_PRODUCER.fullmatch(operation.producer_id) is not None
+
     def _is_ordered(self, change: command_pb2.ChangeBroker) -> bool:
         return bool(change.spool.seen_index) and self.tables.feature_level >= features.ORDERED_MERGES
 
@@ -140,7 +150,9 @@ class ReadingWrites:
         for row, (_, time, bits) in zip(rows, readings, strict=True):
             self._store_one(row, time, bits, now)
 
-    def store(self, decoded: DecodedBatch, now: Now, *, is_from_mqtt: bool = False) -> None:
+    def store(
+        self, decoded: DecodedBatch, now: Now, *, is_from_mqtt: bool = False, is_import: bool = False
+    ) -> None:
         """Store readings, texts and origins, and let the alarms judge. Raises NotApplied, with nothing changed."""
         tables = self.tables
         batch = decoded.batch
@@ -156,11 +168,21 @@ class ReadingWrites:
             tables.origins.note(zip(rows[owners].tolist(), origins, strict=True))
         readings = RowReadings(rows, batch.times, self._bits(batch, rows), kept_chunks(decoded), batch.texts)
         with last_texts.counting(rows) if last_texts.is_affected_by(batch.texts) else nullcontext():
-            if tables.alarms.rules:
-                tables.alarms.write(readings, now)
-            else:
-                append(tables.series, readings)
-        self.reading_count += len(rows)
+            self._append(readings, now, is_import=is_import)
+
+    def _append(self, readings: RowReadings, now: Now, *, is_import: bool) -> None:
+        tables = self.tables
+        judged = readings
+        if is_import:
+            rows, times, bits = readings[:3]
+            is_recent = times >= now.unix_ns - HISTORY_AFTER_NS
+            tables.series.present.note_history(rows[~is_recent], times[~is_recent])
+            judged = RowReadings(rows[is_recent], times[is_recent], bits[is_recent], texts=readings.texts)
+        if tables.alarms.rules:
+            tables.alarms.write(readings, judged, now)
+        else:
+            append(tables.series, readings)
+        self.reading_count += len(readings.rows)
 
     def _bits(self, batch: Batch, rows: Rows) -> Bits:
         """Keep the texts of a batch. Return its values, with the id of each text."""
@@ -188,6 +210,9 @@ class ReadingWrites:
             return plain
         key = stats.keys[row]
         apply = partial(self._store_one, row, one.time_unix_nano, bits, now)
+        if self._is_import(operation):
+            readings = RowReadings(np.array([row]), np.array([one.time_unix_nano]), np.array([bits]))
+            apply = partial(self._append, readings, now, is_import=True)
         return self.once(
             operation, plain, partial(fingerprint_one, key, kind, value), None, lambda: key, apply
         )

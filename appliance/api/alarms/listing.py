@@ -117,9 +117,10 @@ class AlarmListing:
         """Return why an alarm may never ring, or an empty text."""
         if not instances:
             kind = "text" if rule.is_on_text else "numbers"
-            return (
+            said = (
                 f"alarm {rule.name} watches nothing: no series of {kind} matches {rule.sensor}/{rule.metric}"
             )
+            return f"{said}; imported history does not count" if self._state.alarms.has_history else said
         spots = BlindSpots(self._state, rule, self._elapsed_ns)
         async for instance in in_turns(instances):
             spots.examine(instance.key[1:])

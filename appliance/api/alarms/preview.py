@@ -254,6 +254,9 @@ class RulePreview:
                 message.bad = (value == rule.text) == (rule.condition is Condition.IS)
             else:
                 message.bad = rule.is_bad(value, was_bad=False)
+            message.bad &= not self._state.alarms.is_history(
+                self._state.find_series(*names, is_text=isinstance(value, str))
+            )
         return message
 
 
@@ -295,6 +298,10 @@ async def _series_of(node: AnyNode, rule: Rule) -> tuple[list[Names], list[Names
         reservation.keep(found.taken_count)
         async for series in in_turns(found.results(), NAMES_AT_ONCE):
             if series.reading_count and rule.means_metric(series.metric):
+                if rule.is_silence and node.state.alarms.is_history(
+                    node.state.find_series(series.sensor, series.metric)
+                ):
+                    continue
                 is_text = series.value_type is ValueType.TEXT
                 (texts if is_text else numbers).append((series.sensor, series.metric))
     return numbers, texts

@@ -9,6 +9,7 @@ from appliance.errors import (
     Overloaded,
 )
 from appliance.names.globs import matcher
+from appliance.names.roll_ups import rolled_from
 from appliance.state.alarms.instances import NEVER, AlarmInstance, InstanceKey, Now
 from appliance.state.alarms.rules import Rule
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of, text_key
@@ -35,6 +36,17 @@ def judged_series(table: SeriesTable, instance: AlarmInstance) -> Series | None:
     number_time = table.present.time_of(numbers.row)
     text_time = table.present.time_of(own.row)
     return numbers if number_time is not None and (text_time is None or number_time > text_time) else own
+
+
+def is_history(table: SeriesTable, series: Series) -> bool:
+    """Return whether the present reading of a series is imported history, or a window of its roll-up."""
+    if not (ends := table.present.history_ends):
+        return False
+    sensor, metric = series.names
+    source = table.find(sensor, rolled_from(metric)[0], is_text=series.is_text)
+    present = table.present.of(series)
+    refs = (one.series_ref for one in (series, source) if one)
+    return present is not None and any(present.time <= ends[ref] for ref in refs if ref in ends)
 
 
 def present_value(table: SeriesTable, instance: AlarmInstance, elapsed_ns: int) -> Value | None:
@@ -82,7 +94,7 @@ def _series_by_instance(
     found: dict[Names, list[Series]] = {}
     for series in table.unsorted(rule.sensor, rule.metric, include_text=rule.is_on_text):
         sensor, metric = series.names
-        if (sensor, metric) in retired:
+        if (sensor, metric) in retired or (rule.is_silence and is_history(table, series)):
             continue
         if series.is_text == rule.is_on_text and series.reading_count and rule.means_metric(metric):
             found.setdefault((sensor, "" if rule.is_silence else metric), []).append(series)

@@ -48,6 +48,7 @@ from appliance.state.alarms.rules import Rule, Target, rule_of
 from appliance.state.alarms.series import (
     Value,
     first_instances,
+    is_history,
     judged_series,
     own_key,
     present_value,
@@ -137,6 +138,18 @@ class AlarmTable:
         """Return the series that an instance judges now, or None for a silence, which watches a sensor."""
         return judged_series(self._series, instance)
 
+    @property
+    def has_history(self) -> bool:
+        return bool(self._present.history_ends)
+
+    def is_history(self, series: Series | None) -> bool:
+        """Return whether the present reading of a series is imported history, which begins no alarm."""
+        return series is not None and is_history(self._series, series)
+
+    def _live_series_of(self, instance: AlarmInstance) -> Series | None:
+        series = self.series_of(instance)
+        return None if self.is_history(series) else series
+
     def value_of(self, instance: AlarmInstance, elapsed_ns: int) -> Value | None:
         """Return the number, the text or the count that an instance judges now, if there is one."""
         return present_value(self._series, instance, elapsed_ns)
@@ -216,9 +229,14 @@ class AlarmTable:
         """Update the instances of these series, which have just been written."""
         self._readings.written(names, now)
 
-    def write(self, readings: RowReadings, now: Now) -> None:
-        """Append readings to their series, and judge each of them."""
-        self._batches.judge(readings, now)
+    def rolled_up(self, names: Iterable[Names], now: Now) -> None:
+        """Update the instances of these roll-ups, unless their newest window is one of imported history."""
+        self.written([name for name in names if not self.is_history(self._series.find(*name))], now)
+
+    def write(self, readings: RowReadings, judged: RowReadings, now: Now) -> None:
+        """Append readings to their series, and judge those of them that are no imported history."""
+        if len(judged.rows):
+            self._batches.judge(judged, now)
         append(self._series, readings)
         self._present.end_operation()
 
@@ -230,7 +248,7 @@ class AlarmTable:
         """Judge a series again, because a correction of this span was added or deleted. Silences go on."""
         for name in sorted(self.rules):
             instance = self.instances.get((name, *names))
-            series = instance and self.series_of(instance)
+            series = instance and self._live_series_of(instance)
             if instance and series and self._instances.judge_corrected(instance, series, span, now):
                 self._ringing.ring_if_due(instance, now)
 
@@ -285,9 +303,10 @@ class AlarmTable:
         found = (
             self._series.find(*name, is_text=is_text) for name in sorted(names) for is_text in (False, True)
         )
-        for row in [series.row for series in found if series and series.reading_count and self.rules]:
+        live = (series for series in found if series and series.reading_count and not self.is_history(series))
+        for row in [series.row for series in live if self.rules]:
             for instance in self._links.of_row(row, now):
-                if not instance.rule.is_silence and (series := self.series_of(instance)):
+                if not instance.rule.is_silence and (series := self._live_series_of(instance)):
                     self._instances.judge(instance, series, now)
 
     def _forget_links(self) -> None:
@@ -351,7 +370,7 @@ class AlarmTable:
                 is_told = earlier.is_told and earlier.rule.to == rule.to
                 instance.is_bad = earlier.is_bad and earlier.rule.condition is rule.condition
         self._instances.add(instance)
-        if not rule.is_silence and (series := self.series_of(instance)) is not None:
+        if not rule.is_silence and (series := self._live_series_of(instance)) is not None:
             self._instances.judge(instance, series, now)
         if muted_until_ns and instance.is_bad:
             self._ringing.ring(instance, now, muted_until_ns=muted_until_ns)

@@ -22,7 +22,7 @@ from appliance.client.connection import Connection
 from appliance.client.texts import stores_text
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.errors import PermissionDenied
-from appliance.model import ValueType
+from appliance.model import IMPORT_PRODUCER_PREFIX, ValueType
 from appliance.names.roll_ups import BASIS_FIGURE, figure_of, rolled_from
 from appliance.names.spelling import composed, is_same_unit
 from appliance.rpc.methods import GET_PRODUCER, LIST_SERIES, SET_SERIES
@@ -159,7 +159,7 @@ class ImportWriter:
     def write(self, on_progress: Callable[[int], None]) -> None:
         """Write what is missing. on_progress: called with the number of further readings that are stored now."""
         on_progress(self.counts.present_before)
-        producer_id = f"import-{uuid.uuid4().hex}"
+        producer_id = f"{IMPORT_PRODUCER_PREFIX}{uuid.uuid4().hex}"
         if not self._may_read and not self._writes_all:
             producer_id = self._producer_of_readings()
             self._skip_applied(producer_id)
@@ -192,7 +192,7 @@ class ImportWriter:
         for readings in self._collected.readings():
             for column in readings:
                 digest.update(column.tobytes())
-        return f"import-{digest.hexdigest()[:32]}"
+        return f"{IMPORT_PRODUCER_PREFIX}{digest.hexdigest()[:32]}"
 
     def _skip_applied(self, producer_id: str) -> None:
         """Skip the batches that were applied."""

@@ -7,6 +7,8 @@ series, the last reading is the present one. The table keeps stored values, and 
 
 A roll-up of a corrected series has its newest corrected window in that place. The log brings it (state/corrections.py).
 
+The table also keeps where the imported history of a series ends, so that alarms can ignore it whenever they are set.
+
 Invariant: the table depends on the applied entries alone. It is empty below features.PRESENT_READINGS. Loop thread
 only.
 
@@ -67,6 +69,7 @@ class _Mark(IntEnum):
     NO_WINDOW = 2
     FLOAT_WINDOW = 3
     INTEGER_WINDOW = 4
+    HISTORY_END = 5
 
 
 class PresentGroup(NamedTuple):
@@ -74,6 +77,7 @@ class PresentGroup(NamedTuple):
 
     kept: dict[int, Kept]
     windows: dict[int, Reading | None]
+    history_ends: dict[int, int]
 
 
 class PresentColumns(NamedTuple):
@@ -104,6 +108,9 @@ class PresentReadings:
 
         self._windows: dict[int, Reading | None] = {}
         """The newest corrected windows of roll-ups, by ref."""
+
+        self.history_ends: dict[int, int] = {}
+        """The time of the newest reading that was imported as history, by ref. From features.IMPORTED_HISTORY on."""
 
         self._dirty_groups: set[int] = set()
         self._horizon = TIME_MAX
@@ -346,6 +353,21 @@ class PresentReadings:
         else:
             self._keep(ref, present)
 
+    def note_history(self, rows: Rows, times: Times) -> None:
+        """Take readings that are imported as history."""
+        distinct, places = distinct_rows(rows, self._stats.count)
+        ends = np.full(len(distinct), TIME_MIN)
+        np.maximum.at(ends, places, times)
+        for ref, end in zip(self._stats.array[REF][distinct].tolist(), ends.tolist(), strict=True):
+            self.history_ends[ref] = max(end, self.history_ends.get(ref, end))
+            self._dirty_groups.add(ref >> _GROUP_BITS)
+
+    def forget_history(self, refs: Iterable[int]) -> None:
+        """Remove series that were deleted."""
+        for ref in [ref for ref in refs if ref in self.history_ends]:
+            del self.history_ends[ref]
+            self._dirty_groups.add(ref >> _GROUP_BITS)
+
     def has_window(self, series: Series) -> bool:
         return series.series_ref in self._windows
 
@@ -388,7 +410,7 @@ class PresentReadings:
 
     def records(self) -> dict[int, bytes]:
         """Return the record of each group."""
-        groups = {ref >> _GROUP_BITS for ref in (*self._kept, *self._windows)}
+        groups = {ref >> _GROUP_BITS for ref in (*self._kept, *self._windows, *self.history_ends)}
         return {group: self._record(group) for group in groups}
 
     def take_changes(self) -> dict[int, bytes | None]:
@@ -401,6 +423,7 @@ class PresentReadings:
         """Load what `decode_group` returned."""
         self._kept.update(group.kept)
         self._windows.update(group.windows)
+        self.history_ends.update(group.history_ends)
         self._refs = None
 
     def _record(self, group: int) -> bytes:
@@ -415,6 +438,8 @@ class PresentReadings:
                 parts.append(_SERIES.pack(ref, mark, window.time, bits_of_value(window.value)))
             else:
                 parts.append(_SERIES.pack(ref, _Mark.NO_WINDOW, 0, 0))
+        for ref in filter(self.history_ends.__contains__, refs) if self.history_ends else ():
+            parts.append(_SERIES.pack(ref, _Mark.HISTORY_END, self.history_ends[ref], 0))
         return b"".join(parts)
 
 
@@ -461,10 +486,12 @@ def decode_group(key: bytes, record: bytes) -> PresentGroup:
     def read(cursor: Cursor) -> PresentGroup:
         found = list(_SERIES.iter_unpack(cursor.rest()))
         check_countable(0, *(ref for ref, *_ in found))
-        group = PresentGroup({}, {})
+        group = PresentGroup({}, {}, {})
         for ref, mark, time, bits in found:
             if _Mark(mark) < _Mark.NO_WINDOW:
                 group.kept[ref] = (time, bits) if mark == _Mark.READING else None
+            elif mark == _Mark.HISTORY_END:
+                group.history_ends[ref] = time
             else:
                 value = _FLOAT.unpack(_BITS.pack(bits))[0] if mark == _Mark.FLOAT_WINDOW else bits
                 group.windows[ref] = None if mark == _Mark.NO_WINDOW else Reading(time, value)

@@ -426,6 +426,7 @@ class SeriesTable:
         self._roll_up_ends.remove(keys)
         self.present.forget(refs)
         self.present.forget_windows(refs)
+        self.present.forget_history(refs)
         self.dropped.extend(refs)
         self.deleted.extend(zip(refs, keys, strict=True))
         self.generation = object()

@@ -174,6 +174,29 @@ def test_the_record_of_present_readings_has_its_golden_bytes() -> None:
         decode_record(key, record[:-1])
 
 
+def import_old(home: Home) -> None:
+    producer_id = "import-" + "0" * 32
+    home.commit(write([2], [5.0], "freezer", "temperature", producer_id=producer_id, sequence=1))
+
+
+@pytest.mark.parametrize(
+    ("level", "count"), [(features.IMPORTED_HISTORY - 1, 1), (features.IMPORTED_HISTORY, 0)]
+)
+def test_imported_history_begins_an_alarm_only_below_its_level(level: int, count: int) -> None:
+    home = Home(AT_ONCE, level=level)
+    import_old(home)
+    assert len(events(home)) == count
+
+
+def test_the_end_of_imported_history_keeps_its_bytes_and_goes_with_its_series() -> None:
+    home = Home()
+    import_old(home)
+    record = bytes.fromhex("01 0000000000000001 05 0000000000000002 0000000000000000")
+    assert (present_key(0), record) in home.state.alarms.records()
+    home.commit(delete_series("freezer", "temperature"))
+    assert present_key(0) not in dict(home.state.alarms.records())
+
+
 SENSORS = "abcdefghi"
 RULES = [replace(AT_ONCE, sensor="*", until=-10.0), replace(SILENT, sensor="*")]
 reading = st.tuples(
