@@ -88,7 +88,7 @@ async def _select(
     planner = Planner(context, catalog)
     plan = await budget.in_thread(partial(planner.plan, statement))
     if not planner.keys:
-        encode([], ())
+        encode([], planner.warnings)
         return
     async with fetch(context.node, budget, planner.keys) as scan:
         workspace = Workspace(

@@ -82,7 +82,9 @@ class NewestTags:
         if entity not in self._newest_rows:
             self._newest_rows[entity] = max(self._rows_of(entity), key=self._age_order, default=row)
         newest = self._form_of(self._newest_rows[entity], entity) or form
-        return replace(form, tags=newest.tags, changing=newest.changing)
+        differing = (key for key, _ in form.tags.items() ^ newest.tags.items())
+        changed = tuple(sorted({*form.changed, *newest.changed, *differing}))
+        return replace(form, tags=newest.tags, changing=newest.changing, changed=changed)
 
     def _rows_of(self, entity: tuple[str, str]) -> Iterable[int]:
         parts = self._entities.postings.rows_in([terms.entity_range(*entity)])

@@ -45,6 +45,9 @@ class SeriesForm(Struct, gc=False):
     is_renamed: bool = False
     """Whether measurement and field come from the names of the series, and not from one of its own forms."""
 
+    changed: tuple[str, ...] = ()
+    """The tags that had another value for earlier readings. Those of `changing` are among them."""
+
     @property
     def is_entity(self) -> bool:
         """Whether the form is that of a line of Home Assistant."""
@@ -78,7 +81,7 @@ class SeriesRows(NamedTuple):
             return []
         labels = self.extras[row].labels
         if packed and is_plain(packed):
-            return [with_labels(_written(packed, ()), labels)]
+            return [with_labels(_written(packed), labels)]
         if packed and (written := self.unlabelled_forms(row)):
             return [with_labels(form, labels) for form in written]
         sensor, metric = names_of(self.keys[row])
@@ -95,7 +98,8 @@ class SeriesRows(NamedTuple):
         if self.kinds[row] not in TYPE_OF_KIND:
             return []
         origins = unpack(self.origins[row])
-        return [_written(origin, tuple(origins.changing_tags)) for origin in origins.kept]
+        changing, changed = tuple(origins.changing_tags), tuple(origins.changed_tags)
+        return [_written(origin, changing, changed) for origin in origins.kept]
 
     def overlaps(self, row: int, times: range) -> bool:
         """Return whether the time from a series' first reading to its last touches a range."""
@@ -142,6 +146,7 @@ class SeriesRows(NamedTuple):
             first.changing,
             first.is_derived,
             is_renamed=True,
+            changed=first.changed,
         )
 
     def common_type(self, row: int, forms: list[SeriesForm]) -> FieldType:
@@ -162,8 +167,8 @@ class SeriesRows(NamedTuple):
             pairs.add((terms.SENSOR, sensor))
         for form in forms:
             pairs.update(form.tags.items())
-            if form.changing:
-                pairs.update((key, terms.CHANGING) for key in form.changing)
+            if form.changed:
+                pairs.update((key, terms.CHANGING) for key in form.changed)
         has_name_tags = any(form.has_name_tags for form in forms)
         pairs.update(pair for pair in name_tags.items() if has_name_tags or pair[0] in SENSOR_TAGS)
         return pairs
@@ -182,13 +187,16 @@ def with_labels(form: SeriesForm, labels: Mapping[str, str] | None) -> SeriesFor
         return form
     tags, changing = form.tags, form.changing
     added = {key: value for key, value in labels.items() if value and (key not in tags or key in changing)}
-    return replace(form, tags=tags | added, changing=tuple(key for key in changing if key not in added))
+    changing, changed = (tuple(key for key in keys if key not in added) for keys in (changing, form.changed))
+    return replace(form, tags=tags | added, changing=changing, changed=changed)
 
 
-def _written(origin: bytes, changing: tuple[str, ...]) -> SeriesForm:
+def _written(origin: bytes, changing: tuple[str, ...] = (), changed: tuple[str, ...] = ()) -> SeriesForm:
     texts = iter(texts_of(origin))
     field = next(texts)
     measurement = next(texts)
     tags = dict(zip(texts, texts, strict=False))
     has_name_tags = not tags or (len(tags) == 1 and "sensor" in tags)
-    return SeriesForm(measurement, field, FIELD_TYPES[origin[0]], tags, has_name_tags, changing)
+    return SeriesForm(
+        measurement, field, FIELD_TYPES[origin[0]], tags, has_name_tags, changing, changed=changed
+    )

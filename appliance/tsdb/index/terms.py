@@ -32,7 +32,7 @@ SENSOR: Final = "\0sensor"
 """The key for the whole name of a sensor, if it has more than that text."""
 
 CHANGING: Final = ""
-"""The value for a tag that keeps changing. No tag has it."""
+"""The value for a tag that has changed, so that any comparison finds its series. No tag has it."""
 
 
 def shape_term(measurement: str, field: str, field_type: int, keys: Iterable[str]) -> int:
