@@ -454,6 +454,10 @@ def _check_sizes(config: Config) -> None:
         if size_bytes < size_bytes_min and not follows_disk:
             least = f"{size_bytes_min // limits.MIB}MiB"
             raise ConfigurationError(f"{what}: {size_bytes} bytes is below the least, {least}")
+    if storage.scrub_interval_ns and not storage.scrub_bytes_per_second:
+        raise ConfigurationError(
+            'storage.scrub_rate: at 0 the check would never end; storage.scrub_interval = "0s" switches it off'
+        )
     half = journal.size_max_bytes // 2
     for what, size_bytes in (
         ("storage.checkpoint_bytes", storage.checkpoint_bytes),

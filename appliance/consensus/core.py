@@ -149,9 +149,10 @@ class Core(SyncObj):  # type: ignore[misc]
             appendEntriesUseBatch=False,
             appendEntriesBatchSizeBytes=ENTRY_BYTES_MAX + 1,  # no entry is ever sent in parts (hazard H12)
             appendEntriesPeriod=heartbeat,
-            raftMinTimeout=options.election_timeout_min_ns / SECOND_NS,
-            raftMaxTimeout=options.election_timeout_max_ns / SECOND_NS,
-            connectionTimeout=options.election_timeout_max_ns / SECOND_NS,
+            # The library's election timer (H16) and transport are unused, but it asserts that these fit the period.
+            raftMinTimeout=4 * heartbeat,
+            raftMaxTimeout=5 * heartbeat,
+            connectionTimeout=5 * heartbeat,
             # A leader without a majority must step down soon (hazard H17).
             leaderFallbackTimeout=options.leader_fallback_ns / SECOND_NS,
             logCompactionMinEntries=1 << 62,

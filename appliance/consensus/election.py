@@ -7,10 +7,16 @@ handed in; PySyncObj's own timer is off.
 
 from __future__ import annotations
 
+from typing import Final
+
 from appliance.consensus.core import Core
 from appliance.consensus.replica import Replica
 from appliance.model import MemberId
+from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
+
+ALONE_TIMEOUT_NS_MAX: Final = 10 * SECOND_NS
+"""The longest election timeout of the only voter. No other node can lead in its place, whatever is configured."""
 
 
 class Election:
@@ -29,9 +35,12 @@ class Election:
     def postpone(self) -> None:
         """Restart the election timeout from now (paper, section 5.2)."""
         options = self._replica.options
-        self.deadline_ns = self._replica.now_ns() + self._replica.rng.randint(
+        timeout_ns = self._replica.rng.randint(
             options.election_timeout_min_ns, options.election_timeout_max_ns
         )
+        if self._replica.is_alone:
+            timeout_ns = min(timeout_ns, ALONE_TIMEOUT_NS_MAX)
+        self.deadline_ns = self._replica.now_ns() + timeout_ns
         self._granted = set()
 
     def heard_leader(self) -> None:

@@ -28,7 +28,7 @@ class ConsensusOptions:
     journal."""
 
     def __post_init__(self) -> None:
-        assert self.election_timeout_min_ns > 3 * self.heartbeat_ns, "PySyncObj needs more than 3 heartbeats"
+        assert self.election_timeout_min_ns >= 2 * self.heartbeat_ns > 0
         assert self.election_timeout_max_ns > self.election_timeout_min_ns
 
     @property

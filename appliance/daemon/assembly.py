@@ -56,11 +56,18 @@ from appliance.storage.directory import DataDirectory, mark_diverged
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.store import Store
 from appliance.times.clock import system_clock
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.util.addresses import is_loopback, split_address
 from appliance.util.mqtt_address import parse_broker
 from raftberry.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
+
+_HEARTBEAT_NS_MAX = 5 * SECOND_NS
+"""A leader learns of its quorum with its heartbeats, and is not ready before. More of them do no harm."""
+
+_REPORTED_BYTES_MAX = 1 << 62
+"""The status has 64 bits for a size. No disk reaches this one."""
 
 _LOGGED_KINDS = frozenset(
     {
@@ -298,13 +305,13 @@ def node_options(config: Config) -> NodeOptions:
         journal_bytes_max=config.journal.size_max_bytes,
         watch_keep_bytes=config.watch.keep_bytes,
         checkpoint_bytes_min=config.storage.checkpoint_bytes,
-        store_bytes_max=config.storage.size_max_bytes or disk_quota_bytes,
+        store_bytes_max=min(config.storage.size_max_bytes, _REPORTED_BYTES_MAX) or disk_quota_bytes,
         is_quota_of_disk=config.storage.size_max_bytes == 0,
         disk_quota_bytes=disk_quota_bytes,
         when_full=config.storage.when_full,
         disk_free_bytes_min=config.storage.disk_free_min_bytes,
         # The status carries it, and msgspec encodes no subclass of int.
-        write_budget_bytes=int(config.storage.write_budget_per_day_bytes),
+        write_budget_bytes=min(int(config.storage.write_budget_per_day_bytes), _REPORTED_BYTES_MAX),
         shares_commits=config.storage.share_commits,
         scrub_interval_ns=config.storage.scrub_interval_ns,
         scrub_bytes_per_second=config.storage.scrub_bytes_per_second,
@@ -313,10 +320,18 @@ def node_options(config: Config) -> NodeOptions:
 
 
 def _consensus_options(config: Config) -> ConsensusOptions:
+    """Return the timers of Raft. Shorter ones than a commit takes would keep a node busy and without a quorum."""
+
+    def at_least(key: str, duration_ns: int, least_ms: int) -> int:
+        if duration_ns < least_ms * MILLISECOND_NS:
+            log.warning("cluster.%s is too short to work: %d ms are used instead", key, least_ms)
+        return max(duration_ns, least_ms * MILLISECOND_NS)
+
+    cluster = config.cluster
     return ConsensusOptions(
-        heartbeat_ns=config.cluster.heartbeat_ns,
-        election_timeout_min_ns=config.cluster.election_timeout_min_ns,
-        election_timeout_max_ns=config.cluster.election_timeout_max_ns,
+        heartbeat_ns=min(at_least("heartbeat", cluster.heartbeat_ns, 10), _HEARTBEAT_NS_MAX),
+        election_timeout_min_ns=at_least("election_timeout_min", cluster.election_timeout_min_ns, 50),
+        election_timeout_max_ns=at_least("election_timeout_max", cluster.election_timeout_max_ns, 100),
     )
 
 

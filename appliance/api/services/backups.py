@@ -57,8 +57,9 @@ class BackupService(Service):
         if schedule := self._desk.configured or settings.backup_schedule:
             response.node = schedule.node
             response.folder = schedule.folder
-            response.every_nano = schedule.every_ns
-            response.keep = schedule.keep
+            # The configuration takes greater numbers than these fields.
+            response.every_nano = min(schedule.every_ns, 2**63 - 1)
+            response.keep = min(schedule.keep, 2**32 - 1)
         return response
 
     async def StartBackups(
