@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import ssl
 from collections.abc import Callable, Sequence
 from functools import partial, wraps
@@ -124,16 +125,25 @@ _FILLED_BY: Final = {
     "sensor": ("series", "name"),
     "metric": ("series",),
     "int_value": ("value",),
+    "text_value": ("value",),
     "producer_id": ("producer",),
-    "start_time_unix_nano": ("start",),
-    "end_time_unix_nano": ("end",),
-    "step_nano": ("step",),
     "time_zone": ("zone",),
-    "keep_nano": ("keep",),
-    "ttl_seconds": ("ttl",),
     "filter": ("topic_filter",),
+    "for": ("silent",),
+    "limit": ("above", "below", "counts_above"),
+    "meter_kind": ("kind",),
+    "number_words": ("words",),
+    "periods_back": ("back",),
+    "step": ("roll_ups",),
+    "address": ("wanted",),
+    "device": ("wanted",),
+    "new_device": ("new",),
+    "requests_per_second": ("rate",),
 }
-"""The parameters of commands whose names differ from the request's field."""
+"""The parameters that may have set a request's field, besides the one of its name."""
+
+_FIELD_SUFFIX: Final = re.compile(r"((_time)?_unix_nano|_nano|_ms|_seconds)?(\[.*)?$")
+"""The unit and the index of a field. No option has them in its name."""
 
 
 def _in_its_words(command: Command) -> Command:
@@ -158,10 +168,22 @@ def _in_its_words(command: Command) -> Command:
 
 
 def _parameter_of(field: str) -> click.Parameter | None:
+    """Return the option or argument behind a path such as `alarm.quiet.start`. One that the user gave wins."""
     context = click.get_current_context()
-    parameters = {parameter.name: parameter for parameter in context.command.params}
-    name = field.rpartition(".")[2].partition("[")[0]
-    return next((parameters[one] for one in (name, *_FILLED_BY.get(name, ())) if one in parameters), None)
+    parameters = {
+        name.lstrip("-").replace("-", "_"): parameter
+        for parameter in context.command.params
+        for name in (*parameter.opts, parameter.name or "")
+    }
+    parts = [_FIELD_SUFFIX.sub("", part) for part in reversed(field.split("."))]
+    found = (
+        parameters[name] for part in parts for name in (part, *_FILLED_BY.get(part, ())) if name in parameters
+    )
+    return min(
+        found,
+        key=lambda one: context.get_parameter_source(one.name or "") is ParameterSource.DEFAULT,
+        default=None,
+    )
 
 
 def connection_options(command: Command) -> Command:

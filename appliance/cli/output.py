@@ -92,6 +92,11 @@ def emit_one(row: Row, output: str) -> None:
         ) from error
 
 
+def emit_change(settings: Row, result: Row, output: str) -> None:
+    """Print what a command has set, and its result. For programs the result comes first: CSV is read by position."""
+    emit_one(settings | result if output == "table" else result | settings, output)
+
+
 def lines(rows: Iterable[Row], columns: Sequence[str], output: str) -> Iterator[str]:
     """Yield one line for each row. csv begins with a header."""
     if output == "csv":

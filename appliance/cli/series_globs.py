@@ -48,6 +48,4 @@ def describe_mismatch(connection: Connection, series: str, *, is_text: bool | No
     for other in ((f"{sensor}/{metric}", "*"), (f"{sensor}/*", metric), *slashed):
         if found := matching(connection, *other, is_text=is_text):
             return f"{text}. '{'/'.join(other)}' matches {len(found)} series, such as {found[0]}"
-    if "/" not in series:
-        return text
-    return f"{text}. The last slash ends the sensor: for sensors named '{sensor}/{metric}', write '{sensor}/{metric}/*'"
+    return text

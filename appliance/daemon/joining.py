@@ -35,7 +35,7 @@ from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import SECURITY_DIRECTORY, Authority, Keyring
 from appliance.security.proof import JoinClaim, invite_public_key, sign_claim
 from appliance.storage.directory import DataDirectory, discard, discarded_name, stored_name
-from appliance.storage.files import remove, sync_directory, write_file
+from appliance.storage.files import make_directory, remove, write_file
 from appliance.times.retry_delay import RetryDelay
 from appliance.util.addresses import join_address, split_address
 from raftberry.v1 import join_pb2
@@ -124,9 +124,7 @@ def read_intent(data: Path) -> Intent | None:
 
 def write_intent(data: Path, intent: Intent) -> None:
     folder = data / SECURITY_DIRECTORY
-    if not folder.exists():
-        folder.mkdir(mode=0o700)
-        sync_directory(data)
+    make_directory(folder)
     fields = asdict(intent)
     for newer in ("name", "carries_wired", "keeps_data", "is_moved", "displaced"):
         if not fields[newer]:

@@ -233,7 +233,11 @@ def test_a_request_larger_than_a_message_is_refused_before_it_is_sent(
     raftberry: Raftberry, node: ServedNode, tmp_path: Path
 ) -> None:
     file = tmp_path / "value"
-    for size, sent in ((limits.VALUE_BYTES_MAX, ["Put"]), (limits.VALUE_BYTES_MAX + 1, []), (5_000_000, [])):
+    for size, sent in (
+        (limits.VALUE_BYTES_MAX, ["Get", "Put"]),
+        (limits.VALUE_BYTES_MAX + 1, []),
+        (5_000_000, []),
+    ):
         file.write_bytes(bytes(size))
         node.calls.clear()
         result = raftberry("kv", "put", "key", "--file", str(file))

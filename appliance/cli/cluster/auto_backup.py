@@ -12,10 +12,12 @@ import click
 
 from appliance.cli.common import DurationType, connect, connection_options, given, note, output_option
 from appliance.cli.output import emit_one
+from appliance.cli.resets import duration_option, warn_of_resets
 from appliance.client.credentials import UNIX_PREFIX
 from appliance.errors import RaftberryError
 from appliance.limits import MIB
 from appliance.rpc.methods import GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
+from appliance.storage.files import make_directory
 from appliance.times.text import Instant
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import backups_pb2
@@ -88,10 +90,14 @@ def on(folder: Path, every_nano: Duration, keep: int, endpoints: tuple[str, ...]
     request = backups_pb2.StartBackupsRequest(folder=str(folder), every_nano=every_nano, keep=keep)
     with connect(endpoints[:1], timeout) as connection:
         # Only a local socket answers this, so no folder is made for the node of another machine.
-        connection.call(GET_BACKUPS, backups_pb2.GetBackupsRequest())
+        earlier = connection.call(GET_BACKUPS, backups_pb2.GetBackupsRequest())
         with _made_like(folder, Path(endpoints[0].removeprefix(UNIX_PREFIX)).stat()):
             response = connection.call(START_BACKUPS, request)
     note(f"this node writes a backup to {folder} every {format_duration(every_nano)}, and keeps {keep}")
+    warn_of_resets(
+        {"--every": duration_option(earlier.every_nano), "--keep": str(earlier.keep or "")},
+        {"--every": duration_option(every_nano), "--keep": str(keep)},
+    )
     if response.replaced_node:
         note(f"{response.replaced_node} writes them no more; its files stay")
     note("`sudo raftberry auto-backup` shows the last one")
@@ -129,8 +135,8 @@ def _made_like(folder: Path, socket: os.stat_result) -> Iterator[None]:
     """Make a missing folder for the owner of the node's socket. If the node refuses it, remove what was made."""
     missing = list(takewhile(lambda path: not path.exists(), (folder, *folder.parents)))
     try:
-        for path in reversed(missing):
-            path.mkdir()
+        make_directory(folder)
+        for path in missing:
             # FAT and some shares have neither modes nor owners. The node checks whether it may write.
             with suppress(OSError):
                 path.chmod(0o755)

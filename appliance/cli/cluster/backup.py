@@ -19,6 +19,7 @@ from appliance.cli.cluster.own_service import OwnService
 from appliance.cli.cluster.salvage import salvaged
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import emit_one
+from appliance.cli.output_file import OutputFile
 from appliance.cli.questions import confirm, is_at_terminal
 from appliance.config.load import Config, load
 from appliance.errors import RaftberryError
@@ -64,7 +65,7 @@ class _Received:
 
 
 @click.command("backup")
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=OutputFile())
 @click.option(
     "--local",
     is_flag=True,

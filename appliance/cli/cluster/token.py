@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from appliance.cli.common import DurationType, connect, connection_options, note, output_option
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.series_globs import matching, split_globs
 from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
@@ -103,9 +103,16 @@ def create(
         expires_unix_nano=expires_unix_nano,
     )
     request = access_pb2.CreateTokenRequest(name=name, rights=rights, ttl_nano=expires or 0)
+    if not (write or read or key_write or key_read or operator):
+        raise click.UsageError(
+            "A token that may do nothing is of no use: give --write, --read, --key-write, --key-read or --operator."
+        )
     with connect(endpoints, timeout) as connection:
         response = connection.call(CREATE_TOKEN, request, is_repeatable=False)
-        emit_one({"name": name, "token": response.token}, output)
+        settings = {
+            key: value for key, value in _row(access_pb2.Token(name=name, rights=rights)).items() if value
+        }
+        emit_change(settings, {"name": name, "token": response.token}, output)
         for glob in dict.fromkeys((*write, *read)):
             _warn_of_sensors(connection, glob)
     note(

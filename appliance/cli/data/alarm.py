@@ -10,11 +10,12 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from appliance.cli.common import DurationType, connect, connection_options, note, output_option
+from appliance.cli.common import DurationType, connect, connection_options, given, note, output_option
 from appliance.cli.data.alarm_history import emit_events, history
 from appliance.cli.data.alarm_quiet import quiet_hours, quiet_text
 from appliance.cli.data.alarm_target import target, test
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_one
+from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.tables import Text
 from appliance.cli.time_options import zone_option
@@ -166,18 +167,22 @@ def set_alarm(
         sensor, metric, remark = _globs_of(connection, series, is_text=is_on_text)
         wanted.sensor = sensor
         wanted.metric = metric
+        earlier = _state_of(read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest()), name)
         if is_dry_run or repeat or quiet or within:
             # A node that knows no preview would also drop --repeat without a word.
             preview = _preview(connection, wanted)
             if is_dry_run:
                 _show_preview(preview, wanted, remark, output)
+                _warn_of_resets(earlier, preview.alarm)
                 return
         response = connection.call(SET_ALARM, alarm_pb2.SetAlarmRequest(alarm=wanted), is_repeatable=True)
         listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
     stored = response.alarm if response.HasField("alarm") else wanted
-    state = next((one for one in listed.alarms if one.alarm.name == name), alarm_pb2.AlarmState())
+    state = _state_of(listed, name)
     row = {"alarm": name, "series": f"{stored.sensor}/{stored.metric}", "condition": _condition(stored)}
-    emit_one(row | {"watched": state.watched_count, "index": response.index, "term": response.term}, output)
+    result = row | {"watched": state.watched_count, "index": response.index, "term": response.term}
+    emit_change(row | {"to": list(stored.to)} if stored.to else row, result, output)
+    _warn_of_resets(earlier, stored)
     _note_remarks(remark, response.remark, is_state=is_on_text and not _is_on_text(stored))
     if state.warning and state.watched_count and not is_on_text and silent is None:
         note(f"warning: {state.warning}")
@@ -269,6 +274,36 @@ def delete(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str
     with connect(endpoints, timeout) as connection:
         response = connection.call(DELETE_ALARM, alarm_pb2.DeleteAlarmRequest(name=name), is_repeatable=False)
     emit_one({"deleted": name, "index": response.index, "term": response.term}, output)
+
+
+def _state_of(listed: alarm_pb2.ListAlarmsResponse, name: str) -> alarm_pb2.AlarmState:
+    return next((one for one in listed.alarms if one.alarm.name == name), alarm_pb2.AlarmState())
+
+
+def _warn_of_resets(earlier: alarm_pb2.AlarmState, stored: alarm_pb2.Alarm) -> None:
+    before = dict(_options(earlier.alarm))
+    # A state such as `open` is stored as a limit, which the user has never typed.
+    if given("--is", "--is-not") and earlier.display_condition.startswith("is "):
+        before |= {"--above": "", "--below": ""}
+    warn_of_resets(before, _options(stored))
+
+
+def _options(one: alarm_pb2.Alarm) -> Options:
+    limits = {kind: getattr(one, kind) for kind in ("above", "below", "counts_above") if one.HasField(kind)}
+    has_until = one.HasField("until") and one.until not in limits.values()
+    return {
+        **{f"--{kind.replace('_', '-')}": f"{limit:.15g}" for kind, limit in limits.items()},
+        "--within": duration_option(one.within_nano),
+        "--is": one.is_text,
+        "--is-not": one.is_not_text,
+        "--silent": duration_option(one.silent_nano),
+        "--until": f"{one.until:.15g}" if has_until else "",
+        "--for": duration_option(one.for_nano),
+        "--to": list(one.to),
+        "--repeat": duration_option(one.repeat_nano),
+        "--quiet": f"{one.quiet.start}-{one.quiet.end}" if one.HasField("quiet") else "",
+        "--timezone": one.quiet.time_zone,
+    }
 
 
 def _preview(connection: Connection, wanted: alarm_pb2.Alarm) -> alarm_pb2.PreviewAlarmResponse:

@@ -12,7 +12,8 @@ import click
 
 from appliance.cli.common import DurationType, connect, connection_options, given, note, output_option
 from appliance.cli.main import EXIT_ERROR
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_one
+from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.rpc.methods import (
     DELETE_ALARM_TARGET,
     LIST_ALARMS,
@@ -68,10 +69,10 @@ def set_target(
     timeout: Duration,
     output: str,
 ) -> None:
-    """Add or change a target. Its URL is a secret, so lists show only the host.
+    """Add a target, or replace the one of that name. Its URL is a secret, so lists show only the host.
 
     With - as the URL, the command reads it from standard input, which keeps it out of the shell's history. Without a
-    URL, the target keeps its own and only the options change.
+    URL, the target keeps its own and its kind, and the other options are replaced.
 
     \b
     Examples:
@@ -93,8 +94,16 @@ def set_target(
         no_node_problems=no_node_problems,
     )
     with connect(endpoints, timeout) as connection:
+        targets = read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest()).targets
         response = connection.call(SET_ALARM_TARGET, request, is_repeatable=True)
-    emit_one({"target": name, "kind": response.kind, "index": response.index, "term": response.term}, output)
+    stored = alarm_pb2.AlarmTargetState(
+        kind=response.kind, heartbeat_nano=request.heartbeat_nano, no_node_problems=no_node_problems
+    )
+    row: Row = {"target": name, "kind": stored.kind}
+    settings = {key: value for key, value in _row(stored).items() if key in ("heartbeat", "node_problems")}
+    emit_change(row | settings, row | {"index": response.index, "term": response.term}, output)
+    earlier = next((one for one in targets if one.name == name), alarm_pb2.AlarmTargetState())
+    warn_of_resets(_options(earlier), _options(stored))
     note(f"try it with `raftberry alarm test {name}`")
 
 
@@ -177,6 +186,14 @@ def _read_url() -> str:
     if sys.stdin.isatty():
         return str(click.prompt("URL", hide_input=True, err=True))
     return sys.stdin.readline()
+
+
+def _options(one: alarm_pb2.AlarmTargetState) -> Options:
+    return {
+        "--as": one.kind,
+        "--heartbeat": duration_option(one.heartbeat_nano),
+        "--no-node-problems": one.no_node_problems,
+    }
 
 
 def _row(one: alarm_pb2.AlarmTargetState) -> Row:

@@ -41,6 +41,11 @@ def reset_fields(given: Sequence[str], all_fields: Sequence[str]) -> list[str]:
     )
 
 
+def given_fields(**fields: object) -> dict[str, object]:
+    """Return the fields that the user has set, for the command's output."""
+    return {name: value for name, value in fields.items() if value is not None}
+
+
 def search_test(
     connection: Connection, sensor: str, metric: str, search: str, consistency: str
 ) -> Callable[[str, str], bool]:

@@ -7,9 +7,9 @@ from typing import Final
 import click
 
 from appliance.cli.common import CONSISTENCIES, connect, connection_options, consistency_option, output_option
-from appliance.cli.data.descriptions import reset_fields, reset_option, search_option
+from appliance.cli.data.descriptions import given_fields, reset_fields, reset_option, search_option
 from appliance.cli.data.device_changes import COMMANDS
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, emit, emit_change
 from appliance.rpc.methods import LIST_DEVICES, SET_DEVICE
 from appliance.util.units import Duration
 from raftberry.v1 import device_pb2
@@ -105,6 +105,7 @@ def set_device(
     request = device_pb2.SetDeviceRequest(
         name=name, room=room, hidden=hidden, reset=reset_fields(reset, FIELDS)
     )
+    settings = given_fields(name=name, room=room, hidden=hidden, reset=list(request.reset) or None)
     changed: list[Row] = []
     try:
         with connect(endpoints, timeout) as connection:
@@ -113,9 +114,9 @@ def set_device(
                 changed.append({"device": response.device, "index": response.index, "term": response.term})
     finally:
         if changed and len(wanted) > 1:
-            emit(changed, ("device", "index", "term"), output)
+            emit([row | settings for row in changed], ("device", "index", "term", *settings), output)
     if len(wanted) == 1:
-        emit_one(changed[0], output)
+        emit_change({"device": changed[0]["device"]} | settings, changed[0], output)
 
 
 def _row(one: device_pb2.Device) -> Row:

@@ -16,6 +16,7 @@ from appliance.cli.common import connect, connection_options, note
 from appliance.cli.data.locale_option import LocaleType
 from appliance.cli.data.raw_option import raw_option
 from appliance.cli.data.text_option import text_option
+from appliance.cli.output_file import OutputFile
 from appliance.cli.time_options import TimeType, zone_option
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
@@ -36,7 +37,7 @@ SHEET_ROWS_MAX: Final = 1_048_576
 
 
 @click.command("export")
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path), required=False)
+@click.argument("file", type=OutputFile(allow_dash=True), required=False)
 @click.option("--sensor", default="*", show_default=True, help="Sensor, or a glob of sensors.")
 @click.option("--metric", default="*", show_default=True, help="Metric, or a glob of metrics.")
 @click.option("--start", type=TimeType(), help="Export from this time on: ISO 8601, epoch seconds, or -1h.")
@@ -66,7 +67,7 @@ def export_csv(
     endpoints: tuple[str, ...],
     timeout: Duration,
 ) -> None:
-    """Write readings to FILE (default: standard output) as CSV, without rounding.
+    """Write readings to FILE as CSV, without rounding. Without FILE, or with -, they go to standard output.
 
     One series has the columns timestamp and value. With a glob, or without --sensor or --metric, they are time,
     sensor, metric and value. With --text they are always these four, and value_type. `raftberry import` reads

@@ -28,10 +28,12 @@ from appliance.cli.common import (
     require_producer_pair,
     whole_seconds,
 )
-from appliance.cli.output import Row, emit, emit_forever, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_forever, emit_one
+from appliance.cli.resets import duration_option, read_earlier, warn_of_resets
 from appliance.client.watcher import watch_keys
 from appliance.errors import NotFound
 from appliance.rpc.methods import DELETE, GET, LIST, PUT
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.units import Duration
 from raftberry.v1 import key_value_pb2
 
@@ -103,9 +105,13 @@ def put(
         sequence=sequence or 0,
     )
     with connect(endpoints, timeout) as connection:
+        earlier = read_earlier(connection, GET, key_value_pb2.GetRequest(key=key)).key_value
         response = connection.call(PUT, request, is_repeatable=sequence is not None)
     row: Row = {"mod_revision": response.mod_revision, "index": response.index, "term": response.term}
-    emit_one({**row, "duplicate": response.duplicate}, output)
+    settings: Row = {"key": key, "value_bytes": len(content), "ttl_seconds": ttl_seconds or None}
+    emit_change(settings, row | {"duplicate": response.duplicate}, output)
+    if not response.duplicate:
+        warn_of_resets({"--ttl": duration_option(earlier.ttl_seconds * SECOND_NS)}, {})
 
 
 @kv.command()

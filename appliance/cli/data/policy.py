@@ -16,14 +16,22 @@ from appliance.cli.common import (
     output_option,
     parse_bounded_duration,
 )
-from appliance.cli.data.policy_forecast import describe, note_forecast, warn_of_deleting, warn_of_setting
+from appliance.cli.data.policy_forecast import (
+    describe,
+    note_forecast,
+    warn_of_deleting,
+    warn_of_setting,
+    warn_of_undeclared_meters,
+)
 from appliance.cli.data.policy_time import confirm_time
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm_at_terminal
+from appliance.cli.resets import Options, duration_option, warn_of_resets
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.time_options import present_zone, zone_option
 from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
+from appliance.limits import KEEP_MIN_NS
 from appliance.rpc.methods import (
     DELETE_POLICY,
     GET_POLICY_FORECAST,
@@ -54,6 +62,8 @@ class RollUpType(click.ParamType[policy_pb2.RollUp]):
         width, _, keep = str(value).partition(":")
         try:
             keep_ns = parse_bounded_duration(keep, parse_keep) if keep else 0
+            if 0 < keep_ns < KEEP_MIN_NS:
+                raise ValueError("its windows are kept for a minute at least")
             if present_zone() or width.strip().endswith(("w", "mo")):
                 return policy_pb2.RollUp(step=str(parse_step(width)), keep_nano=keep_ns)
             return policy_pb2.RollUp(width_nano=parse_bounded_duration(width), keep_nano=keep_ns)
@@ -139,11 +149,15 @@ def set_policy(
     if any(one.step for one in roll_ups):
         wanted.time_zone = zone.key if zone else "UTC"
     with connect(endpoints, timeout) as connection:
-        note(f"this is {describe(wanted)}")
+        policies = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest()).policies
+        counts = _forecast(connection, wanted) if is_dry_run else {}
+        deletes = not is_dry_run and warn_of_setting(connection, wanted)
+        warn_of_resets(_options(_find(policies, sensor, metric)), _options(wanted))
+        warn_of_undeclared_meters(connection, wanted)
         if is_dry_run:
-            emit_one(_row(wanted) | _forecast(connection, wanted), output)
+            emit_one(_row(wanted) | counts, output)
             return
-        if warn_of_setting(connection, wanted):
+        if deletes:
             confirm_at_terminal("Set the policy, and delete the older readings?", yes=yes)
         response = connection.call(SET_POLICY, policy_pb2.SetPolicyRequest(policy=wanted), is_repeatable=True)
         emit_one(_row(wanted) | {"index": response.index, "term": response.term}, output)
@@ -195,6 +209,7 @@ def delete(series: str, yes: bool, endpoints: tuple[str, ...], timeout: Duration
 def _forecast(connection: Connection, wanted: policy_pb2.Policy) -> Row:
     """Print the warnings of the forecast, and return its counts."""
     found = connection.call(GET_POLICY_FORECAST, policy_pb2.GetPolicyForecastRequest(policy=wanted))
+    note(f"this is {describe(wanted)}")
     note_forecast(found)
     return {
         "series_count": found.series_count,
@@ -220,6 +235,14 @@ def _find(policies: Sequence[policy_pb2.Policy], sensor: str, metric: str) -> po
     alike = [one for one in policies if _series(one) == f"{sensor}/{metric}"]
     exact = [one for one in alike if one.sensor == sensor]
     return next(iter(exact or alike), policy_pb2.Policy(sensor=sensor, metric=metric))
+
+
+def _options(one: policy_pb2.Policy) -> Options:
+    """Return the options besides --rollup. The forecast names the roll-ups that end."""
+    return {
+        "--keep": duration_option(one.keep_nano),
+        "--timezone": "" if one.time_zone == "UTC" else one.time_zone,
+    }
 
 
 def _series(one: policy_pb2.Policy) -> str:

@@ -2,31 +2,64 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from typing import Final
+
 from appliance.cli.common import note
+from appliance.cli.resets import read_earlier
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed, Unanswered
+from appliance.devices.quantities import in_base_unit
 from appliance.errors import InvalidArgument, Overloaded
-from appliance.names.roll_ups import ROLL_UP_FIGURES
-from appliance.rpc.methods import GET_POLICY_FORECAST
+from appliance.names.roll_ups import ROLL_UP_FIGURES, is_roll_up
+from appliance.rpc.methods import GET_POLICY_FORECAST, LIST_DESCRIPTIONS
 from appliance.times.text import format_time
 from appliance.util.units import spell_duration, spell_keep
-from raftberry.v1 import policy_pb2
+from raftberry.v1 import device_pb2, policy_pb2
 from raftberry.v1.policy_pb2 import GetPolicyForecastRequest, GetPolicyForecastResponse
+
+METERED_UNITS: Final = ("kWh", "m³")
 
 
 def warn_of_setting(connection: Connection, wanted: policy_pb2.Policy) -> bool:
-    """Print the forecast for a policy, and return whether readings may go.
+    """Print a policy and its forecast, unless the node refuses it, and return whether readings may go.
 
     The policy may still be set if the node is too slow to forecast. It may also be set on an older node without
     forecasts, unless it has a zone.
     """
     try:
-        return note_forecast(connection.call(GET_POLICY_FORECAST, GetPolicyForecastRequest(policy=wanted)))
+        found = connection.call(GET_POLICY_FORECAST, GetPolicyForecastRequest(policy=wanted))
     except (NotServed, Overloaded, Unanswered) as error:
         if wanted.time_zone and isinstance(error, NotServed):
             raise
+        note(f"this is {describe(wanted)}")
         note(f"what this policy will delete, and whether its roll-ups fit, is not known: {error}")
         return _is_limited(wanted)
+    note(f"this is {describe(wanted)}")
+    return note_forecast(found)
+
+
+def warn_of_undeclared_meters(connection: Connection, wanted: policy_pb2.Policy) -> None:
+    """Name the series that may be meters. Only the roll-up of a known meter keeps what it counted."""
+    if not (wanted.keep_nano and wanted.roll_ups):
+        return
+    request = device_pb2.ListDescriptionsRequest(sensor=wanted.sensor, metric=wanted.metric)
+    # It is a hint, which must not keep a slow node from setting the policy.
+    with suppress(Overloaded, Unanswered):
+        undeclared = [
+            one
+            for one in read_earlier(connection, LIST_DESCRIPTIONS, request).descriptions
+            if one.kind == device_pb2.KIND_MEASUREMENT
+            and "kind" not in one.owner_fields
+            and in_base_unit(one.unit)[0] in METERED_UNITS
+            and not is_roll_up(one.metric)
+        ]
+        if undeclared:
+            note(
+                f"warning: {len(undeclared)} series of energy or volume are not known as meters, such as "
+                f"{undeclared[0].sensor}/{undeclared[0].metric}; the totals of a meter stay exact only if "
+                "`raftberry series set --kind` declares it before its readings are dropped"
+            )
 
 
 def warn_of_deleting(

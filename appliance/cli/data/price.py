@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 from appliance.cli.common import connect, connection_options, output_option
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, emit, emit_change
 from appliance.client.connection import Connection
 from appliance.errors import NotFound
 from appliance.names.globs import check_name
@@ -76,7 +76,10 @@ def set_price(
         meter.currency = meter.currency if currency is None else currency
         meter.unit = meter.unit if unit is None else unit
         meter.connection = meter.connection if name is None else name
-        _save(connection, meter, output)
+        result = _save(connection, meter)
+        # The node chooses the unit if none is given.
+        meter.unit = _prices_of(connection, sensor, metric).unit
+    emit_change(_row(meter, meter.prices[-1]), result, output)
 
 
 @price.command("list")
@@ -88,21 +91,7 @@ def list_prices(sensor: str, metric: str, endpoints: tuple[str, ...], timeout: D
     """List the prices of the series that match the globs SENSOR and METRIC (default: all)."""
     with connect(endpoints, timeout) as connection:
         response = connection.call(LIST_PRICES, price_pb2.ListPricesRequest(sensor=sensor, metric=metric))
-    rows: list[Row] = [
-        {
-            "sensor": meter.sensor,
-            "metric": meter.metric,
-            "from": one.from_date,
-            "price": one.per_unit if one.HasField("per_unit") else None,
-            "currency": meter.currency,
-            "per": meter.unit,
-            "per_day": one.per_day,
-            "connection": meter.connection,
-        }
-        for meter in response.meters
-        for one in meter.prices
-    ]
-    emit(rows, COLUMNS, output)
+    emit([_row(meter, one) for meter in response.meters for one in meter.prices], COLUMNS, output)
 
 
 @price.command()
@@ -126,7 +115,8 @@ def delete(
             raise NotFound(
                 "there is no such price: nothing was changed; `raftberry price list` shows them all"
             )
-        _save(connection, meter, output)
+        result = _save(connection, meter)
+    emit_change({"sensor": sensor, "metric": metric, "deleted": from_date or "all"}, result, output)
 
 
 def _prices_of(connection: Connection, sensor: str, metric: str) -> price_pb2.MeterPrices:
@@ -145,6 +135,19 @@ def _remove(meter: price_pb2.MeterPrices, from_date: str | None) -> bool:
     return bool(removed)
 
 
-def _save(connection: Connection, meter: price_pb2.MeterPrices, output: str) -> None:
+def _save(connection: Connection, meter: price_pb2.MeterPrices) -> Row:
     response = connection.call(SET_PRICES, price_pb2.SetPricesRequest(meter=meter))
-    emit_one({"price_count": len(meter.prices), "index": response.index, "term": response.term}, output)
+    return {"price_count": len(meter.prices), "index": response.index, "term": response.term}
+
+
+def _row(meter: price_pb2.MeterPrices, one: price_pb2.Price) -> Row:
+    return {
+        "sensor": meter.sensor,
+        "metric": meter.metric,
+        "from": one.from_date,
+        "price": one.per_unit if one.HasField("per_unit") else None,
+        "currency": meter.currency,
+        "per": meter.unit,
+        "per_day": one.per_day,
+        "connection": meter.connection,
+    }

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 import click
 
 from appliance.cli.common import CONSISTENCIES, connect, connection_options, consistency_option, output_option
-from appliance.cli.data.descriptions import reset_fields, reset_option, search_option
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.data.descriptions import given_fields, reset_fields, reset_option, search_option
+from appliance.cli.output import Row, emit, emit_change
+from appliance.cli.resets import Options, read_earlier, warn_of_resets
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
 from appliance.errors import ConditionFailed, InvalidArgument, NotFound
 from appliance.names.globs import is_pattern
-from appliance.rpc.methods import LIST_DESCRIPTIONS, SET_DESCRIPTION, SET_SERIES
+from appliance.rpc.methods import LIST_DESCRIPTIONS, LIST_SERIES, SET_DESCRIPTION, SET_SERIES
 from appliance.util.units import Duration
 from raftberry.v1 import device_pb2, reading_pb2
 
@@ -162,11 +164,54 @@ def set_series(
         raise click.UsageError("Give --unit, --label, --name or another field to set.")
     is_one = not any(text and is_pattern(text) for text in (sensor, metric))
     with connect(endpoints, timeout) as connection:
+        left_out = _left_out(connection, request) if replace else {}
         if is_one and given <= _STORED_WITH_SERIES:
             row = _store_with_series(connection, request)
         else:
             row = _describe(connection, request, may_create=is_one and bool(unit or labels))
-    emit_one(row, output)
+    settings = given_fields(
+        sensor=sensor,
+        metric=metric,
+        name=name,
+        room=room,
+        unit=unit,
+        kind=kind,
+        words=list(words) if words else None,
+        number_words=_words_by_number(request.number_words) or None,
+        hidden=hidden,
+        pinned=pinned,
+        diagnostic=diagnostic,
+        device=device,
+        labels=dict(sorted(request.labels.items())) or None,
+        reset=list(request.reset) or None,
+    )
+    emit_change(settings, row, output)
+    warn_of_resets(left_out, {})
+
+
+def _left_out(connection: Connection, asked: device_pb2.SetDescriptionRequest) -> Options:
+    """Return the labels and words that the series have, and that the new ones replace without naming them."""
+    labels: set[str] = set()
+    words: set[str] = set()
+    if asked.labels:
+        listing = reading_pb2.ListSeriesRequest(sensor=asked.sensor, metric=asked.metric)
+        for series in read_earlier(connection, LIST_SERIES, listing).series:
+            labels.update(f"{key}={value}" for key, value in series.labels.items() if key not in asked.labels)
+    if asked.words or asked.number_words:
+        named = _all_words(asked)
+        request = device_pb2.ListDescriptionsRequest(sensor=asked.sensor, metric=asked.metric)
+        for one in read_earlier(connection, LIST_DESCRIPTIONS, request).descriptions:
+            own = _all_words(one) if "words" in one.owner_fields else {}
+            words.update(f"{number}={word}" for number, word in own.items() if word and number not in named)
+    return {"--label": sorted(labels), "--word": sorted(words)}
+
+
+def _all_words(one: device_pb2.Description | device_pb2.SetDescriptionRequest) -> dict[str, str]:
+    return dict(zip("01", one.words, strict=False)) | _words_by_number(one.number_words)
+
+
+def _words_by_number(words: Iterable[device_pb2.NumberWord]) -> dict[str, str]:
+    return {repr(each.number).removesuffix(".0"): each.word for each in words}
 
 
 def _store_with_series(connection: Connection, asked: device_pb2.SetDescriptionRequest) -> Row:
@@ -228,7 +273,7 @@ def _row(one: device_pb2.Description) -> Row:
         "class": one.device_class,
         "words": list(one.words),
         "owner_fields": list(one.owner_fields),
-        "number_words": {repr(each.number).removesuffix(".0"): each.word for each in one.number_words},
+        "number_words": _words_by_number(one.number_words),
         "meter_kind": meter_kind if one.meter_kind else None,
     }
 

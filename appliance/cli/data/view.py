@@ -7,7 +7,8 @@ from typing import Final
 import click
 
 from appliance.cli.common import DurationType, connect, connection_options, output_option
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_one
+from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.rpc.methods import DELETE_VIEW, LIST_VIEWS, SET_VIEW
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.util.units import Duration, format_duration
@@ -90,8 +91,12 @@ def set_view(
         on_home=home,
     )
     with connect(endpoints, timeout) as connection:
+        views = read_earlier(connection, LIST_VIEWS, view_pb2.ListViewsRequest()).views
         response = connection.call(SET_VIEW, view_pb2.SetViewRequest(view=saved, replace=True))
-    emit_one({"view": name, "index": response.index, "term": response.term}, output)
+    settings = {"view" if key == "name" else key: value for key, value in _row(saved).items()}
+    emit_change(settings, {"view": name, "index": response.index, "term": response.term}, output)
+    earlier = next((one for one in views if one.name == name), view_pb2.View())
+    warn_of_resets(_options(earlier), _options(saved))
 
 
 @view.command("list")
@@ -113,6 +118,19 @@ def delete(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str
     with connect(endpoints, timeout) as connection:
         response = connection.call(DELETE_VIEW, view_pb2.DeleteViewRequest(name=name), is_repeatable=False)
     emit_one({"deleted": name, "index": response.index, "term": response.term}, output)
+
+
+def _options(one: view_pb2.View) -> Options:
+    return {
+        "--series": [(each.sensor, each.metric) for each in one.series],
+        "--period": one.period,
+        "--back": str(one.periods_back or ""),
+        "--span": duration_option(one.span_ms * MILLISECOND_NS),
+        "--as": one.look,
+        "--compare": one.compare,
+        "--side-by-side": one.side_by_side,
+        "--home": one.on_home,
+    }
 
 
 def _row(one: view_pb2.View) -> Row:

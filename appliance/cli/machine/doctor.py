@@ -28,6 +28,7 @@ from appliance.cli.machine.doctor_files import check_passwords
 from appliance.cli.machine.doctor_scope import OF_DATA_DIRECTORY, Scope, scope_of
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import Row, emit
+from appliance.cli.output_file import OutputFile
 from appliance.client.connection import Connection
 from appliance.config.load import CONFIGURATION_DIRECTORY, DEFAULT_PORTS, SECTIONS, Config, load
 from appliance.errors import ConfigurationError, RaftberryError
@@ -64,7 +65,7 @@ _SECRET: Final = re.compile(
 @click.option("--all", "show_all", is_flag=True, help="Also show the checks that passed.")
 @click.option(
     "--bundle",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=OutputFile(),
     help="Write all findings, status, configuration and the last log lines, without secrets, to this .tar.gz.",
 )
 @connection_options

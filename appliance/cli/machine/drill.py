@@ -36,6 +36,7 @@ from appliance.cli.common import (
 from appliance.cli.machine.version import installed_version
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit
+from appliance.cli.output_file import OutputFile
 from appliance.client.connection import Connection
 from appliance.client.steady_load import SteadyLoad
 from appliance.errors import NotFound, RaftberryError
@@ -69,7 +70,7 @@ def _writable(_: click.Context, __: click.Parameter, file: Path | None) -> Path 
     return file
 
 
-_new_file: Final = click.Path(dir_okay=False, writable=True, path_type=Path)
+_new_file: Final = OutputFile(writable=True)
 
 
 @click.command()

@@ -9,6 +9,7 @@ import click
 
 from appliance.cli.common import connect, connection_options, given, note, output_option
 from appliance.cli.output import Row, emit_one
+from appliance.cli.resets import Options, warn_of_resets
 from appliance.client.connection import Connection
 from appliance.errors import ConditionFailed
 from appliance.rpc.methods import GET_BROKER, SET_BROKER
@@ -80,7 +81,7 @@ def on(
         on=True, anonymous=anonymous, topics=topics, acknowledge_alone=acknowledge_alone
     )
     with connect(endpoints, timeout) as connection:
-        connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings))
+        _replace(connection, settings)
         state = _when_serving(connection)
     if acknowledge_alone and not state.settings.acknowledge_alone:
         raise ConditionFailed(
@@ -103,12 +104,28 @@ def on(
 def off(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     """Switch the broker off, and close its ports. Users, retained messages and sessions stay.
 
+    The options of `on` are reset.
+
     \b
     Example: sudo raftberry mqtt broker off
     """
     with connect(endpoints, timeout) as connection:
-        connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=mqtt_pb2.BrokerSettings(on=False)))
+        _replace(connection, mqtt_pb2.BrokerSettings(on=False))
         _show(connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()), output)
+
+
+def _replace(connection: Connection, settings: mqtt_pb2.BrokerSettings) -> None:
+    earlier = connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()).settings
+    connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings))
+    warn_of_resets(_options(earlier), _options(settings))
+
+
+def _options(settings: mqtt_pb2.BrokerSettings) -> Options:
+    return {
+        "--anonymous": settings.anonymous,
+        "--topic": list(settings.topics),
+        "--acknowledge-alone": settings.acknowledge_alone,
+    }
 
 
 def _when_serving(connection: Connection) -> mqtt_pb2.GetBrokerResponse:

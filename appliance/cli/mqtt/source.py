@@ -9,7 +9,8 @@ import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.mqtt.broker import refuse_options_before
-from appliance.cli.output import emit_one
+from appliance.cli.output import Row, emit_one
+from appliance.cli.resets import warn_of_resets
 from appliance.client.connection import Connection
 from appliance.rpc.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE
 from appliance.util.units import Duration
@@ -64,8 +65,12 @@ def set_source(
         ca_pem=ca_pem.read_text("ascii", "ignore") if ca_pem else "",
     )
     with connect(endpoints, timeout) as connection:
+        earlier = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
         connection.call(SET_MQTT_SOURCE, request)
         _show(connection, output)
+    warn_of_resets(
+        {"--topic": list(earlier.topics), "--broker-ca": bool(earlier.ca_pem)}, {"--topic": list(topics)}
+    )
     if not topics:
         note("no --topic was given: nothing is read, and only alarms are published there")
 
@@ -88,6 +93,7 @@ def delete(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
 
 def _show(connection: Connection, output: str) -> None:
     found = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
-    emit_one({"url": found.url, "user": found.user, "topics": list(found.topics)}, output)
+    row: Row = {"url": found.url, "user": found.user, "topics": list(found.topics)}
+    emit_one(row | {"broker_ca": True} if found.ca_pem else row, output)
     if not found.url:
         note("the cluster has no such setting; a node reads what [mqtt] in its configuration names")

@@ -14,6 +14,7 @@ from appliance.cli.mqtt.filters import note_foreign_wildcards
 from appliance.cli.mqtt.password_file import read_password_file
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import ask_password
+from appliance.cli.resets import Options, warn_of_resets
 from appliance.client.connection import Connection
 from appliance.errors import ConditionFailed, NotFound
 from appliance.rpc.methods import DELETE_MQTT_USER, LIST_MQTT_USERS, SET_MQTT_USERS
@@ -104,12 +105,14 @@ def set_user(
     if not (all_topics or has_filters or has_new_password):
         raise click.UsageError("Give --publish, --subscribe, --all-topics or --password.")
     with connect(endpoints, timeout) as connection:
-        changed = _users(connection).get(name)
-        if changed is None:
+        earlier = _users(connection).get(name)
+        if earlier is None:
             raise NotFound(f"there is no MQTT user {name}; `raftberry mqtt user list` shows them all")
+        changed = earlier
         if all_topics or has_filters:
             changed = mqtt_pb2.MqttUser(name=name, publish=publish, subscribe=subscribe)
         _store(connection, changed, output, has_new_password=has_new_password)
+    warn_of_resets(_options(earlier), _options(changed))
 
 
 @user.command(name="list")
@@ -200,6 +203,10 @@ def _asked_password() -> bytes:
     if password and sys.stdin.isatty() and password != ask_password("The same again"):
         raise click.UsageError("The two passwords differ. Nothing was changed.")
     return password
+
+
+def _options(one: mqtt_pb2.MqttUser) -> Options:
+    return {"--publish": list(one.publish), "--subscribe": list(one.subscribe)}
 
 
 def _row(shown: mqtt_pb2.MqttUser) -> Row:

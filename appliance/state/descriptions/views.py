@@ -78,7 +78,7 @@ def check_view(view: ViewRecord) -> None:
     if bool(view.period) == bool(view.span_ms):
         raise InvalidArgument("period", "give either a period or a span")
     if view.span_ms > SPAN_MS_MAX:
-        raise InvalidArgument("span_ms", f"{view.span_ms}; at most {SPAN_MS_MAX}")
+        raise InvalidArgument("span_ms", f"a view spans at most {SPAN_MS_MAX // 86_400_000:,} days")
     if view.periods_back > (PERIODS_BACK_MAX if view.period else 0):
         raise InvalidArgument(
             "periods_back", f"a view with a period goes back at most {PERIODS_BACK_MAX} of them"
