@@ -222,7 +222,7 @@ class ReadingWrites:
         tables.series.write_one(row, time, bits)
         self.reading_count += 1
         if tables.alarms.rules:
-            tables.alarms.written([names_of(tables.series.stats.keys[row])], now)
+            tables.alarms.written([names_of(tables.series.stats.keys[row])], now, time)
 
     def once(
         self,

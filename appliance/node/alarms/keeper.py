@@ -7,6 +7,7 @@ when, and a new leader continues from there. An idle cluster without a problem w
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Final
 
 from appliance import features, limits
@@ -14,6 +15,7 @@ from appliance.node.alarms.silent_devices import SilentDevices
 from appliance.node.parts import NodeParts
 from appliance.node.status.status import Problem
 from appliance.state.alarms.instances import AlarmInstance
+from appliance.state.alarms.late_readings import LATE_FOR_NS
 from appliance.state.alarms.operations import end_silences, turn_alarms
 from appliance.state.alarms.texts import duration_text
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
@@ -29,6 +31,9 @@ POSTPONE_NS: Final = 5 * 1_000_000_000
 
 REVIVALS_EVERY_NS: Final = 1_000_000_000
 """Time between two looks for silent devices that send again under another sensor."""
+
+LATE_SERIES_MAX: Final = 5
+"""The series with only late readings that the status names. One gateway's clock may affect thousands."""
 
 
 class AlarmKeeper:
@@ -130,6 +135,15 @@ class AlarmKeeper:
                 f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes",
                 subject=name,
             )
+        for series in islice(alarms.late.names(), LATE_SERIES_MAX):
+            for name in sorted(name for name in alarms.rules if (name, *series) in alarms.instances):
+                yield Problem(
+                    "alarm_ignores_readings",
+                    f"alarm {name} ignores the readings of {'/'.join(series)}: for {duration_text(LATE_FOR_NS)} or "
+                    "more, all were dated before its latest one; set the sensor's clock, or delete that one if its "
+                    "date is wrong",
+                    subject=name,
+                )
         for name, state in sorted(alarms.rules.items()):
             if state.left_out is not None:
                 full = f"{limits.ALARM_INSTANCES_MAX} watched series"

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from appliance.state.alarms.changes import Mask, Values, by_group, changes_of, compare_times, values_of
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, Now
+from appliance.state.alarms.late_readings import LateReadings
 from appliance.state.alarms.links import NO_ROW, AlarmLinks
 from appliance.state.alarms.ringing import AlarmRinging
 from appliance.state.alarms.rules import Rule
@@ -87,6 +88,7 @@ class AlarmBatches:
         instances: InstanceTable,
         ringing: AlarmRinging,
         ahead: dict[str, Names],
+        late: LateReadings,
     ) -> None:
         self._series = series
         self._present = series.present
@@ -95,6 +97,7 @@ class AlarmBatches:
         self._bounds = instances.bounds
         self._ringing = ringing
         self._ahead = ahead
+        self._late = late
 
     def judge(self, readings: RowReadings, now: Now) -> None:
         """Update the instances for readings that are about to be appended."""
@@ -110,6 +113,7 @@ class AlarmBatches:
             watched = self._watched(readings, positions)
             self._hear(watched, now)
             self._judge_values(watched, begun, readings.texts, now)
+            self._note_late(watched, now)
             if self._ahead:
                 self._forget_ahead(watched)
         if is_future.any():
@@ -294,7 +298,16 @@ class AlarmBatches:
             self._instances.set_all_bad(rule, slots[is_bad], True, now)
             self._instances.set_all_bad(rule, slots[~is_bad], False, now)
 
-    # The hint about clocks
+    # The hints about clocks
+
+    def _note_late(self, watched: _Watched, now: Now) -> None:
+        """Note the last late reading of some series. A sample is enough for a hint, and bounds the work."""
+        late = np.flatnonzero(watched.times < watched.present.times[watched.places])[-64:]
+        if len(late):
+            rows, times = watched.rows[watched.places[late]], watched.times[late]
+            for row, time in dict(zip(rows.tolist(), times.tolist(), strict=True)).items():
+                if self._links.judges[row]:
+                    self._late.note(row, time, now)
 
     def _forget_ahead(self, watched: _Watched) -> None:
         alive_rows = watched.rows[_alive_places(watched)]

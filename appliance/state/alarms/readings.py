@@ -11,6 +11,7 @@ import numpy as np
 
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, Now
+from appliance.state.alarms.late_readings import LateReadings
 from appliance.state.alarms.links import AlarmLinks
 from appliance.state.alarms.ringing import AlarmRinging
 from appliance.state.alarms.series import judged_series
@@ -28,11 +29,12 @@ class AlarmReadings:
         self._links = links
         self._instances = instances
         self._ringing = ringing
+        self.late = LateReadings(series)
         self.ahead: dict[str, Names] = {}
         """A series of each rule whose latest write was of the future. It is a hint for the status, and no state."""
 
-    def written(self, names: Iterable[Names], now: Now) -> None:
-        """Update the instances of these series of numbers, which have just been written."""
+    def written(self, names: Iterable[Names], now: Now, time: int | None) -> None:
+        """Update the instances of these series of numbers, just written. time: that of a single reading."""
         for name in names:
             row = self._series.rows[key_of(*name)]
             if instances := self._links.of_row(row, now):
@@ -41,6 +43,8 @@ class AlarmReadings:
                     series = Series(self._series.stats, row)
                     for instance in instances:
                         self._tell(instance, series, now, is_alive=is_alive)
+                if not is_alive and time is not None and self._links.judges[row]:
+                    self.late.note(row, time, now)
                 if self.ahead or not is_alive:
                     self._note_ahead(name, row, instances)
         self._present.end_operation()

@@ -100,7 +100,10 @@ class AlarmTable:
         self.captures = self._instances.captures
         self.schedule = self._instances.schedule
         self.ahead = self._readings.ahead
-        self._batches = AlarmBatches(series, self._links, self._instances, self._ringing, self.ahead)
+        self.late = self._readings.late
+        self._batches = AlarmBatches(
+            series, self._links, self._instances, self._ringing, self.ahead, self.late
+        )
         self._patterns = PatternCheck(series, self.rules)
         self.node_problems: set[ProblemKey] = set()
         self._dirty_problems: set[ProblemKey] = set()
@@ -225,9 +228,9 @@ class AlarmTable:
 
     # Readings
 
-    def written(self, names: Iterable[Names], now: Now) -> None:
-        """Update the instances of these series, which have just been written."""
-        self._readings.written(names, now)
+    def written(self, names: Iterable[Names], now: Now, time: int | None = None) -> None:
+        """Update the instances of these series, which have just been written. time: that of a single reading."""
+        self._readings.written(names, now, time)
 
     def rolled_up(self, names: Iterable[Names], now: Now) -> None:
         """Update the instances of these roll-ups, unless their newest window is one of imported history."""
