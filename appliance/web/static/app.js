@@ -5,13 +5,13 @@ import * as home from "./home/home.js";
 import { live } from "./live.js";
 import { followLoginLink, LOGIN_LINK, LoginPage } from "./login.js";
 import { keepPlace, returnToPlace } from "./places.js";
+import { stayConnected } from "./reconnect.js";
 import { isLocked, refreshSession } from "./session.js";
 import { LazyPage } from "./ui/parts.js";
 import { html, render } from "./ui/preact.js";
 
 /** @typedef {[title: string, load: () => Promise<{ default: unknown }>]} PageEntry */
 
-const REOPEN_EVERY_MS = 3000;
 const OTHERS_AFTER_MS = 5000;
 
 /**
@@ -86,14 +86,9 @@ async function start() {
   showSession();
 }
 
-live.addEventListener("state", async () => {
-  if (live.state !== "lost") return;
-  // EventSource does not tell why; an ended session is one reason, and it would not try again by itself.
-  await refreshSession();
-  if (live.source?.readyState === EventSource.CLOSED) setTimeout(() => live.source && live.open(), 1000);
-});
-// A node that lost its power closes no connection, and the cluster's name or address has moved to another node.
-setInterval(() => live.source && live.state === "open" && live.isCutOff && live.open(), REOPEN_EVERY_MS);
+// EventSource does not tell why its stream has ended. An ended session is one reason.
+live.addEventListener("state", () => live.state === "lost" && refreshSession());
+stayConnected();
 
 document.addEventListener("login", start);
 document.addEventListener("session", () => isStarting || showSession());

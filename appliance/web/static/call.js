@@ -10,11 +10,17 @@ const CALL_MS_MAX = 30_000;
 const GET_MS_MAX = 120_000;
 
 /**
- * The reads that wait for an answer. One that went to a node without power gets none, and no error either.
+ * The requests that wait for an answer. One that went to a node without power gets none, and no error either.
  * @type {Set<AbortController>}
  */
 const underWay = new Set();
-const ASK_AGAIN = Symbol("ask again");
+const NODE_CHANGED = new Error("the page has found another node");
+
+/**
+ * The requests that wait to be sent, or null while they are sent at once.
+ * @type {Set<() => void> | null}
+ */
+let held = null;
 
 /** A refusal. `reason` is the node's error reason. If a `field` of the request is wrong, `description` says how. */
 export class CallError extends Error {
@@ -39,24 +45,48 @@ export async function get(path, parameters = {}) {
   const pairs = Object.entries(parameters).flatMap(([name, value = []]) =>
     [value].flat().map((each) => [name, `${each}`]),
   );
-  const request = new AbortController();
-  // The timer also bounds the reading of the body.
-  setTimeout(() => request.abort(new Error("the node did not answer")), GET_MS_MAX);
-  underWay.add(request);
   try {
     const address = pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
-    return await read(await fetchAsPage(address, { headers: { accept: "application/json" }, signal: request.signal }));
+    return await send(address, { headers: { accept: "application/json" } }, GET_MS_MAX);
   } catch (failure) {
-    if (request.signal.reason !== ASK_AGAIN) throw failure;
+    if (failure !== NODE_CHANGED) throw failure;
     return get(path, parameters);
-  } finally {
-    underWay.delete(request);
   }
 }
 
-/** Send the waiting reads again, when the page has lost its node and has found one again. */
-export function askAgain() {
-  for (const request of underWay) request.abort(ASK_AGAIN);
+/** Let new requests wait, within their time limits. */
+export function holdRequests() {
+  held ??= new Set();
+}
+
+export function releaseRequests() {
+  for (const release of held ?? []) release();
+  held = null;
+}
+
+/** End the requests that went to a node that is gone. Views are asked again; a call may have changed something. */
+export function abandonRequests() {
+  for (const request of underWay) request.abort(NODE_CHANGED);
+}
+
+/** @param {string} address @param {RequestInit} options @param {number} limit_ms */
+async function send(address, options, limit_ms) {
+  const request = new AbortController();
+  // The timer also bounds the reading of the body.
+  setTimeout(() => request.abort(new Error("the node did not answer")), limit_ms);
+  if (held)
+    await new Promise((resolve) => {
+      held?.add(() => resolve(null));
+      request.signal.addEventListener("abort", resolve);
+    });
+  underWay.add(request);
+  try {
+    return await read(await fetchAsPage(address, { ...options, signal: request.signal }));
+  } catch (failure) {
+    throw request.signal.reason ?? failure;
+  } finally {
+    underWay.delete(request);
+  }
 }
 
 /**
@@ -73,8 +103,7 @@ export const millisecondsOf = (nano) => Number(nano) / 1e6;
 export async function post(path, body) {
   try {
     const headers = { "content-type": "application/json" };
-    const signal = AbortSignal.timeout(CALL_MS_MAX);
-    return await read(await fetchAsPage(path, { method: "POST", headers, body: JSON.stringify(body), signal }));
+    return await send(path, { method: "POST", headers, body: JSON.stringify(body) }, CALL_MS_MAX);
   } catch (failure) {
     if (failure instanceof CallError) throw failure;
     throw new CallError("The node did not answer. A change may or may not have been made.", { reason: "NO_ANSWER" });

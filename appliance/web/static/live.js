@@ -3,7 +3,6 @@
 // Times of other nodes are moved by the least difference seen between their sending and our node's receiving, so that
 // an order of events across nodes means something even where clocks differ.
 
-import { askAgain } from "./call.js";
 import { useInterval, useListener, useRedraw } from "./ui/hooks.js";
 
 /** @import { LiveHello, Observation, ObservedEvent, ObservedStatus } from "#api" */
@@ -103,13 +102,16 @@ export class Live extends EventTarget {
     this.close();
     this.source = new EventSource(`/api/v1/live?paced=${Number(this.isPaced)}`);
     this.source.addEventListener("hello", (event) => {
-      if (this.isCutOff) askAgain();
       this.own = /** @type {LiveHello} */ (JSON.parse(event.data)).node;
       if (this.state !== "open") this.opened_ms = Date.now();
       this.setState("open");
     });
     this.source.addEventListener("observation", (event) => this.take(JSON.parse(event.data)));
-    this.source.addEventListener("error", () => this.setState("lost"));
+    this.source.addEventListener("error", () => {
+      // The browser would try again by itself. reconnect.js does that without using up its connections.
+      this.source?.close();
+      this.setState("lost");
+    });
   }
 
   /**

@@ -14,12 +14,11 @@ from typing import Final
 
 from playwright.sync_api import expect
 
-from tests.system.house.machines import Machine, wait_until
+from tests.system.house.machines import Machine
 from tests.system.house.phone import Phone
 
 SILENCE_S_MAX: Final = 600
 _WIDTH: Final = 120
-_IS_ANSWERED: Final = "fetch('/healthz', {cache: 'no-store'}).then(() => true, () => false)"
 
 
 @dataclass(slots=True)
@@ -96,12 +95,6 @@ class Owner:
         return text
 
     def tap(self, name: str) -> None:
-        """Tap a button, once the page's requests are answered.
-
-        A browser makes six connections to a name at most. If the page's node has just died, attempts to reach its
-        address can hold them for over a minute, although the page already hears another node.
-        """
-        wait_until("the page's requests are answered", lambda: self.phone.page.evaluate(_IS_ANSWERED))
         self.note("tapped", name)
         self.phone.tap(name)
 
