@@ -61,6 +61,7 @@ class StandbyNode:
         self._own_backup = own_backup
         self._problems = problems
         self.state = state or StateMachine()
+        self.has_data = state is not None
         self.hints = hints
         self.cluster_clock = system_clock
         self.arrivals = Arrivals()

@@ -28,7 +28,7 @@ from appliance.ingest.influx.routes import make_routes, plain_endpoints
 from appliance.node.access.access import Access
 from appliance.node.access.logins import Logins
 from appliance.node.budget import Budget
-from appliance.node.standby import AnyNode
+from appliance.node.standby import AnyNode, StandbyNode
 from appliance.node.status.observing import Observing
 from appliance.query.influxql.handler import Queries
 from appliance.web.logins.routes import delete_session, get_session, post_session
@@ -72,11 +72,14 @@ class ViewRoute(NamedTuple):
     has_budget: bool = True
     """Whether the work is bounded, and ends when the client leaves."""
 
+    reads_data: bool = True
+    """Whether the answer comes from the node's data. It would be empty on a node that stands by without any."""
+
 
 VIEWS: Final = {
-    "/api/v1/session": ViewRoute(get_session, has_budget=False),
-    "/api/v1/cluster": ViewRoute(get_cluster, has_budget=False),
-    "/api/v1/live": ViewRoute(get_live, has_budget=False),
+    "/api/v1/session": ViewRoute(get_session, has_budget=False, reads_data=False),
+    "/api/v1/cluster": ViewRoute(get_cluster, has_budget=False, reads_data=False),
+    "/api/v1/live": ViewRoute(get_live, has_budget=False, reads_data=False),
     "/api/v1/home": ViewRoute(get_home, "searches"),
     "/api/v1/description": ViewRoute(get_description, "searches"),
     "/api/v1/device": ViewRoute(get_device, "searches"),
@@ -118,7 +121,7 @@ def make_web_server(
             Route("/ca.pem", get_authority),
             Route("/healthz", healthz),
             Route("/readyz", readyz),
-            _route("/metrics", ViewRoute(get_metrics, "metrics")),
+            _route("/metrics", ViewRoute(get_metrics, "metrics", reads_data=False)),
             *(_route(path, view) for path, view in VIEWS.items()),
             Route("/api/v1/session", post_session, methods=["POST"]),
             Route("/api/v1/session", delete_session, methods=["DELETE"]),
@@ -162,6 +165,9 @@ def make_web_server(
 
 def _route(path: str, view: ViewRoute) -> Route:
     async def encoded(request: Request) -> Response:
+        node: AnyNode = request.app.state.node
+        if view.reads_data and isinstance(node, StandbyNode) and not node.has_data:
+            node.refuse()
         answer = await view.answer(request)
         return answer if isinstance(answer, Response) else JsonResponse(answer)
 

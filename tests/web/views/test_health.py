@@ -33,6 +33,15 @@ async def test_a_node_that_stands_by_refuses_influxql_in_place_of_finding_nothin
         assert (await http.get("/query", params={"q": query})).status_code == 503
 
 
+@pytest.mark.parametrize("view", ["series", "home", "alarms", "curves"])
+async def test_a_node_that_stands_by_refuses_a_view_in_place_of_an_empty_one(view) -> None:
+    status = NodeStatus(name="node-1", role=Role.QUARANTINED, alarms=("quarantined: checksum of entry 7",))
+    async with client(StandbyNode(status)) as http:
+        answer = await http.get(f"/api/v1/{view}")
+    assert answer.status_code == 503
+    assert "checksum of entry 7" in answer.text
+
+
 async def test_a_node_without_quorum_answers_influxql_from_its_own_copy(node, http) -> None:
     await node.store("cellar", "level", {1: 7.5})
     with node.without_majority():
