@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from appliance.container.sockets import bound
-from appliance.host.machine_id import own_addresses
+from appliance.host.networks import own_addresses
 
 SOCKET: Final = Path("/run/avahi-daemon/socket")
 GROUP: Final = ("224.0.0.251", 5353)
@@ -80,9 +80,9 @@ def resolve(name: bytes) -> str:
 
 
 def _send(asking: socket.socket, query: bytes) -> None:
-    """Send on the interface of the default route. The host's own Avahi would also answer on the engine's bridges."""
+    """Send in each LAN. The host's own Avahi would also answer on the engine's bridges."""
     addresses = own_addresses()
-    for address in (addresses.routed,) if addresses.routed else addresses.all:
+    for address in addresses.local or addresses.all:
         with suppress(OSError):
             asking.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton(address))
             asking.sendto(query, GROUP)

@@ -1,7 +1,7 @@
 """Announces the cluster's shared name on one node: the serving node, or else the leader.
 
-The name leads to the shared address while a node holds it, and otherwise to the announcing node's own address. A
-cluster without readings leaves the name to another one (name_clash.py).
+The name leads to the shared address while a node holds it, and otherwise to the announcing node's own address in
+each of its LANs. A cluster without readings leaves the name to another one (name_clash.py).
 
 Called by serve.py; loop thread.
 """
@@ -17,7 +17,8 @@ from typing import Final, Protocol
 
 from appliance.config.load import Config
 from appliance.daemon.name_clash import ASK_EVERY_S_MAX, LISTEN_S, NameClash
-from appliance.host.machine_id import host_name, primary_address
+from appliance.host.machine_id import host_name
+from appliance.host.networks import own_addresses
 from appliance.host.shared_name import Announcement, RivalListener, service_info
 from appliance.times.retry_delay import RetryDelay
 from appliance.util.addresses import is_loopback, split_address
@@ -45,26 +46,24 @@ class Announcer:
         *,
         has_turn: Callable[[], bool],
         has_readings: Callable[[], bool],
-        find: Callable[[], str],
-        find_own: Callable[[], str],
+        find: Callable[[], dict[str, str]],
         make: Callable[[str, str, bool], Announced],
     ) -> None:
-        """Prepare the announcer. `find` returns the address that the name leads to, or an empty string.
+        """Prepare the announcer. `find` maps each own address to announce from to the address that the name leads to.
 
-        `find_own` returns the machine's address to announce it from. `make` creates an announcement from these two
-        and from whether the cluster only waits for the name. It may raise OSError.
+        `make` creates an announcement from such a pair, and from whether the cluster only waits for the name. It may
+        raise OSError.
         """
         self._name = name
         self._clash = clash
         self._has_turn = has_turn
         self._has_readings = has_readings
         self._find = find
-        self._find_own = find_own
         self._make = make
-        self._wanted = ("", "", False)
+        self._wanted: tuple[dict[str, str], bool] = ({}, False)
         self._ask_delay_s = RetryDelay(LISTEN_S, ASK_EVERY_S_MAX)
         self._ask_s = 0.0
-        self._current: Announced | None = None
+        self._current: list[Announced] = []
         self._problem = ""
 
     async def run(self) -> None:
@@ -75,42 +74,41 @@ class Announcer:
 
     async def look(self) -> None:
         """Announce, withdraw or move the name if necessary."""
-        address = self._find() if self._has_turn() else ""
-        if not address:
+        addresses = self._find() if self._has_turn() else {}
+        if not addresses:
             self._clash.end_turn()
             await self.withdraw()
             return
         is_waiting = self._clash.must_wait(has_readings=self._has_readings())
-        wanted = (address, self._find_own() or address, is_waiting)
-        if self._current is None or wanted != self._wanted:
+        if not self._current or (addresses, is_waiting) != self._wanted:
             await self.withdraw()
-            await self._announce(wanted)
+            await self._announce(addresses, is_waiting=is_waiting)
         elif time.monotonic() >= self._ask_s:
             self._ask_s = time.monotonic() + self._ask_delay_s.take()
-            self._current.ask()
+            for announcement in self._current:
+                announcement.ask()
 
-    async def _announce(self, wanted: tuple[str, str, bool]) -> None:
-        self._wanted = wanted
+    async def _announce(self, addresses: dict[str, str], *, is_waiting: bool) -> None:
+        self._wanted = (addresses, is_waiting)
         self._ask_delay_s.reset()
         self._ask_s = 0.0
         try:
-            self._current = self._make(*wanted)
-            await self._current.start()
+            for own, address in addresses.items():
+                self._current.append(self._make(own, address, is_waiting))
+                await self._current[-1].start()
         except OSError as error:
             await self.withdraw()
             self._tell(str(error))
             return
         self._tell("")
-        address, _, is_waiting = wanted
         if not is_waiting:
-            log.info("the cluster's name leads here name=%s.local address=%s", self._name, address)
+            listed = ",".join(dict.fromkeys(addresses.values()))
+            log.info("the cluster's name leads here name=%s.local address=%s", self._name, listed)
 
     async def withdraw(self) -> None:
         """Withdraw the name if it is announced."""
-        current = self._current
-        self._current = None
-        if current is not None:
-            await current.stop()
+        while self._current:
+            await self._current.pop().stop()
 
     def _tell(self, problem: str) -> None:
         """Log a problem when it changes, and not at every check."""
@@ -119,16 +117,18 @@ class Announcer:
         self._problem = problem
 
 
-def announced_address(config: Config) -> str:
-    """Return the address of this node's web port for the network, or an empty string if it has none.
+def announced_addresses(config: Config) -> tuple[str, ...]:
+    """Return the addresses of this node's web port, one for each LAN and the best first.
 
     `config` has its addresses resolved.
     """
     host, _ = split_address(config.web.address, what="web.address")
     if is_loopback(host):
-        return ""
-    is_one = host.count(".") == 3 and host.replace(".", "").isdigit() and host != "0.0.0.0"
-    return host if is_one else primary_address()
+        return ()
+    if host.count(".") == 3 and host.replace(".", "").isdigit() and host != "0.0.0.0":
+        return (host,)
+    addresses = own_addresses()
+    return addresses.local or addresses.all[:1]
 
 
 @asynccontextmanager
@@ -159,9 +159,8 @@ async def announcing(
         clash,
         has_readings=has_readings,
         has_turn=has_turn,
-        find=lambda: held_address() or announced_address(config),
-        find_own=lambda: announced_address(config),
-        make=lambda address, own, is_waiting: Announcement(
+        find=lambda: {own: held_address() or own for own in announced_addresses(config)},
+        make=lambda own, address, is_waiting: Announcement(
             service_info(name, address, port, cluster_id, is_waiting=is_waiting, is_card=is_card),
             own,
             listener,

@@ -16,6 +16,7 @@ from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
 from appliance.daemon.disk_watch import memory_problems
 from appliance.daemon.name_clash import NameClash
+from appliance.daemon.own_addresses import follow_update
 from appliance.daemon.port_security import Trust, host_names
 from appliance.daemon.shared_address import UnitSetter, follow_address
 from appliance.daemon.web_port import SideLinks
@@ -25,6 +26,7 @@ from appliance.host.kernel import is_clock_synchronized
 from appliance.host.listening import WILDCARDS
 from appliance.host.machine_id import primary_address
 from appliance.host.memory import settle
+from appliance.host.networks import own_addresses
 from appliance.host.notify import Notifier
 from appliance.host.resources import read_resources
 from appliance.ingest.influx.handler import SharedIngest
@@ -46,7 +48,7 @@ from appliance.node.links import CoreLinks
 from appliance.node.options import NodeOptions
 from appliance.node.runtime import Node
 from appliance.node.workers import ThreadWorkers
-from appliance.notify.sender import webhook_sender
+from appliance.notify.sender import are_on_one_machine, webhook_sender
 from appliance.peers.founding import FoundingDesk
 from appliance.peers.links import PeerLinks
 from appliance.peers.server import PeerServer
@@ -156,7 +158,7 @@ def assemble(
         wake=lambda: parts.node.wake(),  # noqa: PLW0108 - there is no node yet
         notifications=webhook_sender(
             asyncio.get_running_loop(),
-            lambda: [member.peer_address for member in parts.core.members.values()],
+            lambda: are_on_one_machine(parts.core.members.values()),
             AlarmPublisher(source, lambda: parts.core.state, lambda: relay),
         ),
         address_setter=UnitSetter(config),
@@ -293,8 +295,17 @@ def addresses_of(members: Iterable[Member]) -> list[PeerAddress]:
 def _remember_members(
     serving: Serving, workers: ThreadWorkers, members: Sequence[Member], version: int
 ) -> None:
-    """Store the members, for the founding desk's answers and for the peers to dial after the next start."""
+    """Store the members, for the founding desk's answers and for the peers to dial after the next start.
+
+    A new address of this node may be the owner's, from `members update`.
+    """
     directory = serving.directory
+    own_id = directory.identity.member_id
+    before = {one.peer_address for one in directory.identity.members if one.member_id == own_id}
+    for own in (one for one in members if one.member_id == own_id and one.peer_address not in before):
+        if follow_update(serving.told, serving.trust.keyring, own.peer_address, own_addresses()):
+            # Peers learn an address from the hello of a new connection.
+            serving.stopped.set()
     serving.desk.joined(directory.identity.cluster_id, members, version)
     workers.write("identity", lambda: directory.remember_members(members, version), lambda _: None)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from appliance.config.sections import AUTO
-from appliance.daemon.announcing import announced_address
+from appliance.daemon.announcing import announced_addresses
 from appliance.daemon.assembly import Serving
 from appliance.daemon.name_clash import NameClash
 from appliance.host.container import published_host
@@ -25,6 +25,7 @@ def find_dashboard(
     trust = serving.trust
     own_host, port = split_address(config.web.address, what="web.address")
     is_local = is_loopback(own_host)
+    own_address = next(iter(announced_addresses(config)), "")
     if host:
         check_host(host, what="host")
     elif is_local:
@@ -37,14 +38,14 @@ def find_dashboard(
     elif config.node.shared_name and not clash.is_taken:
         host = f"{config.node.shared_name}{MDNS_DOMAIN}"
     else:
-        host = trust.keyring.advertised_host or announced_address(config) or "localhost"
+        host = trust.keyring.advertised_host or own_address or "localhost"
     tls = trust.web_tls()
     return login_pb2.GetDashboardResponse(
         url=f"{'https' if tls else 'http'}://{join_address(host, port)}/",
         certificate_sha256=tls.fingerprint(host) if tls else b"",
         loopback=is_local,
         can_open=is_local and _can_open(serving),
-        node_address=published_host() or announced_address(config),
+        node_address=published_host() or own_address,
     )
 
 

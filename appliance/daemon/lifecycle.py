@@ -21,11 +21,13 @@ from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, withdraw_intent, write_intent
 from appliance.daemon.moved_board import MovedBoard
+from appliance.daemon.own_addresses import is_advertised_dead
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent, rebuild_keeps_data
 from appliance.daemon.standby_notes import tell_stored_targets
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
 from appliance.host import manual
 from appliance.host.machine_id import advertised_host, machine_id, present_host, primary_address
+from appliance.host.networks import own_addresses
 from appliance.host.notify import Notifier
 from appliance.host.start_timeout import more_time
 from appliance.ingest.spool.keeper import SpoolKeeper
@@ -250,7 +252,7 @@ class Life:
 
     # requests from the local socket --------------------------------------------------------------------------
 
-    async def open_door(self, host: str) -> tuple[str, bool]:
+    async def open_door(self, host: str) -> tuple[str, bool, str]:
         if self.serving is None or self.parts is None:
             raise ConditionFailed(
                 "this node takes no part in a cluster now: nothing was changed; see `raftberry status`"
@@ -262,13 +264,19 @@ class Life:
                 "this cluster was founded by --initial-members and has no CA: nothing was changed; found it anew: "
                 "start one node alone, and let the others join"
             )
-        if keyring.advertised_host and host in ("", keyring.advertised_host):
-            return keyring.advertised_host, True
+        known = keyring.advertised_host
+        is_dead = not host and await is_advertised_dead(self.config, keyring, own_addresses())
+        if known and host in ("", known) and not is_dead:
+            return known, True, ""
         found = host or await self._find_host()
         keyring.open_door(found)
         log.info("listening for other machines from now on host=%s", found)
         self.restart()
-        return found, False
+        remark = (
+            f"it was known as {known}, which this machine does not have, and which does not answer. If that address "
+            f"is forwarded to it all the same, type `sudo raftberry invite --host {known}`"
+        )
+        return found, False, remark if is_dead else ""
 
     async def confirm_move(self) -> str:
         if self.moved_board is not None:

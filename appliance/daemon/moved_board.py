@@ -24,6 +24,7 @@ from appliance.node.recovery.moved_member import MovedMember, Step, Verdict
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.node.status.report import REUSE
 from appliance.node.status.status import CONFIRM
+from appliance.notify.sender import are_on_one_machine
 from appliance.peers.roll_call import call_members
 from appliance.problems import TELL_AFTER_NS
 from appliance.state import StateMachine
@@ -99,8 +100,8 @@ class MovedBoard:
         """Whether the cluster's name leads here, so that the owner's phone shows the advice."""
 
         self._notes = standby_notes(
-            [one.peer_address for one in serving.directory.identity.members],
             lambda: self.state.alarms.targets,
+            are_members_local=are_on_one_machine(serving.directory.identity.members),
         )
         self._tell_ns: int | None = self.clock.monotonic_ns() + TELL_AFTER_NS
         self._is_call_wanted = asyncio.Event()

@@ -9,19 +9,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from ipaddress import IPv4Address
 from typing import Final
 
 from appliance.config.load import Config
 from appliance.daemon.port_security import Trust, shared_address_in
 from appliance.errors import StorageFailed
 from appliance.host.listening import WILDCARDS
-from appliance.host.machine_id import OwnAddresses, own_addresses
+from appliance.host.networks import OwnAddresses, own_addresses
 from appliance.security.keyring import Keyring
-from appliance.util.addresses import split_address
+from appliance.util.addresses import read_address, split_address
 
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S: Final = 2.0
+ANSWER_WITHIN_S: Final = 2.0
 
 
 def move_advertised(config: Config, keyring: Keyring, addresses: OwnAddresses) -> bool:
@@ -31,14 +33,13 @@ def move_advertised(config: Config, keyring: Keyring, addresses: OwnAddresses) -
     is the configuration as it was read.
     """
     known = keyring.advertised_host
-    bound, _ = split_address(config.listening(known).peer.address, what="peer.address")
-    if config.peer.advertise or bound not in WILDCARDS:
+    if _is_configured(config, keyring):
         return False
     try:
         if known in addresses.all and not keyring.chosen_address:
             keyring.remember_chosen_address()
         chosen = keyring.chosen_address
-        wanted = chosen if chosen in addresses.all else addresses.routed
+        wanted = chosen if chosen in addresses.all else next(iter(addresses.local), "")
         if not chosen or wanted in ("", known, shared_address_in(keyring)):
             return False
         keyring.move_door(wanted)
@@ -47,6 +48,57 @@ def move_advertised(config: Config, keyring: Keyring, addresses: OwnAddresses) -
         return False
     log.warning("this machine's address changed: other nodes are told host=%s instead of %s", wanted, known)
     return True
+
+
+async def is_advertised_dead(config: Config, keyring: Keyring, addresses: OwnAddresses) -> bool:
+    """Return whether the node is advertised by an address that it lost under a version that kept no record of it.
+
+    Only a try tells that from a forwarded address. A public one is not tried, as its router may refuse a connection
+    from inside.
+    """
+    foreign = _foreign_address(config, keyring, addresses)
+    if foreign is None or not foreign.is_private or keyring.has_address_record:
+        return False
+    _, port = split_address(config.listening(str(foreign)).client.address, what="client.address")
+    try:
+        async with asyncio.timeout(ANSWER_WITHIN_S):
+            _, writer = await asyncio.open_connection(str(foreign), port)
+    except OSError:
+        return True
+    writer.close()
+    return False
+
+
+def follow_update(config: Config, keyring: Keyring, peer_address: str, addresses: OwnAddresses) -> bool:
+    """Advertise the address that `members update` gave this node, if its machine has that and lacks the advertised one.
+
+    Return whether it changed. Otherwise the node puts its advertised address back into the list of members.
+    """
+    host, _ = read_address(peer_address)
+    if host not in addresses.all or _foreign_address(config, keyring, addresses) is None:
+        return False
+    try:
+        keyring.open_door(host)
+    except StorageFailed as error:
+        log.error("the advertised address does not follow the list of members: %s", error)
+        return False
+    log.warning("the owner has updated this member's address: other nodes are told host=%s", host)
+    return True
+
+
+def _foreign_address(config: Config, keyring: Keyring, addresses: OwnAddresses) -> IPv4Address | None:
+    """Return the advertised host if it is an address that the machine lacks, and no option names it."""
+    try:
+        known = IPv4Address(keyring.advertised_host)
+    except ValueError:
+        return None
+    is_own = known.is_loopback or str(known) in addresses.all
+    return None if is_own or _is_configured(config, keyring) else known
+
+
+def _is_configured(config: Config, keyring: Keyring) -> bool:
+    bound, _ = split_address(config.listening(keyring.advertised_host).peer.address, what="peer.address")
+    return bool(config.peer.advertise) or bound not in WILDCARDS
 
 
 class AddressFollower:

@@ -15,7 +15,7 @@ from typing import Final
 
 from appliance.config.load import Config
 from appliance.host.listening import WILDCARDS
-from appliance.host.machine_id import own_addresses
+from appliance.host.networks import own_addresses
 from appliance.host.peer_calls import PeerCalls, encode_call
 from appliance.model import ClusterId
 from appliance.node.membership.search import PeerSearch

@@ -55,8 +55,9 @@ from appliance.errors import (
     WrittenByNewer,
 )
 from appliance.host.journald import configure_logging
-from appliance.host.machine_id import machine_id, own_addresses
+from appliance.host.machine_id import machine_id
 from appliance.host.memory import bound_memory
+from appliance.host.networks import own_addresses
 from appliance.host.notify import from_environment as notifier_from_environment
 from appliance.host.start_timeout import more_time
 from appliance.model import Role, hex_id

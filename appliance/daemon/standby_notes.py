@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
 from appliance.errors import Fatal
 from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.salvage.targets import readable_targets
-from appliance.notify.sender import webhook_sender
+from appliance.notify.sender import are_on_one_machine, webhook_sender
 from appliance.state.alarms.rules import Target
 from appliance.storage.directory import IDENTITY_FILE
 from appliance.storage.identity import decode_identity
@@ -24,9 +24,9 @@ RETRY_EVERY_S: Final = 1.0
 """How often a note that waits is offered to its target's queue, which has its own retry delay."""
 
 
-def standby_notes(addresses: Sequence[str], targets: Callable[[], Mapping[str, Target]]) -> DirectNotes:
-    """Return notes for these alarm targets. addresses: those of the members."""
-    sender = webhook_sender(asyncio.get_running_loop(), lambda: addresses, None)
+def standby_notes(targets: Callable[[], Mapping[str, Target]], *, are_members_local: bool) -> DirectNotes:
+    """Return notes for these alarm targets."""
+    sender = webhook_sender(asyncio.get_running_loop(), lambda: are_members_local, None)
     return DirectNotes(targets, system_clock, sender)
 
 
@@ -37,17 +37,16 @@ async def tell_stored_targets(data: Path, text: str) -> None:
     except (Fatal, OSError) as error:
         log.error("the alarm targets cannot be told: %s", error)
         return
-    notes = standby_notes(_member_addresses(data), lambda: targets)
+    notes = standby_notes(lambda: targets, are_members_local=_are_members_local(data))
     notes.tell(text, is_problem=True)
     await retry_notes(notes)
 
 
-def _member_addresses(data: Path) -> list[str]:
+def _are_members_local(data: Path) -> bool:
     try:
-        return [one.peer_address for one in decode_identity((data / IDENTITY_FILE).read_bytes()).members]
+        return are_on_one_machine(decode_identity((data / IDENTITY_FILE).read_bytes()).members)
     except (Fatal, OSError):
-        # The sender allows more if all members are on this machine, which nothing shows here.
-        return ["unknown:1"]
+        return False
 
 
 async def retry_notes(notes: DirectNotes, *, rounds_max: float = math.inf) -> None:

@@ -15,8 +15,8 @@ from typing import Final
 
 from zeroconf import DNSQuestionType, ServiceBrowser, ServiceInfo, ServiceListener, Zeroconf
 
-from appliance.host.machine_id import own_addresses
 from appliance.host.mdns import GroupZeroconf
+from appliance.host.networks import own_addresses
 
 SERVICE: Final = "_raftberry._tcp.local."
 FINGERPRINT_KEY: Final = "ca"

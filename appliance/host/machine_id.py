@@ -6,29 +6,20 @@ board, if the board has a serial number.
 
 from __future__ import annotations
 
-import array
-import fcntl
 import hashlib
 import os
 import platform
 import socket
-import struct
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import psutil
 
 from appliance.host import container
+from appliance.host.networks import own_addresses
 
 ROOT: Final = Path("/")
 MDNS_DOMAIN: Final = ".local"
-
-_SIOCGIFCONF: Final = 0x8912
-_SIOCGIFFLAGS: Final = 0x8913
-_IFF_UP: Final = 1
-_IFREQ_BYTES: Final = 40
-_INTERFACES_MAX: Final = 64
 
 _MACHINE_ID_FILES: Final = ("etc/machine-id", "var/lib/dbus/machine-id")
 _SERIAL_FILES: Final = ("proc/device-tree/serial-number", "sys/firmware/devicetree/base/serial-number")
@@ -57,70 +48,9 @@ def describe_machine(root: Path = ROOT) -> str:
     return f"{os.cpu_count()} x {model or platform.machine()}, {gib:.1f} GiB, Linux {platform.release()}"
 
 
-@dataclass(frozen=True, slots=True)
-class OwnAddresses:
-    """The IPv4 addresses of this machine, without those of loopback."""
-
-    all: tuple[str, ...]
-    """The addresses of the interfaces that are up, in the order of their names."""
-
-    routed: str
-    """The address from which the default route sends. Empty without such a route."""
-
-
-def own_addresses() -> OwnAddresses:
-    """Return this machine's present addresses. Sends nothing."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        return OwnAddresses(_listed_addresses(probe), _routed_address(probe))
-
-
 def primary_address() -> str:
-    """Return the address by which this machine's network reaches it, or an empty string. Sends nothing.
-
-    Without a default route (a group of Pis without a gateway) it is the address of the first interface by name.
-    """
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        return _routed_address(probe) or next(iter(_listed_addresses(probe)), "")
-
-
-def _routed_address(probe: socket.socket) -> str:
-    try:
-        # A documentation address (RFC 5737). The routing table gives the address to send from.
-        probe.connect(("192.0.2.1", 9))
-    except OSError:
-        return ""
-    address: str = probe.getsockname()[0]
-    # A route may outlive the last address of its interface.
-    return "" if address == "0.0.0.0" else address
-
-
-def _listed_addresses(probe: socket.socket) -> tuple[str, ...]:
-    # By name alone: on an interface, the machine's own address comes before the cluster's shared one.
-    by_name = sorted(_interfaces(probe), key=lambda pair: pair[0])
-    return tuple(address for _, address in by_name if not address.startswith("127."))
-
-
-def _interfaces(probe: socket.socket) -> list[tuple[str, str]]:
-    """Return (name, IPv4 address) of the interfaces that are up.
-
-    Uses the ioctls of netdevice(7), because the service has neither /proc/net nor netlink.
-    """
-    buffer = array.array("B", bytes(_IFREQ_BYTES * _INTERFACES_MAX))
-    begin, _ = buffer.buffer_info()
-    response = fcntl.ioctl(probe, _SIOCGIFCONF, struct.pack("iL", len(buffer), begin))
-    (used,) = struct.unpack_from("i", response)
-    found = []
-    for offset in range(0, used, _IFREQ_BYTES):
-        name, family, octets = struct.unpack_from("=16sH2x4s", buffer, offset)
-        try:
-            described = fcntl.ioctl(probe, _SIOCGIFFLAGS, name.ljust(_IFREQ_BYTES, b"\0"))
-        except OSError:
-            # The interface was removed after it was listed.
-            continue
-        _, flags = struct.unpack_from("=16sH", described)
-        if family == socket.AF_INET and flags & _IFF_UP:
-            found.append((name.rstrip(b"\0").decode("ascii", "replace"), socket.inet_ntoa(octets)))
-    return found
+    """Return the address by which the house reaches this machine, or an empty string. Sends nothing."""
+    return next(iter(own_addresses().all), "")
 
 
 def host_name() -> str:

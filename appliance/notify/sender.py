@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from appliance.errors import InvalidArgument
+from appliance.model import Member
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.notify.connections import NotSent, Withheld
 from appliance.notify.http_post import Answer, HttpPost, verdict_of
@@ -108,15 +109,19 @@ class WebhookSender:
 
 
 def webhook_sender(
-    loop: asyncio.AbstractEventLoop, addresses: Callable[[], Iterable[str]], mqtt: NotificationSender | None
+    loop: asyncio.AbstractEventLoop, are_members_local: Callable[[], bool], mqtt: NotificationSender | None
 ) -> WebhookSender:
-    """Make the sender of a node. addresses: those of the members, which show whether all are on this machine."""
+    """Make the sender of a node. Its targets may be on loopback only if all members are on this machine."""
     return WebhookSender(
         HttpPost(trusted_authorities(os.environ)),
         loop.call_soon_threadsafe,
-        lambda: all(is_loopback(split_address(one, what="address")[0]) for one in addresses()),
+        are_members_local,
         mqtt,
     )
+
+
+def are_on_one_machine(members: Iterable[Member]) -> bool:
+    return all(is_loopback(split_address(one.peer_address, what="address")[0]) for one in members)
 
 
 def trusted_authorities(environment: Mapping[str, str]) -> ssl.SSLContext:

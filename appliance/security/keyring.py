@@ -3,7 +3,7 @@
     DATA/security/authority.pem   the CA's certificate, and its key if this node has it
     DATA/security/node.pem        this node's key, its certificate, the CA's certificate
     DATA/security/OPEN            exists once the node listens for other machines; holds its advertised host
-    DATA/security/ADDRESS         the host that the node was opened with, once that was seen to be its machine's address
+    DATA/security/ADDRESS         empty, or the host that the node was opened with once its machine was seen to have it
 
 Invariant: each file is written whole or not at all. Key and certificate are in one file, so a crash cannot separate
 them. New connections use the current `material`; existing connections keep theirs. Every member has the CA's key. It
@@ -194,7 +194,7 @@ class Keyring:
     def open_door(self, host: str) -> None:
         """Make the node listen for other machines from its next start on. Durable."""
         self._ensure_directory()
-        remove(self.path / ADDRESS_FILE)
+        write_file(self.path / ADDRESS_FILE, b"")
         self.move_door(host)
 
     def move_door(self, host: str) -> None:
@@ -205,6 +205,11 @@ class Keyring:
     def chosen_address(self) -> str:
         """The host that this node was opened with, if its machine has had that address. Else empty."""
         return _read(self.path / ADDRESS_FILE).decode(errors="replace").strip()
+
+    @property
+    def has_address_record(self) -> bool:
+        """False if an older version opened the node. Its machine may then have had the host, and lost it unseen."""
+        return (self.path / ADDRESS_FILE).exists()
 
     def remember_chosen_address(self) -> None:
         """Note that the advertised host is an address of this machine. Durable."""

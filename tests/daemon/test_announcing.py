@@ -8,8 +8,9 @@ import pytest
 
 from appliance.config.load import Config, load
 from appliance.daemon import announcing
-from appliance.daemon.announcing import Announcer, announced_address
+from appliance.daemon.announcing import Announcer, announced_addresses
 from appliance.daemon.name_clash import NameClash
+from appliance.host.networks import OwnAddresses
 
 
 class Network:
@@ -19,6 +20,7 @@ class Network:
         self.has_turn = True
         self.address = "192.0.2.1"
         self.own_address = "192.0.2.1"
+        self.other_lans: dict[str, str] = {}
         self.senders: list[str] = []
         self.problem = ""
         self.announced: list[str] = []
@@ -28,9 +30,8 @@ class Network:
             NameClash("raftberry-cluster", "0a", lambda: 0.0),
             has_readings=lambda: True,
             has_turn=lambda: self.has_turn,
-            find=lambda: self.address,
-            find_own=lambda: self.own_address,
-            make=lambda address, own, _: Announced(self, address, own),
+            find=lambda: {self.own_address: self.address, **self.other_lans} if self.address else {},
+            make=lambda own, address, _: Announced(self, address, own),
         )
 
 
@@ -81,6 +82,15 @@ async def test_the_shared_address_is_announced_anew_from_a_new_own_address() -> 
     assert (network.announced, network.senders) == (["192.0.2.1"], ["192.0.2.7", "192.0.2.8"])
 
 
+async def test_the_name_is_announced_and_withdrawn_in_each_lan() -> None:
+    network = Network()
+    network.other_lans = {"198.51.100.1": "198.51.100.1"}
+    await network.announcer.look()
+    assert network.announced == network.senders == ["192.0.2.1", "198.51.100.1"]
+    await network.announcer.withdraw()
+    assert (network.announced, network.open) == ([], 0)
+
+
 async def test_a_failed_announcement_is_repeated_and_logged_once(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -115,5 +125,6 @@ def configuration(**flags: object) -> Config:
 def test_the_announced_address_is_that_of_the_web_port(
     monkeypatch: pytest.MonkeyPatch, web: str, expected: str
 ) -> None:
-    monkeypatch.setattr(announcing, "primary_address", lambda: "192.0.2.9")
-    assert announced_address(configuration(web__address=web, security__insecure=True)) == expected
+    addresses = OwnAddresses(all=("192.0.2.9", "172.17.0.1"), local=("192.0.2.9",))
+    monkeypatch.setattr(announcing, "own_addresses", lambda: addresses)
+    assert ",".join(announced_addresses(configuration(web__address=web, security__insecure=True))) == expected

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from appliance.config.load import load
 from appliance.daemon import port_security
-from appliance.daemon.own_addresses import AddressFollower, move_advertised
+from appliance.daemon.own_addresses import AddressFollower, follow_update, is_advertised_dead, move_advertised
 from appliance.daemon.port_security import Trust
-from appliance.host.machine_id import OwnAddresses
+from appliance.host.networks import OwnAddresses
 from appliance.model import ClusterId, Member, MemberId
-from appliance.security.keyring import OPEN_FILE, Keyring
+from appliance.security.keyring import ADDRESS_FILE, OPEN_FILE, Keyring
 from appliance.security.profile import host_names
 from appliance.storage.identity import Identity
 
@@ -21,7 +22,7 @@ OTHER = "198.51.100.11"
 
 
 def only(address: str) -> OwnAddresses:
-    return OwnAddresses((address,), address)
+    return OwnAddresses((address,), (address,))
 
 
 class Machine:
@@ -48,9 +49,9 @@ class Machine:
 
 def test_a_lost_address_is_replaced_and_is_advertised_again_when_it_returns(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
-    assert machine.after(OwnAddresses((CHOSEN, OTHER), OTHER)) == (CHOSEN, 0)
+    assert machine.after(OwnAddresses((OTHER, CHOSEN), (OTHER, CHOSEN))) == (CHOSEN, 0)
     assert machine.after(only(OTHER)) == (OTHER, 1)
-    assert machine.after(OwnAddresses((CHOSEN, OTHER), OTHER)) == (CHOSEN, 2)
+    assert machine.after(OwnAddresses((OTHER, CHOSEN), (OTHER, CHOSEN))) == (CHOSEN, 2)
 
 
 def test_an_address_that_changed_while_the_node_was_off_is_replaced_at_the_start(tmp_path: Path) -> None:
@@ -75,16 +76,55 @@ def test_a_name_a_forwarded_address_and_a_configured_one_stay(
     assert Machine(tmp_path, host, flags).after(only(OTHER)) == (host, 0)
 
 
+@pytest.mark.parametrize(
+    ("host", "is_of_older_version", "answers", "is_dead"),
+    [
+        ("192.168.1.5", True, False, True),
+        ("192.168.1.5", True, True, False),
+        ("192.168.1.5", False, False, False),
+        ("100.64.0.5", True, False, False),
+        ("127.0.0.1", True, False, False),
+        ("pi-1.local", True, False, False),
+        (OTHER, True, False, False),
+    ],
+)
+async def test_only_a_silent_private_address_of_an_older_version_counts_as_dead(
+    tmp_path: Path, host: str, is_of_older_version: bool, answers: bool, is_dead: bool
+) -> None:
+    machine = Machine(tmp_path, host)
+    if is_of_older_version:
+        (machine.keyring.path / ADDRESS_FILE).unlink()
+    outcome = [(None, mock.Mock())] if answers else TimeoutError
+    with mock.patch("asyncio.open_connection", side_effect=outcome):
+        assert await is_advertised_dead(machine.config, machine.keyring, only(OTHER)) == is_dead
+
+
+@pytest.mark.parametrize(
+    ("host", "given", "expected"),
+    [
+        ("192.168.1.5", OTHER, OTHER),
+        ("192.168.1.5", CHOSEN, "192.168.1.5"),
+        ("pi-1.local", OTHER, "pi-1.local"),
+    ],
+)
+def test_an_update_replaces_an_address_that_the_machine_lacks_by_one_that_it_has(
+    tmp_path: Path, host: str, given: str, expected: str
+) -> None:
+    machine = Machine(tmp_path, host)
+    assert follow_update(machine.config, machine.keyring, f"{given}:7441", only(OTHER)) == (expected != host)
+    assert machine.keyring.advertised_host == expected
+
+
 def test_a_host_that_the_owner_names_later_stays(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.keyring.open_door("pi-1.local")
     assert machine.after(only(OTHER)) == ("pi-1.local", 0)
 
 
-def test_neither_an_address_without_a_route_nor_the_shared_one_is_advertised(tmp_path: Path) -> None:
+def test_neither_an_address_outside_a_lan_nor_the_shared_one_is_advertised(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.trust.set_shared_address("192.0.2.50")
-    for addresses in (OwnAddresses((), ""), OwnAddresses(("172.17.0.1",), ""), only("192.0.2.50")):
+    for addresses in (OwnAddresses((), ()), OwnAddresses(("172.17.0.1",), ()), only("192.0.2.50")):
         assert machine.after(addresses) == (CHOSEN, 0)
 
 
@@ -98,7 +138,7 @@ def test_the_certificate_gets_a_new_address_and_outlasts_a_time_without_any(
     assert certificate is not None
     assert OTHER in host_names(certificate)
     monkeypatch.setattr(port_security, "primary_address", lambda: "")
-    machine.after(OwnAddresses((), ""))
+    machine.after(OwnAddresses((), ()))
     assert machine.keyring.certificate is certificate
 
 

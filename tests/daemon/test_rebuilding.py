@@ -15,7 +15,7 @@ from appliance.config.load import Config, load
 from appliance.daemon import rebuilding
 from appliance.daemon.joining import Intent, complete
 from appliance.daemon.own_addresses import move_advertised
-from appliance.host.machine_id import OwnAddresses
+from appliance.host.networks import OwnAddresses
 from appliance.model import ClusterId, Member, MemberId, hex_id
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import DataDirectory
@@ -70,7 +70,7 @@ def test_a_node_that_lost_its_address_during_the_wait_advertises_the_new_one(
     keyring = Keyring(config.data)
     keyring.found(CLUSTER)
     keyring.open_door(OLD)
-    assert not move_advertised(config, keyring, OwnAddresses(all=(OLD,), routed=OLD))
+    assert not move_advertised(config, keyring, OwnAddresses(all=(OLD,), local=(OLD,)))
     keyring.ensure(cluster_id=CLUSTER, member_id=ME, name="pi-2", hosts=[OLD])
     key, begin, chain = keyring.node_file.read_bytes().partition(b"-----BEGIN CERTIFICATE")
     welcome = join_pb2.JoinResponse(cluster_id=hex_id(CLUSTER), certificate_pem=begin + chain)
@@ -80,5 +80,5 @@ def test_a_node_that_lost_its_address_during_the_wait_advertises_the_new_one(
         replace(intent, key_pem=key.decode(), answer=base64.b64encode(welcome.SerializeToString()).decode()),
         "board",
     )
-    assert move_advertised(config, keyring, OwnAddresses(all=(NEW,), routed=NEW))
+    assert move_advertised(config, keyring, OwnAddresses(all=(NEW,), local=(NEW,)))
     assert keyring.advertised_host == NEW

@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 
 from appliance.host.shared_name import find_foreign
+from appliance.security.keyring import ADDRESS_FILE
 from appliance.security.profile import host_names
 from tests.process.support.network import HUB, NAME, SUBNET, form, in_network, make_pi, resolve
 from tests.process.support.nodes import Node, wait_for
@@ -52,6 +53,39 @@ def test_the_name_moves_to_the_next_leader(tmp_path: Path) -> None:
     nodes[named_leader(nodes)].terminate()
     # The third node may lead for a moment, until it notices that it has no majority.
     wait_for("nobody to answer", lambda: asyncio.run(resolve()) == "")
+
+
+@pytest.mark.long
+@in_network
+def test_name_invite_and_certificate_stay_in_the_house_beside_docker_and_a_vpn(tmp_path: Path) -> None:
+    def ip(line: str) -> None:
+        run("ip", "-n", "pi-1", *line.split())
+
+    def add_link(name: str, address: str) -> None:
+        ip(f"link add {name} up type veth peer name peer-{name}")
+        ip(f"link set peer-{name} up")
+        ip(f"address add {address} dev {name}")
+
+    house = f"{SUBNET}.1"
+    add_link("docker0", "172.17.0.1/16")
+    node = make_pi(tmp_path, 1)
+    node.start()
+    node.wait_serving()
+    wait_for("the name without a gateway", lambda: asyncio.run(resolve()) == house)
+    node.terminate()
+    add_link("exit0", "100.64.0.7/32")
+    ip("route add default dev exit0")
+    node.start()
+    node.wait_serving()
+    wait_for("the name beside the VPN", lambda: asyncio.run(resolve()) == house)
+    assert f"join {house} " in node.command("invite").stdout
+    assert node.keyring.certificate is not None
+    assert "100.64.0.7" not in host_names(node.keyring.certificate)
+    # A second LAN, such as a modem's, takes the default route.
+    add_link("usb0", "192.168.8.100/24")
+    ip("route replace default via 192.168.8.1")
+    wait_for("the new address", lambda: "192.168.8.100" in host_names(node.keyring.certificate))
+    wait_for("the name beside the modem", lambda: asyncio.run(resolve()) == house)
 
 
 def has_moved(node: Node, addresses: dict[str, str]) -> bool:
@@ -120,3 +154,25 @@ def test_name_certificate_and_peers_follow_addresses_that_come_late_swap_and_mov
         node.start()
     follow_advice(nodes[0], NEW_SUBNET["pi-2"])
     wait_moved(nodes, NEW_SUBNET)
+
+
+@pytest.mark.long
+@in_network
+def test_invite_and_update_mend_addresses_that_were_lost_under_an_older_version(tmp_path: Path) -> None:
+    first, second, third = (make_pi(tmp_path, number) for number in (1, 2, 3))
+    form([first, second])
+    for node in (first, second):
+        node.kill()
+        (node.keyring.path / ADDRESS_FILE).unlink()
+    moved = NEW_SUBNET | {"pi-3": "10.79.0.7"}
+    lease(moved)
+    for node in (first, second, third):
+        node.start()
+    for node in (first, second, third):
+        node.wait_serving()
+    first.command("members", "update", "pi-2", "--peer-address", f"{moved['pi-2']}:7441")
+    wait_for("pi-2 to take its address", lambda: second.keyring.advertised_host == moved["pi-2"])
+    invited = first.command("invite", "--timeout", "60s")
+    assert f"invite --host {SUBNET}.1" in invited.stderr
+    third.command(*invited.stdout.split()[2:], "--wait", "90s")
+    wait_moved([first, second, third], moved)

@@ -29,10 +29,10 @@ class JoinProgress:
 class LocalDesk(Protocol):
     """The requests that the machine's owner makes to this node."""
 
-    async def open_door(self, host: str) -> tuple[str, bool]:
+    async def open_door(self, host: str) -> tuple[str, bool, str]:
         """Open the client port to other machines: the node listens anew, unless the port was open already.
 
-        Returns the host by which others know this node, and whether the port was open already.
+        Returns the host by which others know this node, whether the port was open already, and a remark or nothing.
         """
 
     async def start_join(self, host: str, invite: str, advertised_host: str, *, is_discarding: bool) -> str:
@@ -63,8 +63,8 @@ class LocalService(Service):
         self._node = node
 
     async def Open(self, request: local_pb2.OpenRequest, context: Context) -> local_pb2.OpenResponse:
-        host, was_open = await self._desk.open_door(request.host)
-        return local_pb2.OpenResponse(host=host, was_open=was_open)
+        host, was_open, remark = await self._desk.open_door(request.host)
+        return local_pb2.OpenResponse(host=host, was_open=was_open, remark=remark)
 
     async def StartJoin(
         self, request: local_pb2.StartJoinRequest, context: Context

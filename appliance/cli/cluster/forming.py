@@ -206,6 +206,8 @@ def open_to_network(connection: Connection, host: str, timeout: Duration) -> str
     opened = connection.call(OPEN, local_pb2.OpenRequest(host=host))
     if not opened.was_open:
         note(f"this node listens for other machines from now on, encrypted, as {opened.host}")
+    if opened.remark:
+        note(opened.remark)
     end = time.monotonic() + timeout / 1e9
     _await_secured(connection, end, boots=boots_before if opened.was_open else boots_before + 1)
     return opened.host

@@ -18,6 +18,7 @@ from appliance.rpc.methods import (
     REMOVE_MEMBER,
     UPDATE_MEMBER,
 )
+from appliance.util.addresses import read_address
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2
 
@@ -171,14 +172,16 @@ def update_member(
     """Change the address at which the other members reach MEMBER.
 
     Members find each other by multicast, so you need this only where that is blocked. It works without a majority: the
-    node that you ask then dials the address, and the output has `pending`. The list of members keeps the address that a
-    running node announces (peer.advertise). While that is dead, the nodes use the one at which it last answered.
+    node that you ask then dials the address, and the output has `pending`. A running node takes the new address if its
+    machine has that, and has lost the old one. Otherwise the list keeps what the node announces, such as its name or
+    peer.advertise. While that is dead, the nodes use the address at which it last answered.
 
     \b
     Example: raftberry members update pi-3 --peer-address 192.168.1.33:7441
     """
     request = cluster_pb2.UpdateMemberRequest(member=member, peer_address=peer_address, allow_pending=True)
     with connect(endpoints, timeout) as connection:
+        before = connection.call(LIST_MEMBERS, cluster_pb2.ListMembersRequest()).members
         response = connection.call(UPDATE_MEMBER, request, is_repeatable=True)
     row = {"updated": member, "configuration_version": response.configuration_version}
     emit_one(row | {"pending": True} if response.pending else row, output)
@@ -187,6 +190,15 @@ def update_member(
             f"there is no majority yet: this node now dials {member} at {peer_address}, and keeps that address "
             "once it answers there; `raftberry status` shows who is still missing"
         )
+    for peer in before:
+        is_meant = member in (peer.name, str(peer.number), peer.member_id)
+        if is_meant and peer.connected and peer.peer_address != peer_address:
+            note(
+                f"warning: {peer.name} runs, and announces {peer.peer_address}. It puts that back, unless its machine "
+                "has lost that address and has the new one. If `raftberry members` shows the old one again, type "
+                f"`sudo raftberry invite --host {read_address(peer_address)[0]}` on {peer.name}, or set its "
+                "peer.advertise"
+            )
 
 
 def _list(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
