@@ -35,13 +35,16 @@ class Election:
     def postpone(self) -> None:
         """Restart the election timeout from now (paper, section 5.2)."""
         options = self._replica.options
-        timeout_ns = self._replica.rng.randint(
+        self.deadline_ns = self._replica.now_ns() + self._replica.rng.randint(
             options.election_timeout_min_ns, options.election_timeout_max_ns
         )
-        if self._replica.is_alone:
-            timeout_ns = min(timeout_ns, ALONE_TIMEOUT_NS_MAX)
-        self.deadline_ns = self._replica.now_ns() + timeout_ns
+        self.shorten_if_alone()
         self._granted = set()
+
+    def shorten_if_alone(self) -> None:
+        """Bound the timeout of the only voter. Call it when the configuration changes."""
+        if self._replica.is_voter and self._replica.is_alone:
+            self.deadline_ns = min(self.deadline_ns, self._replica.now_ns() + ALONE_TIMEOUT_NS_MAX)
 
     def heard_leader(self) -> None:
         self._heard_leader_ns = self._replica.now_ns()

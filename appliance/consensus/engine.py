@@ -370,6 +370,7 @@ class Engine:
         configuration = self._replica.log.configuration
         for member in self._replica.adopt(configuration):
             self._guard.forget_member(member)
+        self._election.shorten_if_alone()
         self._core.set_members(self._replica.others, self._replica.learners)
         self._flow.set_members(self._replica.others + self._replica.learners)
         self._replica.record(
