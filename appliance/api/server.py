@@ -233,7 +233,9 @@ def _bind_socket(server: Server, path: Path) -> int:
         port = server.listen(f"{UNIX_PREFIX}{path}")
         path.chmod(SOCKET_MODE)
     except OSError as error:
-        raise _not_bound(f"{UNIX_PREFIX}{path}") from error
+        raise ConfigurationError(
+            f"client.socket {path} cannot be made: its folder is missing, or this user may not write there"
+        ) from error
     finally:
         os.umask(mask)
     return port

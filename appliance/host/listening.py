@@ -25,11 +25,14 @@ def listening_sockets(address: str, *, backlog: int, is_any_family: bool = False
     hosts = [host]
     if is_any_family and hosts[0] in WILDCARDS:
         hosts = list(WILDCARDS)
-    indexes = [
-        (item[0], item[4])
-        for name in hosts
-        for item in socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    ]
+    try:
+        indexes = [
+            (item[0], item[4])
+            for name in hosts
+            for item in socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        ]
+    except UnicodeError as error:
+        raise OSError(f"{host!r} is no host name") from error
     listeners: list[socket.socket] = []
     failure: OSError | None = None
     for family, where in dict.fromkeys(indexes):

@@ -159,7 +159,10 @@ async def addresses_of(host: str, port: int) -> list[tuple[socket.AddressFamily,
 
     The system's resolver looks the name up, because it knows mDNS (`pi-1.local`).
     """
-    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except UnicodeError as error:
+        raise OSError(f"{host!r} is no host name") from error
     places: list[tuple[socket.AddressFamily, tuple[Any, ...]]] = [
         (item[0], item[4]) for item in found if item[0] in (socket.AF_INET, socket.AF_INET6)
     ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import socket
 from typing import Any
@@ -10,6 +11,7 @@ import pytest
 
 from appliance.host import listening
 from appliance.host.listening import listening_sockets
+from appliance.peers.wire import addresses_of
 
 Place = tuple[socket.AddressFamily, socket.SocketKind, int, str, tuple[Any, ...]]
 
@@ -65,3 +67,10 @@ def test_a_port_in_use_is_an_error_on_any_address(monkeypatch: pytest.MonkeyPatc
         with pytest.raises(OSError) as failed:
             listening_sockets("pi:1", backlog=5)
         assert failed.value.errno == errno.EADDRINUSE
+
+
+def test_a_host_that_no_resolver_takes_is_an_error_of_the_system() -> None:
+    with pytest.raises(OSError, match="is no host name"):
+        listening_sockets("a..b:0", backlog=5)
+    with pytest.raises(OSError, match="is no host name"):
+        asyncio.run(addresses_of("a..b", 7441))
