@@ -134,6 +134,10 @@ _FILLED_BY: Final = {
     "meter_kind": ("kind",),
     "number_words": ("words",),
     "periods_back": ("back",),
+    "period": ("span",),
+    "old_sensor": ("old",),
+    "old_metric": ("old",),
+    "target": ("name",),
     "step": ("roll_ups",),
     "address": ("wanted",),
     "device": ("wanted",),
@@ -146,7 +150,7 @@ _FIELD_SUFFIX: Final = re.compile(r"((_time)?_unix_nano|_nano|_ms|_seconds)?(\[.
 """The unit and the index of a field. No option has them in its name."""
 
 
-def _in_its_words(command: Command) -> Command:
+def in_users_words(command: Command) -> Command:
     """Make errors speak of the command line: of the argument that set a request's field, and of a missing sudo."""
 
     @wraps(command)
@@ -188,7 +192,7 @@ def _parameter_of(field: str) -> click.Parameter | None:
 
 def connection_options(command: Command) -> Command:
     """Add --endpoint and --timeout, as `endpoints` and `timeout`. Also adds --token and --ca, which `connect` uses."""
-    command = _in_its_words(command)
+    command = in_users_words(command)
     command = click.option(
         "--ca",
         envvar="RAFTBERRY_CA",
@@ -273,7 +277,7 @@ def producer_options(command: Command) -> Command:
 
 def require_producer_pair(producer: str | None, sequence: int | None) -> None:
     """Refuse one of the two options without the other."""
-    if (producer is None) != (sequence is None):
+    if bool(producer) != bool(sequence):
         raise click.UsageError("--producer and --sequence go together.")
 
 

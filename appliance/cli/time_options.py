@@ -19,6 +19,12 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 _ZONE: Final = "raftberry.zone"
 
 
+def require_order(start: int | None, end: int | None) -> None:
+    """Refuse an --end that lies before --start."""
+    if start is not None and end is not None and end < start:
+        raise click.UsageError(f"--end {format_time(end)} lies before --start {format_time(start)}.")
+
+
 class TimeType(click.ParamType[int]):
     """A time as read_time reads it, in the zone of --timezone or else in UTC. Becomes nanoseconds."""
 

@@ -40,7 +40,7 @@ from appliance.security.profile import (
     pem_of_key,
 )
 from appliance.security.proof import key_of_request
-from appliance.storage.files import remove, sync_directory, write_file
+from appliance.storage.files import make_directory, remove, write_file
 
 log = logging.getLogger(__name__)
 
@@ -193,7 +193,7 @@ class Keyring:
 
     def open_door(self, host: str) -> None:
         """Make the node listen for other machines from its next start on. Durable."""
-        self._ensure_directory()
+        make_directory(self.path)
         write_file(self.path / ADDRESS_FILE, b"")
         self.move_door(host)
 
@@ -235,7 +235,7 @@ class Keyring:
 
     def set_authority(self, authority: Authority) -> None:
         """Store the CA. Durable. A CA with its key replaces the same CA without it."""
-        self._ensure_directory()
+        make_directory(self.path)
         write_file(self.path / AUTHORITY_FILE, authority.full_pem)
         self.authority = authority
 
@@ -302,11 +302,6 @@ class Keyring:
             chain_pem=pem_of(certificate) + self.authority.pem,
             key_pem=pem_of_key(key),
         )
-
-    def _ensure_directory(self) -> None:
-        if not self.path.exists():
-            self.path.mkdir(mode=0o700)
-            sync_directory(self.path.parent)
 
 
 def _read(path: Path) -> bytes:

@@ -54,11 +54,12 @@ def test_one_command_makes_the_folder_and_begins_backups_and_one_ends_them(
         assert "is the other disk mounted?" in refused.stderr
         assert not (tmp_path / "usb").exists()
         folder = Path(disk, "house", "raftberry")
-        node.command("auto-backup", "on", str(folder))
+        node.command("auto-backup", "on", str(folder), "--keep", "30")
         wait_for("a backup", lambda: list(folder.glob("*.backup")))
         earlier = Path(disk, "raftberry-pi-20260101T000000Z.backup")
         shutil.copy(Path(__file__).parent.parent / "data" / "backup-format-1.backup", earlier)
-        node.command("auto-backup", "on", disk)
+        said = node.command("auto-backup", "on", disk).stderr
+        assert ("resets --keep 30" in said, "--every" in said) == (True, False)
         wait_for(
             "the other cluster's file is named", lambda: str(earlier) in node.command("auto-backup").stderr
         )

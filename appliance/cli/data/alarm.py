@@ -179,7 +179,7 @@ def set_alarm(
         listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
     stored = response.alarm if response.HasField("alarm") else wanted
     state = _state_of(listed, name)
-    row = {"alarm": name, "series": f"{stored.sensor}/{stored.metric}", "condition": _condition(stored)}
+    row: Row = {"alarm": name, "series": f"{stored.sensor}/{stored.metric}", "condition": _condition(stored)}
     result = row | {"watched": state.watched_count, "index": response.index, "term": response.term}
     emit_change(row | {"to": list(stored.to)} if stored.to else row, result, output)
     _warn_of_resets(earlier, stored)

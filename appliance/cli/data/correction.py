@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from appliance.cli.common import connect, connection_options, note, output_option
+from appliance.cli.common import connect, connection_options, in_users_words, note, output_option
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType, present_zone, zone_option
@@ -56,6 +56,7 @@ def _adding(name: str) -> Callable[[Callable[..., Correction]], click.Command]:
     """Make a command that adds the correction which a function returns for its own options."""
 
     def decorate(make: Callable[..., Correction]) -> click.Command:
+        @in_users_words
         @wraps(make)
         def add(
             sensor: str, metric: str, endpoints: tuple[str, ...], timeout: Duration, output: str, **own: Any

@@ -17,14 +17,13 @@ from appliance.cli.data.locale_option import LocaleType
 from appliance.cli.data.raw_option import raw_option
 from appliance.cli.data.text_option import text_option
 from appliance.cli.output_file import OutputFile
-from appliance.cli.time_options import TimeType, zone_option
+from appliance.cli.time_options import TimeType, require_order, zone_option
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
 from appliance.errors import NotFound
 from appliance.host.whole_file import whole_file
 from appliance.rpc.methods import LIST_CORRECTIONS, QUERY
-from appliance.times.text import format_time
 from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadsheet_style
 from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows
 from appliance.tools.export.spreadsheet_locales import Marks
@@ -76,8 +75,7 @@ def export_csv(
     \b
     Example: raftberry export kitchen.csv --sensor kitchen --metric temperature
     """
-    if start is not None and end is not None and end < start:
-        raise click.UsageError(f"--end {format_time(end)} lies before --start {format_time(start)}.")
+    require_order(start, end)
     request = reading_pb2.QueryRequest(
         sensor=sensor,
         metric=metric,

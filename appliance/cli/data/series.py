@@ -20,7 +20,7 @@ from appliance.cli.data.series_descriptions import describe_series, set_series
 from appliance.cli.data.text_option import text_option
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
-from appliance.cli.time_options import TimeType
+from appliance.cli.time_options import TimeType, require_order
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed, Unanswered
 from appliance.client.texts import require_text
@@ -163,6 +163,7 @@ def delete_series(
       raftberry series delete kitchen '*'
       raftberry series delete kitchen temperature --start 2036-01-01
     """
+    require_order(start, end)
     asked = reading_pb2.PreviewDeleteRequest(
         sensor=sensor, metric=metric, start_time_unix_nano=start, end_time_unix_nano=end
     )
