@@ -97,6 +97,8 @@ def test_an_export_is_written_to_the_host_and_imported_from_there(host: Host, no
     done = host.type("import", "--metric", "humidity", "cellar.csv")
     assert done.returncode == 0, done.stderr
     assert node.series["cellar", "humidity"] == {10**18: 21.5}
+    assert "kitchen,temperature,21.5" in host.type("export", "-").stdout
+    assert not (host.home / "-").exists()
     assert list(host.volume.iterdir()) == []
 
 
