@@ -24,7 +24,8 @@ DECLARATIONS = (
     # The attributes of events.
     "appliance/consensus/*.py",
 )
-PROPERTY = re.compile(r"(?<!\.)\.([a-zA-Z_]\w*)|\s([a-zA-Z_]\w*)=\$\{")
+# A dot after a word and a space begins the name of a file.
+PROPERTY = re.compile(r"(?<!\S )(?<!\.)\.([a-zA-Z_]\w*)|\s([a-zA-Z_]\w*)=\$\{")
 TEXT = re.compile(r'"[^"\n]*"|https://[\w./]+')
 
 
