@@ -301,13 +301,14 @@ class AlarmBatches:
     # The hints about clocks
 
     def _note_late(self, watched: _Watched, now: Now) -> None:
-        """Note the last late reading of some series. A sample is enough for a hint, and bounds the work."""
-        late = np.flatnonzero(watched.times < watched.present.times[watched.places])[-64:]
+        """Note the newest reading of some series with late ones. A sample is enough for a hint, and bounds the work."""
+        late = watched.places[watched.times < watched.present.times[watched.places]][-64:]
         if len(late):
-            rows, times = watched.rows[watched.places[late]], watched.times[late]
-            for row, time in dict(zip(rows.tolist(), times.tolist(), strict=True)).items():
-                if self._links.judges[row]:
-                    self._late.note(row, time, now)
+            newest = np.full(len(watched.rows), np.iinfo(np.int64).min)
+            np.maximum.at(newest, watched.places, watched.times)
+            for place in np.unique(late).tolist():
+                if self._links.judges[row := watched.rows.item(place)]:
+                    self._late.note(row, newest.item(place), now)
 
     def _forget_ahead(self, watched: _Watched) -> None:
         alive_rows = watched.rows[_alive_places(watched)]

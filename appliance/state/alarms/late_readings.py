@@ -41,12 +41,14 @@ class LateReadings:
     def note(self, row: int, time: int, now: Now) -> None:
         """Take a reading of a series whose values an alarm judges."""
         present_time = self._series.present.time_of(row)
+        key = self._series.stats.keys[row]
         if present_time is None or time >= present_time:
+            # A program that writes its last readings again and again includes the present one.
+            self._runs.pop(key, None)
             return
         if len(self._runs) > 2 * limits.ALARM_INSTANCES_MAX:
             # Most are of series that are no longer watched.
             self._runs.clear()
-        key = self._series.stats.keys[row]
         run = self._runs.get(key)
         # A wrong clock runs no faster than a right one. History that is filled in does.
         if (
