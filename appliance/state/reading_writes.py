@@ -24,6 +24,7 @@ from appliance.state.broker.stamps import LAST_ORDERED
 from appliance.state.producers import Subject, check_sequence
 from appliance.state.results import OperationResult
 from appliance.state.tables import Tables
+from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.encoding.batch import KIND_MASK, Batch, ref_id
 from appliance.tsdb.encoding.batch_codec import DecodedBatch, decode_batch, decode_few
 from appliance.tsdb.encoding.columns import find
@@ -51,7 +52,7 @@ _VALUE: Final = struct.Struct("<Q")
 _BITS: Final = struct.Struct("<q")
 _IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
 
-HISTORY_AFTER_NS: Final = 7 * 86_400 * 1_000_000_000
+HISTORY_AFTER_NS: Final = 7 * DAY_NS
 """The age from which an imported reading is history, which alarms ignore. A live one may be old by a wrong clock."""
 
 

@@ -71,12 +71,10 @@ def advise(
     """Return lines that say with which further options a refused import succeeds, and what they give."""
     search = _Search(options, dry_run)
     ways = search.ways(refusal.remedies)
-    lines = []
     if ways:
         lines = [f"{subject} succeeds with{' each of' if len(ways) > 1 else ''}:", *_describe(ways)]
-    elif refusal.hint:
-        lines = [refusal.hint]
-    if not ways:
+    else:
+        lines = [refusal.hint] if refusal.hint else []
         lines += [
             f"{_typed(steps)} is not enough: {text}" for steps, text in search.dead_ends[:DEAD_ENDS_MAX]
         ]
