@@ -15,6 +15,7 @@ from typing import Final
 from appliance.config.load import Config
 from appliance.daemon.port_security import Trust, shared_address_in
 from appliance.errors import StorageFailed
+from appliance.host.container import published_host
 from appliance.host.listening import WILDCARDS
 from appliance.host.networks import OwnAddresses, own_addresses
 from appliance.security.keyring import Keyring
@@ -92,7 +93,7 @@ def _foreign_address(config: Config, keyring: Keyring, addresses: OwnAddresses) 
         known = IPv4Address(keyring.advertised_host)
     except ValueError:
         return None
-    is_own = known.is_loopback or str(known) in addresses.all
+    is_own = known.is_loopback or str(known) in (*addresses.all, published_host())
     return None if is_own or _is_configured(config, keyring) else known
 
 

@@ -115,6 +115,15 @@ def test_an_update_replaces_an_address_that_the_machine_lacks_by_one_that_it_has
     assert machine.keyring.advertised_host == expected
 
 
+async def test_the_published_host_of_a_container_is_not_tried(tmp_path: Path, monkeypatch) -> None:
+    machine = Machine(tmp_path, "192.168.1.5")
+    (machine.keyring.path / ADDRESS_FILE).unlink()
+    monkeypatch.setenv("RAFTBERRY_VOLUME", "/data")
+    monkeypatch.setenv("RAFTBERRY_HOST", "192.168.1.5")
+    with mock.patch("asyncio.open_connection", side_effect=TimeoutError):
+        assert not await is_advertised_dead(machine.config, machine.keyring, only(OTHER))
+
+
 def test_a_host_that_the_owner_names_later_stays(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.keyring.open_door("pi-1.local")
