@@ -5,8 +5,7 @@ services:
     container_name: raftberry
     network_mode: host
     cap_add: [NET_ADMIN, NET_RAW] # only for the shared address
-    # The node's options. Before Compose 2.24, make that file and write `env_file: .env`.
-    env_file: [{path: .env, required: false}]
+    env_file: .env # the node's options
     environment: [RAFTBERRY_JOIN] # HOST INVITE, from .env or the shell. Without it, the node founds a cluster
     volumes: ["data:/data"]
     logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
