@@ -45,8 +45,10 @@ OPEN_FILES_LEAST: Final = 1_024
 CERTIFICATE_DAYS_LEAST: Final = 30
 """The fewest days that a certificate should have left. Only one that an earlier version issued can end."""
 
-DURABLE_TYPES: Final = frozenset({"btrfs", "ext3", "f2fs", "zfs"})
-"""The file systems besides the recommended ones that are known to keep synced writes."""
+WEAK: Final = frozenset(
+    {"vfat", "exfat", "ntfs", "ntfs3", "fuse", "fuseblk", "nfs", "nfs4", "cifs", "9p", "overlay"}
+)
+"""The file systems on which a synced write may not survive a power cut. FUSE stands for its subtypes too."""
 
 
 class Harm(IntEnum):
@@ -98,10 +100,10 @@ def check_filesystem(index: Path, root: Path = ROOT) -> Finding:
     if mount.type in RECOMMENDED_TYPES:
         return Finding(Harm.NONE, "filesystem", found_text)
     wear = "the disk's wear may be many times what the node counts; use ext4 or XFS"
-    if mount.type in DURABLE_TYPES:
-        return Finding(Harm.SLOWS, "filesystem", found_text, f"it keeps synced writes, but {wear}")
-    advice = f"it may lose synced writes at a power cut, and {wear}"
-    return Finding(Harm.LOSES_DATA, "filesystem", found_text, advice)
+    if mount.type.partition(".")[0] in WEAK:
+        advice = f"it may lose synced writes at a power cut, and {wear}"
+        return Finding(Harm.LOSES_DATA, "filesystem", found_text, advice)
+    return Finding(Harm.SLOWS, "filesystem", found_text, wear)
 
 
 def check_sync(index: Path) -> Finding:

@@ -47,10 +47,10 @@ def test_the_filesystem_is_that_of_the_nearest_mount(
     [
         ("ext4", Harm.NONE, ""),
         ("xfs", Harm.NONE, ""),
-        ("btrfs", Harm.SLOWS, "it keeps synced writes, but the disk's wear"),
-        ("zfs", Harm.SLOWS, "it keeps synced writes, but the disk's wear"),
+        ("btrfs", Harm.SLOWS, "the disk's wear"),
+        ("zfs", Harm.SLOWS, "the disk's wear"),
         ("fuse.mergerfs", Harm.LOSES_DATA, "it may lose synced writes"),
-        ("not-invented-yet", Harm.LOSES_DATA, "it may lose synced writes"),
+        ("not-invented-yet", Harm.SLOWS, "the disk's wear"),
     ],
 )
 def test_only_ext4_and_xfs_pass(kind: str, harm: Harm, reason: str, tmp_path: Path) -> None:
