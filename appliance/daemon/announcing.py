@@ -63,7 +63,9 @@ class Announcer:
         self._wanted: tuple[dict[str, str], bool] = ({}, False)
         self._ask_delay_s = RetryDelay(LISTEN_S, ASK_EVERY_S_MAX)
         self._ask_s = 0.0
-        self._current: list[Announced] = []
+        self._current: dict[str, Announced] = {}
+        """The announcement in each LAN, by this machine's address there."""
+
         self._problem = ""
 
     async def run(self) -> None:
@@ -80,35 +82,39 @@ class Announcer:
             await self.withdraw()
             return
         is_waiting = self._clash.must_wait(has_readings=self._has_readings())
-        if not self._current or (addresses, is_waiting) != self._wanted:
+        if (addresses, is_waiting) != self._wanted:
             await self.withdraw()
-            await self._announce(addresses, is_waiting=is_waiting)
-        elif time.monotonic() >= self._ask_s:
+            self._wanted = (addresses, is_waiting)
+        if time.monotonic() >= self._ask_s and self._current:
             self._ask_s = time.monotonic() + self._ask_delay_s.take()
-            for announcement in self._current:
+            for announcement in self._current.values():
                 announcement.ask()
+        problems = [
+            await self._announce(own, address, is_waiting=is_waiting)
+            for own, address in addresses.items()
+            if own not in self._current
+        ]
+        self._tell("; ".join(filter(None, problems)))
 
-    async def _announce(self, addresses: dict[str, str], *, is_waiting: bool) -> None:
-        self._wanted = (addresses, is_waiting)
+    async def _announce(self, own: str, address: str, *, is_waiting: bool) -> str:
+        """Begin in one LAN. Return the reason if that fails, which leaves the other LANs as they are."""
+        try:
+            self._current[own] = self._make(own, address, is_waiting)
+            await self._current[own].start()
+        except OSError as error:
+            if failed := self._current.pop(own, None):
+                await failed.stop()
+            return str(error)
         self._ask_delay_s.reset()
         self._ask_s = 0.0
-        try:
-            for own, address in addresses.items():
-                self._current.append(self._make(own, address, is_waiting))
-                await self._current[-1].start()
-        except OSError as error:
-            await self.withdraw()
-            self._tell(str(error))
-            return
-        self._tell("")
         if not is_waiting:
-            listed = ",".join(dict.fromkeys(addresses.values()))
-            log.info("the cluster's name leads here name=%s.local address=%s", self._name, listed)
+            log.info("the cluster's name leads here name=%s.local address=%s", self._name, address)
+        return ""
 
     async def withdraw(self) -> None:
         """Withdraw the name if it is announced."""
         while self._current:
-            await self._current.pop().stop()
+            await self._current.popitem()[1].stop()
 
     def _tell(self, problem: str) -> None:
         """Log a problem when it changes, and not at every check."""

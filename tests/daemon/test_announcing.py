@@ -23,6 +23,7 @@ class Network:
         self.other_lans: dict[str, str] = {}
         self.senders: list[str] = []
         self.problem = ""
+        self.broken_address = "192.0.2.1"
         self.announced: list[str] = []
         self.open = 0
         self.announcer = Announcer(
@@ -43,7 +44,7 @@ class Announced:
         network.open += 1
 
     async def start(self) -> None:
-        if self._network.problem:
+        if self._network.problem and self.address == self._network.broken_address:
             raise OSError(self._network.problem)
         self._network.announced.append(self.address)
 
@@ -89,6 +90,17 @@ async def test_the_name_is_announced_and_withdrawn_in_each_lan() -> None:
     assert network.announced == network.senders == ["192.0.2.1", "198.51.100.1"]
     await network.announcer.withdraw()
     assert (network.announced, network.open) == ([], 0)
+
+
+async def test_a_lan_that_fails_does_not_take_the_name_from_the_others() -> None:
+    network = Network()
+    network.other_lans = {"198.51.100.1": "198.51.100.1"}
+    network.problem = "No such device"
+    await network.announcer.look()
+    assert (network.announced, network.open) == (["198.51.100.1"], 1)
+    network.problem = ""
+    await network.announcer.look()
+    assert (network.announced, network.open) == (["198.51.100.1", "192.0.2.1"], 2)
 
 
 async def test_a_failed_announcement_is_repeated_and_logged_once(
