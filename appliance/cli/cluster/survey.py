@@ -180,9 +180,7 @@ def alarms(responses: Sequence[Answer]) -> list[str]:
     statuses = [status for _, status in statuses_of(responses)]
     reporters: dict[str, list[str]] = {}
     reported = [(status.name, problem) for status in statuses for problem in _problems(status)]
-    for name, problem in sorted(
-        reported, key=lambda pair: list(Severity).index(kind_of(pair[1].code).severity)
-    ):
+    for name, problem in sorted(reported, key=lambda pair: _rank(pair[1])):
         reporters.setdefault(problem.text, []).append(name)
     names = {status.name for status in statuses}
     for status in statuses:
@@ -190,6 +188,12 @@ def alarms(responses: Sequence[Answer]) -> list[str]:
             if peer.connected and peer.name in status.silent_peers and peer.name not in names:
                 reporters.setdefault(f"{peer.name} is connected but does not answer", []).append(status.name)
     return [f"{', '.join(sorted(nodes))}: {text}" for text, nodes in reporters.items()]
+
+
+def _rank(problem: cluster_pb2.Problem) -> int:
+    """Return 0 for the worst. The node's severity comes first, since it raises some problems to an outage."""
+    ranks = {severity.value: rank for rank, severity in enumerate(Severity)}
+    return ranks.get(problem.severity, ranks[kind_of(problem.code).severity])
 
 
 def _problems(status: cluster_pb2.GetStatusResponse) -> Sequence[cluster_pb2.Problem]:

@@ -72,3 +72,11 @@ def test_a_problem_that_several_nodes_report_is_said_once() -> None:
     ]
     answers = [replace(follower_b(), endpoint=status.name, status=status) for status in statuses]
     assert alarms(answers) == ["a, b, c: future", "b: hot"]
+
+
+def test_problems_are_ordered_by_the_severity_that_their_node_gives() -> None:
+    status = cluster_pb2.GetStatusResponse(name="a")
+    status.problems.add(code="two_voters", text="hint without a severity")
+    status.problems.add(code="disk_low", severity="critical", text="low")
+    status.problems.add(code="shared_address", severity="outage", text="unheld")
+    assert alarms([Answer("a:1", status)]) == ["a: unheld", "a: low", "a: hint without a severity"]
