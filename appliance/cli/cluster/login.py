@@ -156,8 +156,9 @@ def end(ids: Sequence[str], is_all: bool, endpoints: tuple[str, ...], timeout: D
 def _connect(endpoints: Sequence[str], timeout: Duration) -> Connection:
     if not all(endpoint.startswith(UNIX_PREFIX) for endpoint in endpoints):
         raise PermissionDenied(
-            "type this on a node, with sudo and without --endpoint: only root and the group raftberry make logins, "
-            "and no token does. For a node that does not run as a service, give -e unix:DATA/raftberry.sock"
+            "type this on a node that runs, with sudo and without --endpoint: only root and the group raftberry make "
+            "logins, and no token does. For a node that is neither a service nor of `dev`, give "
+            "-e unix:DATA/raftberry.sock"
         )
     return connect(endpoints, timeout)
 
