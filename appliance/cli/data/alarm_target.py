@@ -94,7 +94,7 @@ def set_target(
         no_node_problems=no_node_problems,
     )
     with connect(endpoints, timeout) as connection:
-        targets = read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest()).targets
+        listed = read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
         response = connection.call(SET_ALARM_TARGET, request, is_repeatable=True)
     stored = alarm_pb2.AlarmTargetState(
         kind=response.kind, heartbeat_nano=request.heartbeat_nano, no_node_problems=no_node_problems
@@ -102,8 +102,10 @@ def set_target(
     row: Row = {"target": name, "kind": stored.kind}
     settings = {key: value for key, value in _row(stored).items() if key in ("heartbeat", "node_problems")}
     emit_change(row | settings, row | {"index": response.index, "term": response.term}, output)
-    earlier = next((one for one in targets if one.name == name), alarm_pb2.AlarmTargetState())
+    earlier = next((one for one in listed.targets if one.name == name), alarm_pb2.AlarmTargetState())
     warn_of_resets(_options(earlier), _options(stored))
+    if not earlier.name and (ringing := [one.alarm.name for one in listed.alarms if one.ringing]):
+        note(f"a new target is not told of the alarms that ring already: {', '.join(ringing)}")
     note(f"try it with `raftberry alarm test {name}`")
 
 

@@ -88,7 +88,11 @@ function TargetForm({ target, taken, saved }) {
       <p class="muted">${kind.about}</p>
       <div class="form"><${kind.Fields} /></div>
     </div>
-    ${!target && html`<${NameField} taken=${taken} suggested=${freeName(kind.name, taken)} />`}
+    ${
+      !target &&
+      html`<${NameField} taken=${taken} suggested=${freeName(kind.name, taken)} />
+      <p class="muted">It is told of the alarms that ring from now on.</p>`
+    }
     <${Folded} title="More options" open=${Boolean(target)}>
       <${Checkbox} name="node_problems" label="Also tell it when a node is down, full or damaged" />
       <${TimeField} name="heartbeat" label="Heartbeat" usual_s=${[300, 900, 3600, 86400]}
