@@ -99,8 +99,9 @@ def backup_command(
     """Write a backup of the whole cluster to FILE. The cluster keeps taking writes meanwhile.
 
     The backup is the state at one log index, with every write that was acknowledged before the command began. FILE
-    appears only when it is complete, checked and on disk. It holds secrets, so it gets mode 600. With sudo, it belongs
-    to the user who typed the command. `raftberry auto-backup` has a node write backups by itself.
+    appears, or replaces an earlier file, only when it is complete, checked and on disk. It holds secrets, so it gets
+    mode 600. With sudo, it belongs to the user who typed the command. `raftberry auto-backup` has a node write backups
+    by itself.
 
     \b
     Example: raftberry backup /media/usb/raftberry-$(date +%F).backup
@@ -114,7 +115,10 @@ def backup_command(
     if for_host:
         _copy_checked(source, nullcontext(sys.stdout.buffer))
         return
+    did_exist = os.path.isfile(file)
     reader, tables, size_bytes = _copy_checked(source, whole_file(file, is_secret=True))
+    if did_exist:
+        note(f"this replaced the earlier {click.format_filename(file)}")
     if _ends_with_container(file):
         note(
             f"warning: {click.format_filename(file)} is in the container or its volume, and is deleted with them. "

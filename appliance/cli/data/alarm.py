@@ -12,7 +12,7 @@ import click
 
 from appliance.cli.common import DurationType, connect, connection_options, given, note, output_option
 from appliance.cli.data.alarm_history import emit_events, history
-from appliance.cli.data.alarm_quiet import quiet_hours, quiet_text
+from appliance.cli.data.alarm_quiet import own_zone_name, quiet_hours, quiet_text
 from appliance.cli.data.alarm_target import target, test
 from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
@@ -24,7 +24,7 @@ from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
 from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.limits import TEXT_BYTES_MAX
-from appliance.names.globs import other_splits
+from appliance.names.globs import is_pattern, other_splits
 from appliance.rpc.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, PREVIEW_ALARM, SET_ALARM
 from appliance.times.text import Instant
 from appliance.util.quoting import quoted
@@ -164,7 +164,9 @@ def set_alarm(
     with connect(endpoints, timeout) as connection:
         if is_on_text:
             require_text(connection, "--is and --is-not", say=lambda _: None)
-        sensor, metric, remark = _globs_of(connection, series, is_text=is_on_text)
+        sensor, metric, remark = _globs_of(
+            connection, series, is_text=is_on_text, is_silent=silent is not None
+        )
         wanted.sensor = sensor
         wanted.metric = metric
         earlier = _state_of(read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest()), name)
@@ -302,7 +304,7 @@ def _options(one: alarm_pb2.Alarm) -> Options:
         "--to": list(one.to),
         "--repeat": duration_option(one.repeat_nano),
         "--quiet": f"{one.quiet.start}-{one.quiet.end}" if one.HasField("quiet") else "",
-        "--timezone": one.quiet.time_zone,
+        "--timezone": "" if one.quiet.time_zone == own_zone_name() else one.quiet.time_zone,
     }
 
 
@@ -362,7 +364,7 @@ def _checked_text(option: str, text: str) -> str:
     return text
 
 
-def _globs_of(connection: Connection, series: str, *, is_text: bool) -> tuple[str, str, str]:
+def _globs_of(connection: Connection, series: str, *, is_text: bool, is_silent: bool) -> tuple[str, str, str]:
     """Return the globs of sensor and metric that a pattern means, and what to tell the user about them."""
     sensor, metric = split_globs(series)
     matches = partial(matching, connection, is_text=is_text)
@@ -384,6 +386,11 @@ def _globs_of(connection: Connection, series: str, *, is_text: bool) -> tuple[st
             )
             return sensor, metric, f"it watches no series now: {found[0]} {reason}"
         mismatch = describe_mismatch(connection, series, is_text=is_text)
+        if is_silent and series == f"{sensor}/*" and not is_pattern(sensor):
+            mismatch += (
+                f". The alarm rings unless a sensor named exactly {sensor!r} writes; "
+                f"for sensors whose names begin with '{sensor}/', type '{series}/*'"
+            )
         # Not "watches": an alarm on silence also watches a sensor that has never written.
         return sensor, metric, f"it matches no series now: {mismatch}"
     except PermissionDenied as error:

@@ -27,7 +27,12 @@ def quiet_hours(text: str | None, zone: ZoneInfo | None) -> alarm_pb2.QuietHours
     start, dash, end = text.partition("-")
     if not (dash and text.isascii()):
         raise click.BadParameter("write two times of the day, as in 22:00-07:00.", param_hint="--quiet")
-    return alarm_pb2.QuietHours(start=start.strip(), end=end.strip(), time_zone=(zone or _own_zone()).key)
+    zone_name = zone.key if zone else own_zone_name()
+    if not zone_name:
+        raise click.UsageError(
+            "The time zone of this machine has no name: give --timezone, as in Europe/Rome."
+        )
+    return alarm_pb2.QuietHours(start=start.strip(), end=end.strip(), time_zone=zone_name)
 
 
 def quiet_text(alarm: alarm_pb2.Alarm) -> str:
@@ -36,8 +41,9 @@ def quiet_text(alarm: alarm_pb2.Alarm) -> str:
     return f"{hours.start}-{hours.end} {hours.time_zone}" if alarm.HasField("quiet") else ""
 
 
-def _own_zone() -> ZoneInfo:
+def own_zone_name() -> str:
+    """Return the default of --timezone, or an empty text if the zone of this machine has no name."""
     with suppress(OSError, ValueError):
         name = os.environ.get("TZ", "").removeprefix(":") or str(LOCAL_TIME.readlink())
-        return find_zone(name.rpartition("zoneinfo/")[2])
-    raise click.UsageError("The time zone of this machine has no name: give --timezone, as in Europe/Rome.")
+        return find_zone(name.rpartition("zoneinfo/")[2]).key
+    return ""

@@ -210,7 +210,7 @@ def _forecast(connection: Connection, wanted: policy_pb2.Policy) -> Row:
     """Print the warnings of the forecast, and return its counts."""
     found = connection.call(GET_POLICY_FORECAST, policy_pb2.GetPolicyForecastRequest(policy=wanted))
     note(f"this is {describe(wanted)}")
-    note_forecast(found)
+    note_forecast(found, wanted)
     return {
         "series_count": found.series_count,
         "new_series_count": found.new_series_count,

@@ -36,7 +36,7 @@ def warn_of_setting(connection: Connection, wanted: policy_pb2.Policy) -> bool:
         note(f"what this policy will delete, and whether its roll-ups fit, is not known: {error}")
         return _is_limited(wanted)
     note(f"this is {describe(wanted)}")
-    return note_forecast(found)
+    return note_forecast(found, wanted)
 
 
 def warn_of_undeclared_meters(connection: Connection, wanted: policy_pb2.Policy) -> None:
@@ -83,7 +83,7 @@ def warn_of_deleting(
     return bool(limited)
 
 
-def note_forecast(found: GetPolicyForecastResponse) -> bool:
+def note_forecast(found: GetPolicyForecastResponse, wanted: policy_pb2.Policy | None = None) -> bool:
     """Print the warnings of a forecast, and return whether readings would go."""
     for one in found.successors:
         note(f"series then follow {describe(one)}")
@@ -98,10 +98,16 @@ def note_forecast(found: GetPolicyForecastResponse) -> bool:
             "go sooner"
         )
     for ended in found.ended_roll_ups:
-        note(
-            f"warning: the roll-up of {_spell_width(ended)} ends: its stored windows stay, but newer readings get "
-            "none; a policy has only the roll-ups that --rollup names"
-        )
+        if wanted and ended.step and any(one.step == ended.step for one in wanted.roll_ups):
+            note(
+                f"warning: the roll-up of {ended.step} changes its time zone to {wanted.time_zone}, and goes on in "
+                "new series; the stored windows of the earlier zone stay"
+            )
+        else:
+            note(
+                f"warning: the roll-up of {_spell_width(ended)} ends: its stored windows stay, but newer readings "
+                "get none; a policy has only the roll-ups that --rollup names"
+            )
     lacking = found.new_series_count - found.free_series_count
     if lacking > 0:
         note(

@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-from appliance.cli.common import connect, connection_options, output_option
+from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit, emit_change
 from appliance.client.connection import Connection
 from appliance.errors import NotFound
@@ -69,6 +69,7 @@ def set_price(
     """
     with connect(endpoints, timeout) as connection:
         meter = _prices_of(connection, sensor, metric)
+        before = _shared_options(meter)
         if per_day is None:
             per_day = next((one.per_day for one in reversed(meter.prices) if one.from_date <= from_date), 0)
         _remove(meter, from_date)
@@ -80,6 +81,14 @@ def set_price(
         # The node chooses the unit if none is given.
         meter.unit = _prices_of(connection, sensor, metric).unit
     emit_change(_row(meter, meter.prices[-1]), result, output)
+    if dates := [one.from_date for one in meter.prices[:-1]]:
+        which = f"price from {dates[0]}" if len(dates) == 1 else f"{len(dates)} prices from {dates[0]} on"
+        for option, now in _shared_options(meter).items():
+            if now != before[option]:
+                note(
+                    f"warning: this also changes {option} from {before[option]!r} to {now!r} for the other {which}: "
+                    "it holds for all prices of a meter, and their amounts stay as they are"
+                )
 
 
 @price.command("list")
@@ -125,6 +134,10 @@ def _prices_of(connection: Connection, sensor: str, metric: str) -> price_pb2.Me
     request = price_pb2.ListPricesRequest(sensor=sensor, metric=metric)
     found = connection.call(LIST_PRICES, request).meters
     return found[0] if found else price_pb2.MeterPrices(sensor=sensor, metric=metric)
+
+
+def _shared_options(meter: price_pb2.MeterPrices) -> dict[str, str]:
+    return {"--currency": meter.currency, "--per": meter.unit, "--connection": meter.connection}
 
 
 def _remove(meter: price_pb2.MeterPrices, from_date: str | None) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from appliance.cli.common import connect, connection_options, output_option
+from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import emit_one
 from appliance.rpc.methods import GET_DISCOVERY_PREFIX, SET_DISCOVERY_PREFIX
 from appliance.state.settings.values import FIXED_DISCOVERY_PREFIXES
@@ -27,7 +27,10 @@ def discovery(prefix: str | None, endpoints: tuple[str, ...], timeout: Duration,
     Example: sudo raftberry mqtt discovery --prefix ha
     """
     with connect(endpoints, timeout) as connection:
+        earlier = stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
         if prefix is not None:
             connection.call(SET_DISCOVERY_PREFIX, mqtt_pb2.SetDiscoveryPrefixRequest(prefix=prefix))
-        stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
+            stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
     emit_one({"prefix": stored.prefix, "always_read": list(FIXED_DISCOVERY_PREFIXES)}, output)
+    if earlier.prefix not in ("", stored.prefix):
+        note(f"warning: the prefix {earlier.prefix!r} is no longer read, and its descriptions are removed")

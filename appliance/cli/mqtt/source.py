@@ -67,7 +67,9 @@ def set_source(
     with connect(endpoints, timeout) as connection:
         earlier = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
         connection.call(SET_MQTT_SOURCE, request)
-        _show(connection, output)
+        stored = _show(connection, output)
+    if earlier.user and not stored.user:
+        note(f"warning: this drops the login of {earlier.user!r}, because the URL has no USER:PASSWORD@")
     warn_of_resets(
         {"--topic": list(earlier.topics), "--broker-ca": bool(earlier.ca_pem)}, {"--topic": list(topics)}
     )
@@ -91,9 +93,10 @@ def delete(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     emit_one({"deleted": "source", "index": response.index, "term": response.term}, output)
 
 
-def _show(connection: Connection, output: str) -> None:
+def _show(connection: Connection, output: str) -> mqtt_pb2.GetMqttSourceResponse:
     found = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
     row: Row = {"url": found.url, "user": found.user, "topics": list(found.topics)}
     emit_one(row | {"broker_ca": True} if found.ca_pem else row, output)
     if not found.url:
         note("the cluster has no such setting; a node reads what [mqtt] in its configuration names")
+    return found

@@ -79,7 +79,9 @@ def check_view(view: ViewRecord) -> None:
         raise InvalidArgument("period", "give either a period or a span")
     if view.span_ms > SPAN_MS_MAX:
         raise InvalidArgument("span_ms", f"a view spans at most {SPAN_MS_MAX // 86_400_000:,} days")
-    if view.periods_back > (PERIODS_BACK_MAX if view.period else 0):
+    if view.periods_back and view.span_ms:
+        raise InvalidArgument("periods_back", "a view with a span cannot go back; give it a period instead")
+    if view.periods_back > PERIODS_BACK_MAX:
         raise InvalidArgument(
             "periods_back", f"a view with a period goes back at most {PERIODS_BACK_MAX} of them"
         )

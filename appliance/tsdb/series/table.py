@@ -370,9 +370,13 @@ class SeriesTable:
             series = Series(self.stats, self.create(keys)[0])
         elif series.labels is not None:
             if (series.unit, series.labels) != (unit, labels):
+                # Without a unit here, the series may still show one: that of its description.
                 raise ConditionFailed(
                     f"unit and labels of series {series.name} are set already (unit {series.unit!r}) and "
                     "are set once: nothing was changed"
+                    if series.unit
+                    else f"the labels of series {series.name} are set already, and are set once, together with "
+                    "any unit: nothing was changed"
                 )
             return
         self.replace_attributes(series, unit, labels)
