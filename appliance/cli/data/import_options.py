@@ -134,6 +134,12 @@ _OPTIONS: Final = (
         help="The column beside the dates counts the hours since midnight, 1 to 23, 24 or 25.",
     ),
     click.option(
+        "--end-times",
+        "has_end_times",
+        is_flag=True,
+        help="Each local time ends a period, on the clock that ran during it (hour ending).",
+    ),
+    click.option(
         "--skip-bad", "skips_bad_cells", is_flag=True, help="Skip the data that cannot be read, and list it."
     ),
     click.option(

@@ -32,6 +32,7 @@ _FLAGS: Final = {
     "left_out": "--leave-out",
     "sheets": "--sheet",
     "counts_hours": "--count-hours",
+    "has_end_times": "--end-times",
     "skips_bad_cells": "--skip-bad",
     "takes_switches": "--on-off",
     "keeps_last": "--keep-last",

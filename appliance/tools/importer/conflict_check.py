@@ -13,13 +13,15 @@ from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import PLAIN_FORM
 from appliance.tools.importer.table.survey import TablePlan
-from appliance.tools.importer.table.zones import zone_remedies
 
 CORRECTIONS_SHARE_MAX: Final = 0.01
 """The share of readings that later rows may replace in a table that has only `timestamp` and `value`."""
 
-DEVICE_COLUMNS_MAX: Final = 3
-"""The most columns that are tried as the numbers of devices."""
+_HINT: Final = (
+    "No option was found that keeps them all. If a column's numbers name devices, give it to --sensor-column. If they "
+    "count parts of a day other than hours, no option reads them: put times in their place. With --keep-last, only the "
+    "later row counts"
+)
 
 
 def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_last: bool) -> list[str]:
@@ -37,7 +39,7 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
             f"{conflicts.total} readings would be lost, because a series keeps one value per time: "
             f"{'; '.join(examples[:3])}. Nothing was written",
             *conflict_remedies(collected, tables),
-            hint="With --keep-last, the later row counts",
+            hint=_HINT,
         )
     lines = [
         f"  warning: {conflicts.total} readings are left out, because a later one has their time and another value:"
@@ -62,32 +64,19 @@ def describe_conflict(collected: Collected, index: int) -> str:
 
 def conflict_remedies(collected: Collected, tables: Sequence[TablePlan]) -> list[Remedy]:
     """Return the options that may tell apart the rows that have one time."""
-    earlier = collected.conflicts.earlier
-    series = (collected.series[number] for number in earlier.series.tolist())
-    numbered = {one.metric for one in series if one.is_whole}
     are_many = collected.conflicts.total > CORRECTIONS_SHARE_MAX * collected.reading_count
     clocks: list[Remedy] = []
-    devices: list[str] = []
+    keep_last = [Remedy("the later row counts", is_last_resort=True, keeps_last=True)]
     for plan in tables:
-        offset_ns = plan.times.zone.fixed_ns
-        is_open = plan.times.zone_source == "--timezone" and not plan.times.has_only_dates
-        if is_open and offset_ns is not None and (zones := zone_remedies(earlier.times + offset_ns)):
+        if remedies := plan.autumn_remedies(collected.conflicts.earlier.times):
             # Both passes of the hour that a clock repeats are readings, so --keep-last is not offered for them.
-            return zones
+            return remedies
         if plan.may_have_periods:
             clocks += plan.format_remedies(plan.times.columns)
-        # A column of hours or of devices makes many rows collide, and leaves another column for the readings.
+        # A column of hours or of devices makes many rows collide, and leaves another column for the readings. Any
+        # column that differs would pass a dry run as that of the devices, so none is offered.
         for column in plan.columns.values if are_many and len(plan.columns.values) > 1 else ():
-            name = plan.layout.names[column.place]
-            if column.place == plan.times.columns[-1] + 1 or names_time(name):
+            keep_last = []
+            if column.place == plan.times.columns[-1] + 1 or names_time(plan.layout.names[column.place]):
                 clocks += plan.clock_remedies(column.place)
-            if column.name in numbered:
-                devices.append(name)
-    return [
-        *clocks,
-        *(
-            Remedy("only if its numbers tell devices apart", is_last_resort=True, sensor_columns=(name,))
-            for name in devices[:DEVICE_COLUMNS_MAX]
-        ),
-        Remedy("the later row counts", is_last_resort=True, keeps_last=True),
-    ]
+    return clocks + keep_last

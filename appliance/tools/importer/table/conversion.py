@@ -132,6 +132,7 @@ class Converter:
             *self._devices.finish(),
             self._sources.check_spans(),
             self._short_rows.note(),
+            self._times.bare_date_note() if self.plan.layout.form is TableForm.OTHER else "",
             *self._times.notes(),
             *self._guesses.notes(),
         )

@@ -86,8 +86,8 @@ class MixingGuard:
         self._names = plan.layout.names
         self._is_plain = plan.layout.form is TableForm.PLAIN
         self._plan = plan
-        self._sample = np.empty((3, 0), np.int64)
-        """The sampled rows, each with its line number, its source and a hash of its time."""
+        self._sample = np.empty((4, 0), np.int64)
+        """The sampled rows, each with its line number, its time, its source and a hash of its time."""
 
         self._sample_cells = {
             index: np.empty(0, object)
@@ -105,7 +105,7 @@ class MixingGuard:
         """Raise FileRefused if the rows at the places `good` may mix sensors."""
         if not self._sample_cells:
             return
-        added = np.stack((np.array(block.lines), sources, times * _HASH_FACTOR))[:, good]
+        added = np.stack((np.array(block.lines), times, sources, times * _HASH_FACTOR))[:, good]
         rows = np.concatenate((self._sample, added), axis=1)
         order = np.lexsort(rows)
         rows = rows[:, order]
@@ -126,9 +126,9 @@ class MixingGuard:
             if not _describes_rows(self._names[index], cells, len(repeated)):
                 differences += _first_difference(index, cells, rows[0], repeated)
         if differences:
-            raise self._refusal(differences)
+            raise self._refusal(differences, np.sort(rows[1, repeated]))
 
-    def _refusal(self, differences: list[_Difference]) -> FileRefused:
+    def _refusal(self, differences: list[_Difference], times: NDArray[np.int64]) -> FileRefused:
         """Blame the most likely column. Times, such as the ends of periods, rarely name sensors."""
         clocks = ((one, self._plan.clock_remedies(one.place)) for one in differences)
         found, remedies = next(((one, some) for one, some in clocks if some), (None, []))
@@ -136,7 +136,9 @@ class MixingGuard:
         name = self._names[found.place]
         both = " and ".join(map(quoted, found.cells))
         evidence = f"{found.lines} have the same {'date' if remedies else 'time'}, and {both} in column {quoted(name)}"
-        if remedies or _holds_times(found):
+        # Sensors would share other times too. A column that differs only when clocks are put back marks summer time.
+        is_autumn = self._plan.autumn_remedies(times[:1]) and self._plan.autumn_remedies(times[-1:])
+        if remedies or _holds_times(found) or is_autumn:
             return FileRefused(evidence, *remedies, Remedy(is_last_resort=True, left_out=(name,)))
         return _may_name_sensors(name, evidence)
 

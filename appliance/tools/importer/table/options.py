@@ -33,6 +33,9 @@ class ImportOptions:
     counts_hours: bool = False
     """The column beside the dates counts the hours since midnight, also on days with 23 or 25 of them."""
 
+    has_end_times: bool = False
+    """Each local time ends a period, on the clock that ran during that period."""
+
     dates: str = ""
     """The order in dates: one of written_times.DATE_ORDERS."""
 

@@ -21,8 +21,8 @@ from appliance.tools.importer.table.number_times import (
     number_remedies,
     read_number_times,
 )
-from appliance.tools.importer.table.time_plan import TimePlan
-from appliance.tools.importer.table.written_times import DATE_ORDERS, Times, read_times, time_shape
+from appliance.tools.importer.table.time_plan import END_TIMES, TimePlan
+from appliance.tools.importer.table.written_times import DATE_ORDERS, Times, is_date, read_times, time_shape
 from appliance.tools.importer.table.zones import WallClock, parse_zone, zone_remedies
 from appliance.tools.importer.time_format import format_remedies, formatted_shape
 
@@ -57,6 +57,8 @@ class RowTimes:
         """Take the plan. `where` names the column in error messages. `is_blank` tells a row without values."""
         self._is_blank = is_blank
         self._blank_count = 0
+        self._bare_date_line = 0
+        self._has_clocks = False
         self._has_clock_column = len(plan.columns) == 2 and not plan.time_format
         self._plan = plan
         self._where = where
@@ -79,12 +81,17 @@ class RowTimes:
         nano = np.zeros(len(cells.cells), np.int64)
         is_good = np.zeros(len(cells.cells), np.bool_)
         is_wall = np.zeros(len(cells.cells), np.bool_)
+        is_bare = np.zeros(len(cells.cells), np.bool_)
         for group in group_by_shape(cells.cells):
             found, names_no_zone = self._read_group(group.shape, group.cells)
             if found is not None:
                 nano[group.places] = found.nano
                 is_good[group.places] = found.is_good
                 is_wall[group.places] = names_no_zone
+                is_bare[group.places] = is_date(group.shape) and not self._plan.time_format
+        self._has_clocks |= bool((is_good & ~is_bare).any())
+        if not self._bare_date_line and (is_good & is_bare).any():
+            self._bare_date_line = block.lines[int((is_good & is_bare)[cells.rows].argmax())]
         if not is_good.all():
             self._refuse_bad(block, cells, is_good)
         times = nano[cells.rows]
@@ -93,9 +100,13 @@ class RowTimes:
         if self._plan.counts_hours:
             times[rows] = self._add_hours(times[rows], rows, block)
         elif len(rows):
+            # The end of a period is converted as its last nanosecond.
+            shift_ns = int(self._plan.has_end_times)
+            times[rows] -= shift_ns
             is_valid[self._skipped_rows(times, rows, block)] = False
             rows = rows[is_valid[rows]]
             times[rows] = self._clock.to_utc(times[rows], sources[rows], lambda row: block.filled(rows[row]))
+            times[rows] += shift_ns
         return times, is_valid
 
     def notes(self) -> Iterator[str]:
@@ -104,6 +115,15 @@ class RowTimes:
             yield "the hour that the clock repeats in autumn has each time twice: the two rows are taken in their order"
         if self._blank_count:
             yield f"{self._blank_count} rows without values are left out: the clock skips their times in spring"
+
+    def bare_date_note(self) -> str:
+        """Return a warning if some of the rows that were read have a time of day, and others have none."""
+        if not (self._bare_date_line and self._has_clocks):
+            return ""
+        return (
+            f"warning: line {self._bare_date_line} has a date and no time of day, unlike others. Such rows are stored "
+            "at 00:00: delete them if they hold totals"
+        )
 
     def _read_group(self, shape: str, cells: list[str]) -> tuple[Times | None, bool]:
         """Return the times of cells of one shape, and whether they are local times."""
@@ -172,13 +192,18 @@ class RowTimes:
             of_day = hours[dates == dates[row]]
             if hours.min() == 1 and 1 in of_day and 24 not in of_day:
                 raise self._counted_hours(block, row)
+        repair = "delete the rows of that hour or correct their times"
+        may_be_end = self._has_clock_column and not self._clock.skipped(wall[[row]] - 1)[0]
         raise FileRefused(
-            f"{self._cite(block, row)} does not exist in {self._clock.zone.name}, where clocks were put forward. If "
-            "the device follows summer time, delete the rows of that hour or correct their times",
+            f"{self._cite(block, row)} does not exist in {self._clock.zone.name}, where clocks were put forward",
+            *([END_TIMES] if may_be_end else []),
             Remedy(
-                "only if the device keeps winter time all year. Otherwise the summer's readings get wrong times",
+                "only if the device keeps winter time all year. Otherwise the summer's readings get wrong times, so "
+                f"{repair}",
+                is_last_resort=True,
                 zone=parse_zone(self._clock.offset_before(int(wall[row]))),
             ),
+            hint=f"If the device follows summer time, {repair}",
         )
 
     def _counted_hours(self, block: Block, row: int) -> FileRefused:

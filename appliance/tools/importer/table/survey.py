@@ -4,8 +4,13 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 from typing import Final
 
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import Kind, value_shape
 from appliance.tools.importer.refusal import (
@@ -25,8 +30,15 @@ from appliance.tools.importer.table.header_rows import names_time, units_in
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
-from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
-from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
+from appliance.tools.importer.table.time_plan import (
+    END_TIMES,
+    TimePlan,
+    find_time_columns,
+    is_no_reading,
+    plan_times,
+)
+from appliance.tools.importer.table.written_times import is_clock, time_shape
+from appliance.tools.importer.table.zones import zone_remedies
 from appliance.tools.importer.time_format import format_remedies
 from appliance.tools.importer.units_of_measure import is_same_unit
 
@@ -65,6 +77,20 @@ class TablePlan:
 
     def _joined(self, indexes: tuple[int, ...]) -> str:
         return "+".join(option_name(self.layout.names, index) for index in indexes)
+
+    def autumn_remedies(self, times: NDArray[np.int64]) -> list[Remedy]:
+        """Return the options for times that came twice, if one is in the hour that a clock repeats, or ends it."""
+        plan = self.times
+        if plan.zone_source != "--timezone" or plan.has_only_dates:
+            return []
+        if (offset_ns := plan.zone.fixed_ns) is not None:
+            return zone_remedies(times + offset_ns) or zone_remedies(times + offset_ns - 1)
+        ends_repeat = any(
+            datetime.fromtimestamp(second - 1, plan.zone.rule).fold
+            > datetime.fromtimestamp(second, plan.zone.rule).fold
+            for second in (times // SECOND_NS).tolist()
+        )
+        return [END_TIMES] if ends_repeat and not plan.counts_hours else []
 
     def clock_remedies(self, place: int) -> list[Remedy]:
         """Return the options that take a column for the time of day, if the times are dates and its cells fit."""
@@ -167,14 +193,14 @@ class Survey:
                 f"warning: {self._untimed_count} rows have numbers and no time, the first in line "
                 f"{self._first_untimed_line}, and are left out"
             )
-        if (
-            self._layout.form is TableForm.OTHER
-            and not times.time_format
-            and (line := self._first_bare_date())
-        ):
+        clock_names = [
+            names[one.place] for one in columns.values if is_clock(shapes_of([names[one.place]])[0])
+        ]
+        if times.has_only_dates and len(clock_names) > 1:
             notes.append(
-                f"warning: line {line} has a date and no time of day, unlike others. Such rows are stored at 00:00: "
-                "delete them if they hold totals"
+                f"warning: {len(clock_names)} columns are named like times of day, such as {quoted(clock_names[0])}. "
+                "Each becomes a series, with its readings at 00:00. No option joins them: for one series, rearrange "
+                "the table to a row for each time"
             )
         plan = TablePlan(self._layout, times, columns, first_row=self._first_row)
         if plan.may_have_periods:
@@ -201,12 +227,6 @@ class Survey:
                     Remedy(left_out=(self._layout.names[column.place],)),
                 )
         return replace(column, unit=column.unit or first)
-
-    def _first_bare_date(self) -> int:
-        """Return the first line without a time of day, if other lines have one. Else return 0."""
-        shapes = self._stats.columns[self._time_columns[-1]].shapes
-        bare = [example.line for shape, example in shapes.items() if not shape.strip() or is_date(shape)]
-        return min(bare) if 0 < len(bare) < len(shapes) else 0
 
     def _leave_out(self, block: Block, index: int) -> None:
         """Count a row without a reading. Raise FileRefused if it is the header of another table."""

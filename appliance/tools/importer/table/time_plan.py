@@ -56,6 +56,8 @@ _NAME_ZONE: Final = Remedy(
     zone=replace(UTC_ZONE, name=ANY_ZONE),
 )
 
+END_TIMES: Final = Remedy("only if each time is the end of a period, as in 'hour ending'", has_end_times=True)
+
 _EXACT_NAMES: Final = ("_time", "timestamp", "time")
 """Names that decide between several columns of times: the column with such a name holds the time of the reading."""
 
@@ -86,6 +88,9 @@ class TimePlan:
 
     counts_hours: bool = False
     """Whether the second of the columns counts the hours since midnight."""
+
+    has_end_times: bool = False
+    """Whether a local time has the offset from UTC of the moment before it."""
 
     time_format: str = ""
     """The format of the cells of all `columns`, joined by spaces. Empty if their shapes decide."""
@@ -162,6 +167,7 @@ def plan_times(
         source,
         has_only_dates=_has_only_dates(indexes, table.columns),
         counts_hours=options.counts_hours,
+        has_end_times=options.has_end_times,
     )
 
 
@@ -180,6 +186,7 @@ def _plan_by_format(
         zone=zone,
         zone_source=source,
         has_only_dates="H" not in parts,
+        has_end_times=options.has_end_times,
         time_format=options.time_format,
     )
 
@@ -295,7 +302,13 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]], block: B
     named = [one for one in candidates if any(names_time(names[index]) for index in one)]
     if len(named) == 1:
         return named[0]
-    choices = ["+".join(option_name(names, index) for index in one) for one in candidates[:4]]
+    # Where two pairs of date and clock stand side by side, the neighbours in the middle are no third pair.
+    apart: list[tuple[int, ...]] = []
+    for one in candidates:
+        if not apart or set(one).isdisjoint(apart[-1]):
+            apart.append(one)
+    offered = apart if len(apart) > 1 else candidates
+    choices = ["+".join(option_name(names, index) for index in one) for one in offered[:4]]
     raise FileRefused(
         f"{' and '.join(map(quoted, choices))} are times: which are those of the readings?",
         *(Remedy(time_column=one) for one in choices),
