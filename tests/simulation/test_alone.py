@@ -217,6 +217,21 @@ def test_a_fast_clock_decides_before_the_last_moments_of_a_replaced_broker() -> 
         assert it.world.broker.counts["excused_dated_ahead"]
 
 
+def test_a_reading_that_was_dated_ahead_outlasts_a_message_that_waited_in_a_hang() -> None:
+    """The message came before that time had passed, although the node reads it only afterwards."""
+    with house() as it:
+        it.set_clocks(3 * SECOND_NS)
+        older = it.send()
+        it.wait(100)
+        it.set_clocks(0)
+        process_of(it.first).pause()
+        last = it.send()
+        it.wait(2_000)
+        process_of(it.first).resume()
+        assert it.stored() == (older, last)
+        assert it.world.broker.counts["excused_dated_ahead"]
+
+
 def test_a_time_server_that_is_behind_leaves_an_older_value_as_the_latest_until_it_has_caught_up() -> None:
     with house() as it:
         older = it.send()

@@ -14,6 +14,7 @@ from typing import Final
 
 from appliance import features
 from appliance.state.broker import records
+from appliance.times.hangs import AFTER_HANG_NS
 from raftberry.internal.v1.broker_pb2 import MqttMessage
 from tests.simulation.failure import require
 from tests.simulation.node import Machine, Process
@@ -53,6 +54,9 @@ class _Fate:
     true_ns: int
     error_ns: int
     """The true time at that moment, and by how much that node's time was ahead of it."""
+
+    may_have_waited: bool
+    """Whether the node had just hung. The message may then have arrived as early as it was dated."""
 
     has_spools: bool
     index: int = 0
@@ -104,6 +108,7 @@ class DeviceOrder:
             time_ns,
             true_ns,
             error_ns=core.cluster_clock.wall_ns() - true_ns,
+            may_have_waited=process.was_paused_within(AFTER_HANG_NS),
             has_spools=core.state.feature_level >= features.SPOOL,
         )
 
@@ -180,7 +185,8 @@ class DeviceOrder:
         first, second = self._fates[older.number], self._fates[later.number]
         if older.rank >= later.rank:
             return False
-        is_ahead = first.error_ns > RIGHT_WITHIN_NS and first.time_ns > second.true_ns
+        arrived_ns = second.time_ns - second.error_ns if second.may_have_waited else second.true_ns
+        is_ahead = first.error_ns > RIGHT_WITHIN_NS and first.time_ns > arrived_ns
         is_behind = second.error_ns < -RIGHT_WITHIN_NS and first.time_ns > second.time_ns
         # Only a time server may set the cluster's time back. A power cut may not.
         was_set_back = is_behind and self._misled_ns >= first.true_ns
