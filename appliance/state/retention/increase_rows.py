@@ -79,7 +79,11 @@ class IncreaseRows:
         is_whole = np.concatenate(([False], ~is_lost, [False]))
         history.leave_out(filled[is_whole[1:-1] & ~is_whole[:-2]], ends[is_whole[1:-1] & ~is_whole[2:]])
         totals = Totals(history, self.kind, has_rows=False)
-        increases, flags = _count(totals, edges, ~np.isin(begins, filled))
+        is_empty = ~np.isin(begins, filled)
+        increases, flags = _count(totals, edges, is_empty)
+        if self.kind is MeterKind.AMOUNT:
+            # Amounts have no steps, so a gap counts exactly 0, also beside readings that are gone.
+            flags[is_empty] = 0
         is_near = begins <= whole_from + longest_glitch_ns(self.kind)
         if history.parts and is_near[0] and self._begins_in_new_glitch(raw, totals, whole_from):
             flags[is_near & (flags & int(Flag.SKIPPED) > 0)] |= int(Flag.REVISED)

@@ -96,9 +96,10 @@ class Rows(NamedTuple):
 
 
 class StoredIncreases:
-    """The rows of one part."""
+    """The rows of one part. new_meters: the replacements in its whole chain."""
 
-    def __init__(self, part: Part, kind: MeterKind) -> None:
+    def __init__(self, part: Part, kind: MeterKind, new_meters: Sequence[int]) -> None:
+        self._new_meters = new_meters
         self._part = part
         self._kind = kind
         self._increases = part.stored(INCREASE_FIGURE)
@@ -146,6 +147,12 @@ class StoredIncreases:
         until = later.item(-1) if len(later) > NEIGHBOUR_ROWS + 1 else TIME_MAX
         # The rows know nothing of the step between two series of a chain.
         yield from ((edge, edge) for edge in (link.start, link.end) if TIME_MIN < edge <= TIME_MAX)
+        # Nor do their checksums cover a replacement that was entered on a later series of the chain.
+        yield from (
+            (at, at)
+            for at in self._new_meters
+            if link.start < at < link.end and at not in link.series.new_meters
+        )
         reached = since
         for rows in self.rows(since, until):
             begins, ends, amounts = rows.steps

@@ -62,7 +62,7 @@ class Totals:
                     self._note_stand_ins(low, high, caveats)
                 yield from self._of_readings(low, high, spreader, caveats)
                 continue
-            stored = StoredIncreases(part, self._kind)
+            stored = StoredIncreases(part, self._kind, self._meter_edges[1:-1])
             for since, until in [*(stored.trusted(low, high) if self._has_rows else ()), (high + 1, high)]:
                 if low < since:
                     yield from self._estimated(part, low, since - 1, spreader, caveats)

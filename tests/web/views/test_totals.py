@@ -205,3 +205,14 @@ async def test_all_readers_agree_with_a_plain_model_or_say_that_they_cannot_know
                     ) / DAY
             if is_in_time and unit == DAY and not house.stored[OLD] and len(house.stored[NEW]) > DAYS:
                 assert unknown == []
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(164, id="a gap between amounts at the edge of a drop"),
+        pytest.param(176, id="a new meter within the series that is continued"),
+    ],
+)
+async def test_the_readers_agree_in_rare_histories(seed) -> None:
+    await test_all_readers_agree_with_a_plain_model_or_say_that_they_cannot_know(seed)
