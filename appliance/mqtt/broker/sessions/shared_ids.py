@@ -19,8 +19,8 @@ from appliance.times.nanoseconds import SECOND_NS
 REMEMBERED_NS: Final = 600 * SECOND_NS
 RETURNS_MIN: Final = 3
 TAKEOVERS_MIN: Final = 20
-TAKEOVERS_NS: Final = 120 * SECOND_NS
-"""The time within which TAKEOVERS_MIN count even if the connections look alike."""
+TAKEOVERS_NS: Final = 240 * SECOND_NS
+"""The time within which TAKEOVERS_MIN count even if the connections look alike. Tasmota returns after 10 s."""
 
 IDS_MAX: Final = 200
 PROBLEMS_MAX: Final = 5

@@ -42,11 +42,12 @@ def test_two_devices_at_one_address_differ_by_their_wills() -> None:
     assert "several devices at 10.0.0.1 have" in problems_of(rig)[0]
 
 
-def test_connections_that_look_alike_are_named_only_if_they_take_turns_quickly() -> None:
+@pytest.mark.parametrize("pause_s", [1, 11], ids=["at once", "as Tasmota does"])
+def test_connections_that_look_alike_are_named_only_if_they_take_turns_quickly(pause_s: int) -> None:
     rig = Rig()
     for _ in range(TAKEOVERS_MIN + 1):
         assert not problems_of(rig)
-        rig.wait(1)
+        rig.wait(pause_s)
         connect(rig, "1")
     assert "If it is one device" in problems_of(rig)[0]
 
@@ -55,7 +56,7 @@ def test_connections_that_look_alike_are_named_only_if_they_take_turns_quickly()
 @pytest.mark.parametrize(
     ("hosts", "pause_s", "is_closed"),
     [
-        ("1" * 30, 10, False),
+        ("1" * 30, 15, False),
         ("123456789", 1, False),
         ("1212", 1, False),
         ("121212", 400, False),
