@@ -270,8 +270,8 @@ class MessageConverter:
         except MessageRefused as error:
             self._left_out.add(MQTT, UNREADABLE, 1, f"{topic}: {error}")
             self._why_empty = str(error)
-            # A broker also carries pictures and the like. They are no problem unless the user asked for them.
-            if self._is_named(message.topic):
+            # A broker also carries pictures and the like. They are no problem at a topic that gives no readings.
+            if self._is_named(message.topic) or self._feeds.has_fed(message):
                 self.set_aside.add(message.topic, str(error))
             return []
         self._count_omissions(topic, reader.found)

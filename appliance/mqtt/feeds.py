@@ -21,6 +21,7 @@ from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.parsed import NameSource, ParsedMessage, Value
 from appliance.mqtt.messages.reader import VALUES_PER_STEP, series_at
 from appliance.mqtt.messages.scope import PublishScope, Refuse, scope_of
+from appliance.names.from_tags import sensor_name
 from appliance.names.roll_ups import is_roll_up, rolled_from
 from appliance.names.spelling import kept_name
 from appliance.names.topic_filters import common_filter
@@ -84,6 +85,19 @@ class Feeds:
         """Begin to store the planned feeds of the series that got these readings."""
         planned, self.planned = self.planned, {}
         self._store.store((series, planned[series]) for series, _, _ in rows if series in planned)
+
+    def has_fed(self, message: Publication) -> bool:
+        """Return whether a stored series is named after the topic of a message, or has that topic as its feed."""
+        state, topic = self._node.state, message.topic
+        if not topic:
+            return False
+        sensor, metric = series_at(topic, ())
+        globs = [(sensor, metric), (sensor, f"{metric}.0*")]
+        # Only an object makes the whole topic a sensor. Pictures at `cam` have nothing to do with `cam/rssi`.
+        if message.payload.lstrip().startswith(b"{"):
+            globs.append((sensor_name(topic), "*"))
+        is_named = any(next(state.series(*each, include_text=True), None) is not None for each in globs)
+        return is_named or topic in state.descriptions.feeds.topics.values()
 
     def _refusal(self, series: Series, topic: str, naming: NameSource, scope: PublishScope) -> str:
         """Return why a user's message may not write to a series, or an empty text."""

@@ -189,6 +189,38 @@ async def test_a_message_on_which_the_parser_fails_is_set_aside(
     )
 
 
+@pytest.mark.parametrize(
+    ("good", "bad"),
+    [
+        ('{"t":20}', '{"t":30,"hum'),
+        ('{"t":20}', json.dumps({"t": 30, "log": "x" * 70_000})),
+        ('{"t":20}', json.dumps(dict.fromkeys(range(1_500), 1))),
+        ("20", '{"t":30,"hum'),
+        ("[20,21]", json.dumps([30] * 1_500)),
+        ('{"model":"X","id":1,"t":20}', '{"model":"X","id":1,"t'),
+        ("air,sensor=shed t=20", "air,sensor=shed t=30\n" * 4_000),
+    ],
+    ids=["cut off", "long", "many numbers", "one value", "list", "radio", "lines"],
+)
+async def test_a_message_that_is_set_aside_is_a_problem_once_its_topic_has_given_readings(node, good, bad):
+    house = House(node)
+    await house.send(("home/freezer", bad))
+    assert not house.problems
+    assert await house.send(("home/freezer", good))
+    house.move()
+    await house.send(("home/freezer", bad))
+    assert "1 from 'home/freezer'" in house.problems["messages_set_aside"]
+
+
+async def test_pictures_and_commands_beside_the_readings_of_a_device_are_no_problem(node) -> None:
+    house = House(node)
+    await house.send(("cam/rssi", "-60"), ("lamp", '{"power":3}'))
+    picture = "/9j/" * 20_000
+    await house.send(("cam", picture), ("cam/picture", picture), ("lamp/set", '{"sta'))
+    await house.send(*((topic, '{"sta') for topic in ("*", "l?mp", "[l]amp", "", "x" * 5_000)))
+    assert (house.problems, house.left_out.counts["mqtt", "unreadable"]) == ({}, 7)
+
+
 def test_the_status_names_the_last_topics_that_were_set_aside_for_a_day() -> None:
     now_s = 0.0
     topics = SetAsideTopics(lambda: now_s)
