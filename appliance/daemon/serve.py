@@ -37,6 +37,7 @@ from appliance.daemon.own_addresses import AddressFollower, move_advertised
 from appliance.daemon.peer_search import searching
 from appliance.daemon.port_security import Trust
 from appliance.daemon.shared_address import address_service
+from appliance.daemon.standby_notes import tell_last_loss
 from appliance.daemon.standing_by import (
     stand_by,
     stand_by_during,
@@ -108,7 +109,10 @@ async def serve(
         async with life.wired.sampling():
             await _live(life, failpoints)
     finally:
-        await life.spool_keeper.close()
+        lost_count = await life.spool_keeper.close()
+    # Not after an error: systemd would start the node again and again, with a message each time.
+    if lost_count:
+        await tell_last_loss(config.data, config.node.name, lost_count)
     return 0
 
 

@@ -1,4 +1,4 @@
-"""Direct notes of a node that stands by: it has no core that would send and retry them. Loop thread."""
+"""Direct notes of a node that stands by or ends: it has no core that would send and retry them. Loop thread."""
 
 from __future__ import annotations
 
@@ -23,6 +23,9 @@ log = logging.getLogger(__name__)
 RETRY_EVERY_S: Final = 1.0
 """How often a note that waits is offered to its target's queue, which has its own retry delay."""
 
+LAST_NOTE_S_MAX: Final = 5.0
+"""The time for which a process that ends tries its targets. systemd allows 30 s for the whole stop."""
+
 
 def standby_notes(targets: Callable[[], Mapping[str, Target]], *, are_members_local: bool) -> DirectNotes:
     """Return notes for these alarm targets."""
@@ -40,6 +43,18 @@ async def tell_stored_targets(data: Path, text: str) -> None:
     notes = standby_notes(lambda: targets, are_members_local=_are_members_local(data))
     notes.tell(text, is_problem=True)
     await retry_notes(notes)
+
+
+async def tell_last_loss(data: Path, name: str, lost_count: int) -> None:
+    """Tell what a node loses as it stops. Its next start cannot, because the disk takes no record of it."""
+    text = (
+        f"Node {name} has stopped and lost {lost_count:,} MQTT messages or wired samples, which neither the cluster "
+        "nor its spool could store. Check its disk and the free space there."
+    )
+    try:
+        await asyncio.wait_for(tell_stored_targets(data, text), LAST_NOTE_S_MAX)
+    except TimeoutError:
+        log.warning("not every alarm target was told of the loss")
 
 
 def _are_members_local(data: Path) -> bool:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.mqtt.mosquitto import Mosquitto
+from tests.process.support.alarm_steps import set_target
 from tests.process.support.client import latest_of, values_of
 from tests.process.support.membership import lead
 from tests.process.support.mqtt import (
@@ -19,7 +20,8 @@ from tests.process.support.mqtt import (
     set_broker,
     start_broker,
 )
-from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, wait_for
+from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, free_address, wait_for
+from tests.process.support.webhooks import Receiver
 
 
 def test_all_that_was_acknowledged_survives_the_death_of_the_serving_node_and_of_all(
@@ -66,6 +68,29 @@ def test_an_orderly_end_stores_the_messages_of_qos_0(cluster: Cluster, end: str)
         else:
             set_broker(serving, on=False)
     wait_for("the readings", lambda: values_of(other, "plug", "count") == list(range(50)))
+
+
+def test_a_node_that_stops_with_readings_that_no_disk_takes_tells_the_targets(
+    node: Node, receiver: Receiver
+) -> None:
+    set_target(node, receiver.url)
+    node.command("alarm", "target", "set", "dead", f"http://{free_address()}/", "-e", node.socket)
+    set_broker(node, on=True)
+    assert node.terminate() == 0
+    assert not receiver.messages
+    node.settings["RAFTBERRY_STORAGE__DISK_FREE_MIN"] = "1000000GiB"
+    (node.data / "spool/in the way").mkdir(parents=True)
+    node.start()
+    node.wait_problem("refusing writes")
+    wait_for("a connection", lambda: answer_to_connect(node.broker_address) == ACCEPTED)
+    with Device(node.broker_address) as device:
+        device.subscribe("plug/#", qos=0)
+        for count in range(4):
+            device.send("plug/count", str(count), qos=0)
+            device.receive()
+    assert node.terminate() == 0
+    assert sum("has stopped and lost 4 MQTT" in str(each["text"]) for each in receiver.messages) == 1
+    assert "not every alarm target was told of the loss" in node.log
 
 
 def test_a_client_keeps_its_connection_when_the_leader_changes_and_dies(cluster: Cluster) -> None:

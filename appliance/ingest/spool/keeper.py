@@ -73,8 +73,11 @@ class SpoolKeeper:
         self.spool.failure = ""
         self.spool.begin(contents)
 
-    async def close(self) -> None:
-        """Write the records that are in memory, because the process ends. It has released its data directory."""
+    async def close(self) -> int:
+        """Write the records that are in memory, and return how many are lost.
+
+        The process ends, and has released its data directory.
+        """
         spool = self.spool
         if self._is_open and spool.durable_number < spool.last_number:
             with suppress(DataDirectoryRefused), kept_from_others(self._data):
@@ -86,6 +89,7 @@ class SpoolKeeper:
             log.warning(
                 "%d messages and samples are lost: the node ends before its spool has them", lost_count
             )
+        return lost_count
 
     @contextmanager
     def merging(
