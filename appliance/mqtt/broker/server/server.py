@@ -49,6 +49,7 @@ STOP_S: Final = 4.0
 
 NOT_SERVING: Final = "no node serves the broker at present"
 SERVES_ELSEWHERE: Final = "another node serves the broker: give devices the shared address"
+NO_NODE_AT_PORT: Final = ". This node serves the broker, so no node takes messages at that port"
 
 
 class BrokerServer:
@@ -129,7 +130,8 @@ class BrokerServer:
 
     def problems(self) -> list[Problem]:
         """Return the problems for the node's status."""
-        found = [Problem("broker_port_closed", port.problem) for port in self._ports if port.problem]
+        effect = "" if self._period is None else NO_NODE_AT_PORT
+        found = [Problem("broker_port_closed", port.problem + effect) for port in self._ports if port.problem]
         if self._period is not None:
             found += (
                 *self._troubles.problems(),

@@ -49,6 +49,11 @@ async def test_a_port_counts_as_closed_while_another_program_has_it(monkeypatch:
             )
             server.start()
             assert node.serving.closed_port_count == 1
+            await until(lambda: server.describe()["serving"])
+            assert server.problems()[0].text.endswith("so no node takes messages at that port")
+            with monkeypatch.context() as patch:
+                patch.setattr(server, "_period", None)
+                assert server.problems()[0].text.endswith("or change broker.address")
         await until(lambda: node.serving.closed_port_count == 0)
         await server.stop()
 
