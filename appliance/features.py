@@ -205,6 +205,9 @@ BROKER_PORTS: Final = 14
 IMPORTED_HISTORY: Final = 14
 """Alarms ignore imported readings that are older than a week: see state/reading_writes.py."""
 
+TOLD_MARKS: Final = 14
+"""The state keeps what the targets were told of each problem: see node/alarms/told_marks.py."""
+
 LEVEL: Final = 14
 """The highest level that this version knows."""
 

@@ -117,7 +117,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     # Data in doubt
     "quarantined": _public(OUTAGE, Notify(Route.STANDBY)),
     "diverged": _public(OUTAGE, Notify(Route.STANDBY)),
-    "states_differ": _public(CRITICAL, Notify(LEADER, "the nodes hold the same state again")),
+    "states_differ": _public(CRITICAL, Notify(LEADER, "it no longer reports nodes whose states differ")),
     "two_clusters": _public(CRITICAL, Notify(LEADER, "it no longer meets a second cluster")),
     "readings_left_behind": _public(
         CRITICAL,
@@ -177,7 +177,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "spool_failed": _public(CRITICAL, Notify(NODE, "its spool works again")),
     "spool_full": _public(CRITICAL, Notify(NODE, "its spool has space again")),
     "spool_damaged": _public(CRITICAL, Notify(NODE, "its spool no longer reports damage")),
-    "wired_readings_lost": _private(CRITICAL, Notify(NODE, "it has lost no wired reading for a day")),
+    "wired_readings_lost": _private(CRITICAL, Notify(NODE, "it no longer reports lost wired readings")),
     "wired_not_carried": _private(CRITICAL, Notify(NODE, "no wired readings from before its join wait")),
     "wired_sensor_limit": _private(CRITICAL, Notify(NODE, "it reads all its wired sensors again")),
     # The cluster's broker

@@ -66,6 +66,15 @@ class DirectNotes:
         """Whether a target has not got its note yet."""
         return any(listener.waiting is not None for listener in self._listeners.values())
 
+    @property
+    def told_names(self) -> list[str]:
+        """The targets that know of a problem, and not of its end."""
+        return [name for name, one in self._listeners.items() if one.is_told and name in self._targets()]
+
+    def assume_told(self, name: str) -> None:
+        """Note that a target knows of the problem from another node, or from before a restart."""
+        self._listeners.setdefault(name, _Listener()).is_told = True
+
     def cycle(self) -> None:
         """Send the notes that wait, also those that failed before."""
         for name, listener in self._listeners.items():

@@ -15,16 +15,21 @@ from appliance import features
 from appliance.model import Member, MemberId
 from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.alarms.interfaces import NotificationSender
-from appliance.node.alarms.problem_notifier import END_AFTER_NS, ProblemNotifier
+from appliance.node.alarms.problem_notifier import (
+    END_AFTER_NS,
+    END_AFTER_NS_MAX,
+    END_BACKOFF,
+    ProblemNotifier,
+)
 from appliance.node.clocks.problems import clock_faults
 from appliance.node.membership.copies import Copies
 from appliance.node.parts import NodeParts
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.status import Problem
 from appliance.problems import TELL_AFTER_NS
-from appliance.state.alarms.node_problems import CLOCK, DOWN, FULL, UNHELD, ProblemKey, report_node
+from appliance.state.alarms.node_problems import CLOCK, DOWN, FULL, TOLD, UNHELD, ProblemKey, report_node
 from appliance.state.alarms.texts import duration_text
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 
 LOOK_EVERY_NS: Final = SECOND_NS
 
@@ -65,6 +70,10 @@ class NodeProblems:
         self._majority_ns = self._looked_ns
         self._is_outage_told = False
         self._true_since_ns: dict[ProblemKey, int] = {}
+        self._begun: set[ProblemKey] = set()
+        self._ended: dict[ProblemKey, tuple[int, int]] = {}
+        """For each problem that has ended within a day: when it last did, and how long its next all-clear waits."""
+
         self._ids: dict[str, MemberId] = {}
         self._connected_ns: dict[str, int] = {}
         """When each node was last connected while this one did not lead. Followers send each other nothing."""
@@ -88,6 +97,7 @@ class NodeProblems:
             return
         self._rebuilds.cycle()
         self._follow_members(now_ns)
+        self._follow_ends(now_ns)
         self._check_majority(now_ns)
         if was_paused or not (self._is_on() and node.engine.has_committed_in_term and self._is_leading()):
             self._leading_since_ns = now_ns
@@ -130,6 +140,17 @@ class NodeProblems:
                     self._rebuilds.tell(
                         f"Node {member.name} is back, with the data of its peers.", is_problem=False
                     )
+
+    def _follow_ends(self, now_ns: int) -> None:
+        """Lengthen the wait for the next all-clear of each problem that has ended. Followers do too: they may lead."""
+        begun = {key for key in self._node.state.alarms.node_problems if not key[1].startswith(TOLD)}
+        for key in self._begun - begun:
+            _, wait_ns = self._ended.get(key, (0, END_AFTER_NS))
+            self._ended[key] = now_ns, min(END_BACKOFF * wait_ns, END_AFTER_NS_MAX)
+        self._begun = begun
+        self._ended = {
+            key: ended for key, ended in self._ended.items() if key in begun or now_ns - ended[0] <= DAY_NS
+        }
 
     def _has_caught_up(self, member: Member) -> bool:
         """Return whether a new member has its data. Only the leader knows that of a copy, and only it tells."""
@@ -178,7 +199,8 @@ class NodeProblems:
         due = [
             report_node(key, text, is_ringing=key not in begun, taker=node.me.member_id)
             for key, text, after_ns in changes
-            if now_ns - self._true_since_ns[key] >= after_ns
+            if now_ns - self._true_since_ns[key]
+            >= (self._ended[key][1] if key in begun and key in self._ended else after_ns)
         ]
         if due:
             for operation in due:
@@ -196,8 +218,8 @@ class NodeProblems:
         yield from self._changes_of_address()
         yield from self._changes_of_clocks()
         for key in sorted(begun):
-            if key[0] not in members and key[1] != UNHELD:
-                # The delay matters here: a rebuild removes a node for a moment.
+            if key[0] and key[0] not in members and key[1] != UNHELD:
+                # The delay matters here: a rebuild removes a node for a moment. Its marks go too, without a message.
                 yield key, f"Node {key[0]} was removed from the cluster", END_AFTER_NS
         for name, member in sorted(members.items()):
             heard_ns = (

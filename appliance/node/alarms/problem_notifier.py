@@ -1,7 +1,7 @@
 """Notifies the alarm targets of the problems in a node's status, and of their end, as appliance/problems.py says.
 
-The node sends these messages by itself, since a problem may keep it from the log. So a problem that outlasts a restart
-is notified again, and one that a restart ends gets no all-clear.
+The node sends these messages by itself, since a problem may keep it from the log. A restarted node and a new leader
+go on from the marks of told_marks.py.
 
 Invariant: no problem floods a phone, however it flaps or changes its text. Loop thread only.
 """
@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from appliance.node.alarms.direct_notes import DirectNotes
+from appliance.node.alarms.told_marks import ToldMarks, subject_mark, target_mark
 from appliance.node.parts import NodeParts
 from appliance.node.status.status import Problem
 from appliance.problems import Notify, Route, kind_of
@@ -28,6 +29,9 @@ END_AFTER_NS: Final = 60 * SECOND_NS
 END_BACKOFF: Final = 8
 END_AFTER_NS_MAX: Final = 8 * HOUR_NS
 """That time grows with each return within a day. To delay the all-clear is safe; to delay the bad news is not."""
+
+SHOWS_AGAIN_WITHIN_NS: Final = 300 * SECOND_NS
+"""The time that a restarted node or a new leader needs to find a problem again, such as a run of late readings."""
 
 NEW_SUBJECTS_EVERY_NS: Final = 600 * SECOND_NS
 """The least time between two messages about one code. A wrong clock blinds one alarm after the other."""
@@ -46,10 +50,16 @@ class _History:
 
     last_seen_ns: int = 0
     end_after_ns: int = END_AFTER_NS
-    subjects: set[str] = field(default_factory=set)
-    """The subjects that were told since the beginning."""
+    is_open: bool = False
+    """True if the problem was told, and its end was not."""
 
-    told_ns: int = 0
+    is_fresh: bool = True
+    """True until this node has told the problem or taken over its marks."""
+
+    subjects: set[str] = field(default_factory=set)
+    """The marks of the subjects that were told since the beginning."""
+
+    next_subjects_ns: int = 0
     told: dict[str, Target] = field(default_factory=dict)
     """The targets as they were when it was last told. One that is added or changed later is told then."""
 
@@ -63,29 +73,72 @@ class ProblemNotifier:
         self._is_leading = is_leading
         self._polled_ns = node.clock.monotonic_ns()
         self._histories: dict[str, _History] = {}
+        self._marks = ToldMarks(node)
+        self._term = node.engine.term
         self.list_problems: Callable[[], Iterable[Problem]] = tuple
         """Set by the runtime, which knows the parts that have problems and is made after the core."""
 
     def cycle(self) -> None:
         """Retry the messages that wait, and look for changes if that is due."""
+        self._follow_term()
         for history in self._histories.values():
             history.notes.cycle()
         now_ns = self._node.clock.monotonic_ns()
+        if self._marks.is_current:
+            self._keep_marks(now_ns)
         if now_ns - self._polled_ns < POLL_EVERY_NS or not self._node.state.alarms.targets:
             return
         self._polled_ns = now_ns
         present: dict[str, list[Problem]] = {}
         for problem in self.list_problems():
-            notify = kind_of(problem.code).notify
-            if problem.text and notify and notify.route in (Route.NODE, Route.LEADER):
+            if problem.text and self._history_of(problem.code):
                 present.setdefault(problem.code, []).append(problem)
-                if problem.code not in self._histories:
-                    self._histories[problem.code] = _History(notify, self._new_notes())
         for code, history in self._histories.items():
             if code in present:
                 self._notify(history, present[code], now_ns)
             else:
                 self._end(history, now_ns)
+
+    def _history_of(self, code: str) -> _History | None:
+        """Return the history of a code, which may be new. None if this module does not tell that code."""
+        notify = kind_of(code).notify
+        if code not in self._histories and notify and notify.route in (Route.NODE, Route.LEADER):
+            self._histories[code] = _History(notify, self._new_notes())
+        return self._histories.get(code)
+
+    def _follow_term(self) -> None:
+        """Forget what this node has told as the leader of an earlier term. Another may have told more since."""
+        if self._term != self._node.engine.term:
+            self._term = self._node.engine.term
+            for code, old in self._histories.items():
+                if old.notify.route is Route.LEADER:
+                    self._histories[code] = _History(
+                        old.notify, self._new_notes(), old.since_ns, old.last_seen_ns, old.end_after_ns
+                    )
+
+    def _keep_marks(self, now_ns: int) -> None:
+        """Take over the marks from before a restart or an election, and bring them up to date."""
+        for code, marks in sorted(self._marks.read().items()):
+            history = self._history_of(code)
+            if history and history.is_fresh and self._is_sender(history):
+                self._take_over(history, marks, now_ns)
+        wanted: dict[str, set[str]] = {}
+        for code, history in self._histories.items():
+            if self._is_sender(history):
+                wanted[code] = set(map(target_mark, history.notes.told_names))
+                # While a message waits, a successor must send it again.
+                if wanted[code] and not history.notes.is_waiting:
+                    wanted[code] |= history.subjects
+        self._marks.write(wanted)
+
+    def _take_over(self, history: _History, marks: set[str], now_ns: int) -> None:
+        targets = self._node.state.alarms.targets
+        history.told = {name: target for name, target in targets.items() if target_mark(name) in marks}
+        for name in history.told:
+            history.notes.assume_told(name)
+        history.subjects = marks - set(map(target_mark, targets))
+        history.is_open, history.is_fresh = True, False
+        history.last_seen_ns = now_ns + SHOWS_AGAIN_WITHIN_NS
 
     def _is_sender(self, history: _History) -> bool:
         return history.notify.route is Route.NODE or self._is_leading()
@@ -95,18 +148,22 @@ class ProblemNotifier:
             history.since_ns = now_ns
             if now_ns - history.last_seen_ns > DAY_NS:
                 history.end_after_ns = END_AFTER_NS
-        # Followers keep the history too, so a node that leads again does not repeat what it has told.
+        # Followers keep these times too, so an election does not begin the delay anew.
         history.last_seen_ns = now_ns
         if now_ns - history.since_ns < history.notify.after_ns or not self._is_sender(history):
             return
-        texts = [one.text for one in sorted(problems, key=lambda one: one.subject in history.subjects)]
+        texts = [
+            one.text
+            for one in sorted(problems, key=lambda one: subject_mark(one.subject) in history.subjects)
+        ]
         if len(texts) > TEXTS_MAX:
             texts[TEXTS_MAX:] = [f"and {len(texts) - TEXTS_MAX} more, which `raftberry status` shows"]
         subjects = {one.subject for one in problems}
-        is_due = not history.subjects or now_ns - history.told_ns >= NEW_SUBJECTS_EVERY_NS
-        if is_due and subjects - history.subjects:
-            history.subjects |= subjects
-            history.told, history.told_ns = {}, now_ns
+        new = set(map(subject_mark, subjects)) - history.subjects
+        if new and (not history.subjects or now_ns >= history.next_subjects_ns):
+            history.subjects |= new
+            history.told, history.next_subjects_ns = {}, now_ns + NEW_SUBJECTS_EVERY_NS
+        history.is_open, history.is_fresh = True, False
         targets = dict(self._node.state.alarms.targets)
         skipped = {name for name, target in history.told.items() if targets.get(name) == target}
         history.notes.tell(
@@ -118,15 +175,13 @@ class ProblemNotifier:
         history.told = targets
 
     def _end(self, history: _History, now_ns: int) -> None:
-        if history.subjects:
-            if now_ns - history.last_seen_ns < history.end_after_ns:
+        if history.is_open:
+            if now_ns - history.last_seen_ns < history.end_after_ns or not self._is_sender(history):
                 return
             history.end_after_ns = min(END_BACKOFF * history.end_after_ns, END_AFTER_NS_MAX)
-            # A node that no longer leads cannot know of the end. Its successor tells what still holds.
-            if self._is_sender(history):
-                history.notes.end(self._message(history.notify.ended))
+            history.notes.end(self._message(history.notify.ended))
         # Also if it passed before it was told: the next one must last for the whole delay again.
-        history.since_ns, history.subjects = None, set()
+        history.since_ns, history.subjects, history.is_open = None, set(), False
 
     def _message(self, text: str) -> str:
         return f"Node {self._node.me.name}: {text}."

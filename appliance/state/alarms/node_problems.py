@@ -21,8 +21,11 @@ FULL: Final = "full"
 CLOCK: Final = "clock"
 UNHELD: Final = "unheld"
 
+TOLD: Final = "told/"
+"""The prefix of the kinds that make no event. They mark what a node has sent by itself: node/alarms/told_marks.py."""
+
 ProblemKey = tuple[str, str]
-"""The name of the node, or the shared address for UNHELD, and the kind of the problem."""
+"""The name of the node, or the shared address for UNHELD, and the kind of the problem. A leader's mark has none."""
 
 
 def report_node(key: ProblemKey, text: str, *, is_ringing: bool, taker: int) -> command_pb2.Operation:

@@ -27,7 +27,7 @@ from appliance.state.alarms.forecast import AlarmForecast
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, AlarmState, InstanceKey, Now, load_instance
 from appliance.state.alarms.links import AlarmLinks
-from appliance.state.alarms.node_problems import NODES_ALARM, ProblemKey, problem_event
+from appliance.state.alarms.node_problems import NODES_ALARM, TOLD, ProblemKey, problem_event
 from appliance.state.alarms.patterns import PatternCheck
 from appliance.state.alarms.readings import AlarmReadings
 from appliance.state.alarms.records import (
@@ -211,7 +211,7 @@ class AlarmTable:
         """Return the names of the alarms that ring and whose beginning was reported in a message to a target."""
         rules = (instance.rule for instance in self.instances.values() if instance.is_told)
         names = {rule.name for rule in rules if not rule.to or target in rule.to}
-        return names | {NODES_ALARM} if self.node_problems else names
+        return names | {NODES_ALARM for _, kind in self.node_problems if not kind.startswith(TOLD)}
 
     def search_some(self) -> None:
         """Do one turn's share of the searches for the series of rules. They change no state."""
@@ -406,7 +406,8 @@ class AlarmTable:
             return
         self.node_problems ^= {key}
         self._dirty_problems.add(key)
-        self.events.add(problem_event(report, self.targets, now))
+        if not report.problem.kind.startswith(TOLD):
+            self.events.add(problem_event(report, self.targets, now))
 
     def _take_notices(self, operation: command_pb2.Operation, now: Now) -> None:
         take = operation.take_notices

@@ -98,6 +98,19 @@ def test_a_full_disk_of_a_follower_is_told_and_its_end_too(home: Cluster) -> Non
     assert told(home)[1:] == [(f"The disk of node {full.member.name} has space again", False)]
 
 
+def test_the_all_clear_for_a_disk_that_is_full_again_and_again_waits_longer(home: Cluster) -> None:
+    core = home.followers[0].core
+    options = core.options
+    for _ in range(3):
+        core.options = replace(options, store_bytes_max=1, is_quota_of_disk=False)
+        home.run_for(140 * SECOND_MS)
+        core.options = options
+        home.run_for(80 * SECOND_MS)
+    assert [is_bad for _, is_bad in told(home)] == [True, False, True]
+    home.run_for(7 * MINUTE_MS)
+    assert [is_bad for _, is_bad in told(home)] == [True, False, True, False]
+
+
 def test_an_address_that_no_node_holds_is_told_once_and_its_end_too(home: Cluster) -> None:
     submit(home, set_address("192.0.2.50"))
     home.run_for(110 * SECOND_MS)

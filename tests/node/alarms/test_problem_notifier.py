@@ -15,7 +15,7 @@ from appliance.problems import PROBLEMS, Notify, ProblemKind, Route, Severity
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
 from tests.memory_node import memory_node
-from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
+from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 from tests.node.alarms.test_node_problems import told
 from tests.node.retention.test_keeper import _Serving
 
@@ -69,7 +69,8 @@ def test_a_problem_that_comes_and_goes_for_hours_is_told_three_times():
     node = SimpleNamespace(
         clock=clock,
         me=SimpleNamespace(name="a"),
-        state=SimpleNamespace(alarms=SimpleNamespace(targets=targets)),
+        engine=SimpleNamespace(term=1),
+        state=SimpleNamespace(feature_level=0, alarms=SimpleNamespace(targets=targets, node_problems=set())),
     )
 
     def send(message, _may_send, done):
@@ -140,6 +141,55 @@ def test_only_the_leader_tells_a_problem_of_the_whole_cluster(home):
     problems_of(home.leader, *home.followers).append(Problem("shared", "all have it"))
     home.run_for(15 * SECOND_MS)
     assert told(home) == [(f"Node {home.leader.member.name}: all have it.", True)]
+
+
+def hand_over(home):
+    old = home.leader
+    isolate(home, old)
+    home.run_for(MINUTE_MS)
+    home.connect()
+    home.run_for(15 * SECOND_MS)
+    assert home.leader is not old
+
+
+def test_a_new_leader_does_not_repeat_a_problem_and_tells_its_end(home):
+    problems = problems_of(*home.machines.values())
+    problems.append(Problem("shared", "all have it"))
+    home.run_for(15 * SECOND_MS)
+    hand_over(home)
+    assert len(told(home)) == 1
+    problems.clear()
+    home.run_for(75 * SECOND_MS)
+    assert told(home)[1:] == [(f"Node {home.leader.member.name}: that is over.", False)]
+    alarms = home.leader.core.state.alarms
+    assert (alarms.node_problems, alarms.events.last_id) == (set(), 0)
+
+
+def test_a_new_leader_tells_a_subject_that_is_new(home):
+    problems = problems_of(*home.machines.values())
+    problems.append(Problem("shared", "a has it", subject="a"))
+    home.run_for(15 * SECOND_MS)
+    problems.append(Problem("shared", "b has it", subject="b"))
+    hand_over(home)
+    assert [text.partition(": ")[2] for text, _ in told(home)] == ["a has it.", "b has it; a has it."]
+
+
+@pytest.mark.parametrize("comes_back", [False, True])
+def test_a_restarted_node_gives_its_problem_time_to_show_again_and_tells_its_end(home, comes_back):
+    member = home.followers[0].member
+    problems_of(home.followers[0]).append(Problem("hot", "it is hot"))
+    home.run_for(15 * SECOND_MS)
+    assert home.leader.core.state.alarms.told_names(PHONE.name) == set()
+    problems = problems_of(home.restart(member.member_id))
+    home.connect()
+    home.run_for(5 * MINUTE_MS)
+    if comes_back:
+        problems.append(Problem("hot", "it is hot"))
+        home.run_for(2 * MINUTE_MS)
+        problems.clear()
+    assert len(told(home)) == 1
+    home.run_for(90 * SECOND_MS)
+    assert told(home)[1:] == [(f"Node {member.name}: it is cool again.", False)]
 
 
 def test_a_target_that_is_added_later_hears_of_a_problem_that_still_holds(home):

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from appliance import features
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
-from appliance.state.alarms.node_problems import NODES_ALARM
+from appliance.state.alarms.node_problems import NODES_ALARM, TOLD
 from appliance.state.alarms.rules import Rule
 from appliance.tsdb.encoding.series_keys import names_of
 from raftberry.internal.v1 import command_pb2
@@ -129,7 +129,7 @@ class AlarmReference:
                 self._level = max(before, operation.raise_feature_level.level)
                 if before < features.PRESENT_READINGS:
                     self._number.time = self._number.time_within(self._horizon(unix_ns))
-            case "report_node":
+            case "report_node" if not operation.report_node.problem.kind.startswith(TOLD):
                 report = operation.report_node
                 problem = report.problem.node, report.problem.kind
                 if report.ringing is not (problem in self._problems):
