@@ -56,9 +56,12 @@ class Harm(IntEnum):
 
     LOSES_DATA = 0
     STOPS = 1
-    SLOWS = 2
-    UNKNOWN = 3
-    NONE = 4
+    URGENT = 2
+    """An outage or a critical problem of a node that runs. Scripts rely on the exit status 0 for these."""
+
+    SLOWS = 3
+    UNKNOWN = 4
+    NONE = 5
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,7 @@ from appliance.host.checkup import Finding, Harm, check_certificate, check_machi
 from appliance.host.machine_id import primary_address
 from appliance.host.shared_name import find_foreign
 from appliance.node.access.tokens import INVITE_PREFIX, TOKEN_PREFIX
+from appliance.problems import Severity
 from appliance.rpc.methods import GET_STATUS, LIST_MEMBERS
 from appliance.util.addresses import split_address
 from appliance.util.mqtt_address import without_login
@@ -158,9 +159,10 @@ def _check_node(connection: Connection) -> Iterator[Finding]:
     elif status.shared_address:
         found = f"no node holds {status.shared_address}: devices that use it reach none"
         yield Finding(Harm.STOPS, "address", found, "`raftberry address` says why")
+    urgent = {one.text for one in status.problems if one.severity in (Severity.OUTAGE, Severity.CRITICAL)}
     for alarm in status.alarms:
         yield Finding(
-            Harm.STOPS if not status.has_quorum else Harm.SLOWS,
+            Harm.STOPS if not status.has_quorum else Harm.URGENT if alarm in urgent else Harm.SLOWS,
             "alarm",
             alarm,
             f"see {manual.place_of('docs/reference/problems.md')}",
