@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from appliance.node.alarms.notifications import UNREACHED_AFTER_NS
 from appliance.problems import PROBLEMS, Notify, Route
 from appliance.state.alarms.texts import duration_text
 
@@ -23,7 +24,9 @@ SENDERS: Final = {
 def told(notify: Notify | None) -> str:
     if notify is None:
         return "no"
-    delay = f"after {duration_text(notify.after_ns)}" if notify.after_ns else "at once"
+    # A target counts as not reached only after a time of its own.
+    after_ns = notify.after_ns + (UNREACHED_AFTER_NS if notify.is_about_targets else 0)
+    delay = f"after {duration_text(after_ns)}" if after_ns else "at once"
     return f"{SENDERS[notify.route]}, {delay}{', also with `--no-node-problems`' if notify.to_all else ''}"
 
 

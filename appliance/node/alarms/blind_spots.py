@@ -5,6 +5,7 @@ Invariant: the results are hints, and no state. Loop thread only.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from appliance.node.alarms.wording import WordedState, Wordings
@@ -17,6 +18,10 @@ from appliance.tsdb.encoding.series_keys import Names
 from appliance.util.quoting import quoted
 
 STALE_AFTER_NS: Final = 24 * 3_600 * SECOND_NS
+
+SEARCH_EVERY_NS: Final = 30 * SECOND_NS
+SEARCH_SLICE: Final = 100
+"""The watched series that one turn of the loop examines."""
 
 _PLACEHOLDERS: Final = frozenset(("", "unavailable", "unknown", "none", "null"))
 
@@ -49,6 +54,53 @@ def _out_of_range(rule: Rule, series: SeriesCorrections) -> str:
         f"{rule.condition.name.lower()} {edge:g}; "
         "delete that range and set a wider one, or change the alarm's limit"
     )
+
+
+class BlindAlarms:
+    """Finds the alarms that are certainly blind for a series, a slice of the watched series at a time.
+
+    A day without readings is not among the causes: a door that stays shut sends none either.
+    """
+
+    def __init__(self) -> None:
+        self._unseen: list[tuple[str, str, str]] = []
+        self._next_ns = 0
+        self._found: dict[str, Names] = {}
+        """One such series for each alarm."""
+
+    def search_some(self, state: WordedState, now_ns: int) -> None:
+        if not self._unseen and now_ns >= self._next_ns:
+            self._unseen, self._next_ns = list(state.alarms.instances), now_ns + SEARCH_EVERY_NS
+        for name, sensor, metric in self._unseen[-SEARCH_SLICE:]:
+            if _certain_cause(state, name, (sensor, metric)):
+                self._found[name] = sensor, metric
+        del self._unseen[-SEARCH_SLICE:]
+
+    def warnings(self, state: WordedState) -> Iterator[tuple[str, str]]:
+        """Yield the name of each found alarm that is still blind, and a sentence about it."""
+        for name, names in sorted(self._found.items()):
+            if cause := _certain_cause(state, name, names):
+                yield name, f"alarm {name} {cause}"
+            else:
+                del self._found[name]
+
+
+def _certain_cause(state: WordedState, name: str, names: Names) -> str:
+    """Return why an alarm on numbers cannot judge a series now, or an empty text."""
+    alarms = state.alarms
+    instance = alarms.instances.get((name, *names))
+    if instance is None or instance.rule.is_silence or instance.rule.is_on_text:
+        return ""
+    texts = state.find_series(*names, is_text=True)
+    if texts is not None and not is_placeholder(texts.last_text):
+        text, number = alarms.present_of(texts), alarms.present_of(state.find_series(*names))
+        if text is not None and number is not None and text.time > number.time:
+            return (
+                f"judges only numbers, but {'/'.join(names)} has sent the text {quoted(texts.last_text)}; "
+                "make the sensor send numbers, or set an alarm with --is"
+            )
+    corrected = state.corrections.present.by_names.get(names)
+    return _out_of_range(instance.rule, corrected) if corrected else ""
 
 
 class BlindSpots:

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Final
 
 from appliance import features, limits
+from appliance.node.alarms.blind_spots import BlindAlarms
 from appliance.node.alarms.silent_devices import SilentDevices
 from appliance.node.parts import NodeParts
 from appliance.node.status.status import Problem
@@ -42,6 +43,7 @@ class AlarmKeeper:
         self._node = node
         self._wall_ns = wall_ns
         self._devices = SilentDevices()
+        self._blind = BlindAlarms()
         self._revivals_ns = 0
         self._proposed_at = 0
         self._confirmed_ns: int | None = None
@@ -51,6 +53,7 @@ class AlarmKeeper:
         """Propose the alarms that are due, or an empty entry, which brings the elapsed time into the log."""
         node = self._node
         node.state.alarms.search_some()
+        self._blind.search_some(node.state, node.clock.monotonic_ns())
         if not self._has_majority():
             return
         alarms = node.state.alarms
@@ -144,6 +147,8 @@ class AlarmKeeper:
                     "date is wrong",
                     subject=name,
                 )
+        for name, warning in self._blind.warnings(self._node.state):
+            yield Problem("alarm_ignores_readings", warning, subject=name)
         for name, state in sorted(alarms.rules.items()):
             if state.left_out is not None:
                 full = f"{limits.ALARM_INSTANCES_MAX} watched series"

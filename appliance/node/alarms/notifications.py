@@ -156,7 +156,7 @@ class NotificationDelivery:
             Problem(
                 "target_not_reached",
                 f"{target}: not reached for {age_ns // (60 * SECOND_NS)} min ({self._queues[target].failure}); "
-                f"{waiting[target]} messages about alarms wait",
+                f"waiting messages: {waiting[target]}",
                 subject=target,
             )
             for target, age_ns in sorted(oldest_ns.items())
