@@ -72,7 +72,7 @@ class NodeProblems:
         self._true_since_ns: dict[ProblemKey, int] = {}
         self._begun: set[ProblemKey] = set()
         self._ended: dict[ProblemKey, tuple[int, int]] = {}
-        """For each problem that has ended within a day: when it last did, and how long its next all-clear waits."""
+        """For each problem that has ended within a day: when it last did, and how often in a row."""
 
         self._ids: dict[str, MemberId] = {}
         self._connected_ns: dict[str, int] = {}
@@ -142,15 +142,20 @@ class NodeProblems:
                     )
 
     def _follow_ends(self, now_ns: int) -> None:
-        """Lengthen the wait for the next all-clear of each problem that has ended. Followers do too: they may lead."""
+        """Count the ends of each problem. Followers do too, because they may lead next."""
         begun = {key for key in self._node.state.alarms.node_problems if not key[1].startswith(TOLD)}
         for key in self._begun - begun:
-            _, wait_ns = self._ended.get(key, (0, END_AFTER_NS))
-            self._ended[key] = now_ns, min(END_BACKOFF * wait_ns, END_AFTER_NS_MAX)
+            self._ended[key] = now_ns, self._ended.get(key, (0, 0))[1] + 1
         self._begun = begun
         self._ended = {
             key: ended for key, ended in self._ended.items() if key in begun or now_ns - ended[0] <= DAY_NS
         }
+
+    def _end_after_ns(self, key: ProblemKey, after_ns: int) -> int:
+        """Return the wait for an all-clear, which grows from `after_ns` with each earlier one."""
+        for _ in range(self._ended.get(key, (0, 0))[1]):
+            after_ns = min(max(END_BACKOFF * after_ns, END_AFTER_NS), END_AFTER_NS_MAX)
+        return after_ns
 
     def _has_caught_up(self, member: Member) -> bool:
         """Return whether a new member has its data. Only the leader knows that of a copy, and only it tells."""
@@ -200,7 +205,7 @@ class NodeProblems:
             report_node(key, text, is_ringing=key not in begun, taker=node.me.member_id)
             for key, text, after_ns in changes
             if now_ns - self._true_since_ns[key]
-            >= (self._ended[key][1] if key in begun and key in self._ended else after_ns)
+            >= (self._end_after_ns(key, after_ns) if key in begun else after_ns)
         ]
         if due:
             for operation in due:

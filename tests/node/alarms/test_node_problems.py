@@ -54,6 +54,19 @@ def test_a_dead_leader_is_told_by_the_next(home: Cluster) -> None:
     assert told(home)[1:] == [(f"Node {dead.member.name} is back", False)]
 
 
+def test_the_second_return_of_a_node_is_told_after_a_minute(home: Cluster) -> None:
+    node = home.followers[0]
+    for _ in range(2):
+        isolate(home, node)
+        home.run_for(130 * SECOND_MS)
+        home.connect()
+        home.run_for(30 * SECOND_MS)
+    back = (f"Node {node.member.name} is back", False)
+    assert told(home).count(back) == 1
+    home.run_for(45 * SECOND_MS)
+    assert told(home).count(back) == 2
+
+
 def test_a_reboot_is_not_told(home: Cluster) -> None:
     isolate(home, home.followers[0])
     home.run_for(100 * SECOND_MS)
