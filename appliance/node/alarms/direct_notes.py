@@ -67,6 +67,11 @@ class DirectNotes:
         return any(listener.waiting is not None for listener in self._listeners.values())
 
     @property
+    def is_update_waiting(self) -> bool:
+        """Whether a target that knows of the problem has not got the latest note."""
+        return any(one.is_told and one.waiting is not None for one in self._listeners.values())
+
+    @property
     def told_names(self) -> list[str]:
         """The targets that know of a problem, and not of its end."""
         return [name for name, one in self._listeners.items() if one.is_told and name in self._targets()]

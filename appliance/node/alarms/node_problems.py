@@ -71,6 +71,8 @@ class NodeProblems:
         self._is_outage_told = False
         self._true_since_ns: dict[ProblemKey, int] = {}
         self._begun: set[ProblemKey] = set()
+        """The problems that the state had at the last look, without the marks."""
+
         self._ended: dict[ProblemKey, tuple[int, int]] = {}
         """For each problem that has ended within a day: when it last did, and how often in a row."""
 
@@ -117,8 +119,7 @@ class NodeProblems:
     def _is_on(self) -> bool:
         state = self._node.state
         return state.feature_level >= features.NODE_PROBLEMS and (
-            bool(state.alarms.node_problems)
-            or any(target.wants_node_problems for target in state.alarms.targets.values())
+            bool(self._begun) or any(target.wants_node_problems for target in state.alarms.targets.values())
         )
 
     def _follow_members(self, now_ns: int) -> None:

@@ -126,8 +126,8 @@ class ProblemNotifier:
         for code, history in self._histories.items():
             if self._is_sender(history):
                 wanted[code] = set(map(target_mark, history.notes.told_names))
-                # While a message waits, a successor must send it again.
-                if wanted[code] and not history.notes.is_waiting:
+                # While an update waits, a successor must send it again. It tells a target without a mark anyway.
+                if wanted[code] and not history.notes.is_update_waiting:
                     wanted[code] |= history.subjects
         self._marks.write(wanted)
 

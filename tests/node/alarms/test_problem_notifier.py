@@ -165,6 +165,31 @@ def test_a_new_leader_does_not_repeat_a_problem_and_tells_its_end(home):
     assert (alarms.node_problems, alarms.events.last_id) == (set(), 0)
 
 
+def test_a_new_leader_tells_only_the_target_that_has_missed_a_problem(home):
+    submit(home, set_alarm_target(replace(PHONE, name="tablet")))
+    dead = {"tablet"}
+    home.receiver.answer = lambda _, message: Delivery(
+        DeliveryVerdict.FAILED if message.target.name in dead else DeliveryVerdict.SENT
+    )
+    problems_of(*home.machines.values()).append(Problem("shared", "all have it"))
+    home.run_for(15 * SECOND_MS)
+    hand_over(home)
+    dead.clear()
+    home.run_for(2 * MINUTE_MS)
+    assert [message.target.name for _, message in home.receiver.taken] == [PHONE.name, "tablet"]
+
+
+def test_marks_bring_no_problem_of_nodes_into_the_history_while_no_target_wants_one(home):
+    submit(home, set_alarm_target(replace(PHONE, wants_node_problems=False)))
+    problems_of(home.leader).append(Problem("backup", "it fails"))
+    home.run_for(12 * MINUTE_MS)
+    isolate(home, home.followers[0])
+    home.run_for(3 * MINUTE_MS)
+    alarms = home.leader.core.state.alarms
+    assert alarms.node_problems
+    assert alarms.events.last_id == 0
+
+
 def test_a_new_leader_tells_a_subject_that_is_new(home):
     problems = problems_of(*home.machines.values())
     problems.append(Problem("shared", "a has it", subject="a"))
