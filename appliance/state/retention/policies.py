@@ -375,7 +375,8 @@ class Retention:
             if not self._guards_drops:
                 # A leader of an earlier version would replace a roll-up by that of the readings that came late.
                 start = max(start, first_whole(windows, series.dropped_before))
-            yield one.width, max(start, TIME_MIN)
+            # The first window, and the one after the last, begin outside of the times that 64 bits hold.
+            yield one.width, min(max(start, TIME_MIN), NOTHING_WRITTEN)
 
     def each_series(self) -> Iterator[Series | None]:
         """Return the series that exist now. Each is looked up when it is taken, and is None if it was deleted."""

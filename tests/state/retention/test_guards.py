@@ -5,6 +5,7 @@ import pytest
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.retention.policies import Policy, RollUp, mark_roll_ups, set_policy
 from appliance.times.nanoseconds import TIME_MAX
+from appliance.tsdb.series.stats import NOTHING_WRITTEN
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.state.alarms.home import MINUTE, YEAR_2036, Home
 from tests.state.fakes import NOW, Cluster, write
@@ -47,3 +48,14 @@ def test_the_windows_of_a_deleted_span_are_due_again_and_a_round_under_way_is_vo
     assert bool(node.result(round_of).error) == bool(due)
     node.commit(mark_roll_ups([("s", "m")], [("s", "m")] if due else []))
     assert node.state.retention.droppable_before(node.the_series()) == (MINUTE if due else TIME_MAX)
+
+
+def test_no_window_waits_after_a_drop_to_the_end_of_time():
+    node = Cluster(level=13)
+    node.commit(set_policy(Policy("s", "m", 0, (RollUp(MINUTE, 0),))))
+    node.commit(write([0, TIME_MAX], [1.0, 1.0]))
+    node.the_series().dropped_before = TIME_MAX
+    node.commit(mark_roll_ups([("s", "m")]))
+    node.checkpoint()
+    node.reopen()
+    assert node.the_series().roll_up.rolled_from == ((MINUTE, NOTHING_WRITTEN),)
