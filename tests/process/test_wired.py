@@ -77,8 +77,9 @@ def test_wired_readings_go_with_their_node_into_a_cluster_through_a_crash(
         ("n2", SENSOR, "-3 °C", ""),
     ]
     with second.remote() as channel:
-        assert seen_by(channel, first.token("one", "--read", f"{SENSOR}/*")) == [SENSOR]
-        assert seen_by(channel, first.token("writer", "--write", "*")) == []
+        # The node that makes a token knows it at once. The others learn of it from the log.
+        assert seen_by(channel, second.token("one", "--read", f"{SENSOR}/*")) == [SENSOR]
+        assert seen_by(channel, second.token("writer", "--write", "*")) == []
 
 
 def test_readings_that_no_checkpoint_holds_are_saved_and_survive_each_step_of_a_join(
