@@ -178,10 +178,12 @@ class Node:
                 log.warning("could not hand leadership over: %s", error)
         for task in self._tasks:
             task.cancel()
-        if not self._core.quarantine_reason:
+        # Neither of the last two writes is needed, and one that fails would end the process before the spool closes.
+        has_space = not self._core.housekeeping.space.disk.is_below_floor
+        if has_space and not self._core.quarantine_reason:
             await self._last_checkpoint()
         # The checkpoint may have found damage. Otherwise leave nothing in the ring: the card may rest for months.
-        if not self._core.quarantine_reason:
+        if has_space and not self._core.quarantine_reason:
             self._workers.write("journal", self._core.journal.drain_ring, lambda _: None)
         self._core.retire()
         self._is_stopped = True

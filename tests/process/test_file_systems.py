@@ -46,6 +46,17 @@ def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
         assert "raftberry_written_bytes_uncertain 1.0" in fetch(node, "/metrics").text
 
 
+def test_a_node_stops_in_order_on_a_disk_without_a_free_byte(tmp_path: Path) -> None:
+    require_mounts(tmp_path)
+    with node_on("mount -t tmpfs -o size=300M tmpfs disk", tmp_path) as node:
+        node.serve()
+        node.command("write", "hall", "temperature", "21.5")
+        fill = ["nsenter", "--mount", f"--target={node.pid}", "cp", "/dev/zero", str(tmp_path / "disk/other")]
+        assert b"No space" in subprocess.run(fill, capture_output=True, check=False).stderr
+        node.wait_problem("the disk has 0 MiB free")
+        assert node.terminate() == 0
+
+
 def make_btrfs(image: Path, size_bytes: int) -> None:
     with image.open("wb") as file:
         file.truncate(size_bytes)
