@@ -14,7 +14,7 @@ from appliance.errors import InvalidArgument, Overloaded
 from appliance.names.roll_ups import ROLL_UP_FIGURES, is_roll_up
 from appliance.rpc.methods import GET_POLICY_FORECAST, LIST_DESCRIPTIONS
 from appliance.times.text import format_time
-from appliance.util.units import spell_duration, spell_keep
+from appliance.util.units import format_duration, spell_duration, spell_keep
 from raftberry.v1 import device_pb2, policy_pb2
 from raftberry.v1.policy_pb2 import GetPolicyForecastRequest, GetPolicyForecastResponse
 
@@ -98,14 +98,15 @@ def note_forecast(found: GetPolicyForecastResponse, wanted: policy_pb2.Policy | 
             "go sooner"
         )
     for ended in found.ended_roll_ups:
-        if wanted and ended.step and any(one.step == ended.step for one in wanted.roll_ups):
+        width = _spell_width(ended)
+        if wanted and _step_of(ended) in map(_step_of, wanted.roll_ups):
             note(
-                f"warning: the roll-up of {ended.step} changes its time zone to {wanted.time_zone}, and goes on in "
-                "new series; the stored windows of the earlier zone stay"
+                f"warning: the roll-up of {width} changes its time zone to {wanted.time_zone or 'UTC'}, and goes on "
+                "in new series; the stored windows of the earlier zone stay"
             )
         else:
             note(
-                f"warning: the roll-up of {_spell_width(ended)} ends: its stored windows stay, but newer readings "
+                f"warning: the roll-up of {width} ends: its stored windows stay, but newer readings "
                 "get none; a policy has only the roll-ups that --rollup names"
             )
     lacking = found.new_series_count - found.free_series_count
@@ -147,6 +148,11 @@ def _describe_lost(found: GetPolicyForecastResponse) -> str:
         return "the older readings" if found.losing_series_count else ""
     counts = ((found.lost.reading_count, "readings"), (found.lost.roll_up_value_count, "values of roll-ups"))
     return " and ".join(f"{count} {what}" for count, what in counts if count)
+
+
+def _step_of(roll_up: policy_pb2.RollUp) -> str:
+    """Return the width as --rollup takes it. That is the same with a time zone and without."""
+    return roll_up.step or format_duration(roll_up.width_nano)
 
 
 def _spell_width(roll_up: policy_pb2.RollUp) -> str:
