@@ -21,8 +21,8 @@ This page lists every command, as `raftberry COMMAND --help` does. `script/gener
 A *glob* is a pattern for names: `*` matches any text, `?` one character, and `[abc]` one of these. Put it in quotes, as
 in `'kitchen*'`. A *duration* is a number with a unit, such as `30s`, `10m`, `8h` or `90d`.
 
-A command that replaces a stored thing, such as `alarm set`, resets the options that you leave out, and names each of them
-in a warning on standard error. It cannot warn of what your token may not read.
+A command that replaces a stored thing, such as `alarm set`, resets the options that you leave out, and names each of
+them in a warning on standard error. It cannot warn of what your token may not read.
 
 Exit status: 0 ok, 1 error, 2 usage, 3 no quorum or no node reachable, 4 not found, 5 conflict.
 """

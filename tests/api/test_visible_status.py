@@ -23,6 +23,6 @@ def test_a_token_sees_a_wired_sensor_only_if_it_may_read_all_its_values(rights, 
     status = GetStatusResponse(
         wired_sensors=[{"sensor": name, "values": one} for name, one in values.items()]
     )
-    hide_unreadable(status, {}, caller(**rights))
+    hide_unreadable(status, caller(**rights))
     assert "".join(one.sensor for one in status.wired_sensors) == shown
     assert status.has_unreadable_wired_sensors is (shown != "abc")
