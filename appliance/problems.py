@@ -41,19 +41,19 @@ class Route(Enum):
     """The way of a notification. node/alarms/problem_notifier.py sends the first two."""
 
     NODE = auto()
-    """From each node that has the problem."""
+    """Each node that has the problem sends it."""
 
     LEADER = auto()
-    """From the leader alone, because all nodes may show the same problem."""
+    """The leader alone sends it, because all nodes may show the same problem."""
 
     LOG = auto()
-    """As an event in the log, by what the leader sees of the members (node/alarms/node_problems.py)."""
+    """The leader writes an event to the log, from what it sees of the members (node/alarms/node_problems.py)."""
 
     MINORITY = auto()
-    """In the one message of the nodes that have lost their majority (the same module)."""
+    """It is part of the one message of the nodes that have lost their majority (the same module)."""
 
     STANDBY = auto()
-    """From a node as it steps aside, which may leave it without a core (daemon/standby_notes.py)."""
+    """A node sends it as it steps aside, which may leave it without a core (daemon/standby_notes.py)."""
 
 
 @dataclass(frozen=True, slots=True)

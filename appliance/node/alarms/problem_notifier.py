@@ -41,7 +41,7 @@ TEXTS_MAX: Final = 3
 
 @dataclass(slots=True)
 class _History:
-    """What this node has seen and sent of one code."""
+    """The sightings and notifications of one code on this node."""
 
     notify: Notify
     notes: DirectNotes

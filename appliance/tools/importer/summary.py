@@ -39,7 +39,7 @@ class SourceSummary:
     """The plans of its tables. Other sources have none."""
 
     bad: tuple[BadCells, ...] = ()
-    """What --skip-bad has left out."""
+    """The input that --skip-bad has left out."""
 
     is_backup: bool = False
 

@@ -23,7 +23,7 @@ SCRIPT: Final = ROOT / "packaging/container/raftberry"
 ON_HOST_NETWORK: Final = ("--network", "host")
 AS_IN_COMPOSE: Final = (*ON_HOST_NETWORK, "--cap-add", "NET_ADMIN,NET_RAW")
 READ_ONLY: Final = ("--read-only", "--read-only-tmpfs=false", "--tmpfs", "/dev/shm:mode=1777")
-"""As Docker's --read-only, which leaves only /dev/shm writable. Podman's leaves /run and /var/tmp too."""
+"""The options that imitate Docker's --read-only: only /dev/shm is writable, and not also /run and /var/tmp."""
 
 LOGIN_ADVICE: Final = "prints a link that logs a browser in"
 """The last words of the log after a start that has succeeded."""

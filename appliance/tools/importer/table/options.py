@@ -60,7 +60,7 @@ class ImportOptions:
     """Refuse numbers with decimals."""
 
     keeps_last: bool = field(default=False, compare=False)
-    """Of two values for one series and time, keep the later. It is not compared, because every source takes it."""
+    """Keep the later of two values for one series and time. It is not compared, because every source takes it."""
 
     def leaves_out(self, name: str) -> bool:
         """Return whether --leave-out names this column."""
