@@ -89,7 +89,7 @@ class Engine:
         )
         self._election = Election(self._replica, self._core)
         self._reads = Reads(self._replica, self._core, on_confirmed)
-        self._flow = Flow(self._core, self._replica.now_ns)
+        self._flow = Flow(self._core, self._replica.now_ns, self._reschedule)
         self._guard.attach(self._core, self._election, self._reads, self._flow)
         self._deferral = Deferral(self._replica, self._core, self._guard.watching, self._guard.up_to_date)
         self.led_before = log.term if log.vote == self_id else log.term - 1
@@ -148,6 +148,9 @@ class Engine:
         """Return the followers that are being sent a snapshot."""
         return self._guard.snapshot_targets
 
+    def _reschedule(self) -> None:
+        self._schedule_tick(self._next_tick_ns())
+
     def _next_tick_ns(self) -> int:
         """Return the monotonic time at which the next timer is due: election, heartbeat, or deferred entries."""
         if not self.is_leader:
@@ -170,7 +173,7 @@ class Engine:
         if core.is_leader and self._is_cluster_idle():
             self._send_idle_heartbeat()
             self._reads.tick()
-            self._schedule_tick(self._next_tick_ns())
+            self._reschedule()
             return
         is_stalled = self._is_disk_stalled(self._replica.options.election_timeout_min_ns)
         if is_stalled:
@@ -237,7 +240,7 @@ class Engine:
         if self.is_leader and self._core.sent_commit_index < self.commit_index:
             self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
             self._core.send_entries()
-            self._schedule_tick(self._next_tick_ns())
+            self._reschedule()
 
     @property
     def has_watchers(self) -> bool:
@@ -276,7 +279,7 @@ class Engine:
         if not self.is_leader:
             # The leader's frames postpone the election, so a follower's timer never fires while it hears them.
             self._promises.release()
-            self._schedule_tick(self._next_tick_ns())
+            self._reschedule()
         return self._guard.needs_tick
 
     def peer_up(self, member: MemberId) -> None:
@@ -334,7 +337,7 @@ class Engine:
         self._deferral.before_entry(len(command), may_defer=may_defer)
         self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
         position = self._core.append(command)
-        self._schedule_tick(self._next_tick_ns())
+        self._reschedule()
         return position
 
     def propose_configuration(self, configuration: Configuration) -> Position:
@@ -408,6 +411,7 @@ class Engine:
     def begin_snapshot_for(self, member: MemberId) -> None:
         """Record that a snapshot is being sent to a follower, whose rejections are ignored meanwhile."""
         self._guard.snapshot_targets.add(member)
+        self._reschedule()
 
     def end_snapshot_for(self, member: MemberId, installed: Position | None) -> None:
         """End the snapshot transfer to a follower, and resume replication after `installed`, its new position.

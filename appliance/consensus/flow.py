@@ -40,8 +40,9 @@ class _Window(Struct):
 class Flow:
     """Pauses replication to followers that have too many unacknowledged bytes."""
 
-    def __init__(self, core: Core, now_ns: Callable[[], int]) -> None:
+    def __init__(self, core: Core, now_ns: Callable[[], int], on_paused: Callable[[], None]) -> None:
         self._core = core
+        self._on_paused = on_paused
         self._now_ns = now_ns
         self._windows: dict[MemberId, _Window] = {}
         self.paused: set[MemberId] = set()
@@ -91,6 +92,7 @@ class Flow:
         if member not in self.paused:
             self.paused.add(member)
             self._core.disconnect(member)
+            self._on_paused()
 
     def _resume(self, member: MemberId, window: _Window) -> None:
         self.paused.discard(member)

@@ -286,3 +286,23 @@ def test_an_event_that_wakes_nobody_is_found(event, monkeypatch):
         core.submit(put_key("k", b"v", ttl_seconds=1), made.clock.now_ns + 10**10, lambda _: None)
         core.checkpoint(lambda _: None)
         made.run_for(2_000)
+
+
+@pytest.mark.parametrize(
+    "skip",
+    [
+        lambda engine, member: engine.begin_snapshot_for(member),
+        lambda engine, member: engine._flow.refused(member, engine.commit_index),
+    ],
+    ids=["snapshot", "paused"],
+)
+def test_a_follower_that_replication_begins_to_skip_gets_a_heartbeat_at_once(skip):
+    with cluster() as made:
+        leader, follower = made.elect(), made.followers[0]
+        made.run_for(10)
+        skip(leader.core.engine, follower.core.me.member_id)
+        made.run_for(2)
+        assert (
+            follower.core.heard_ns[leader.core.me.member_id]
+            >= follower.core.clock.monotonic_ns() - 2 * MILLISECOND_NS
+        )
