@@ -30,6 +30,7 @@ class Reason(Enum):
 
     # A time changes, or an older value is the latest.
     ARRIVAL_CORRECTED = "is corrected if that node's clock was over a minute off"
+    NEXT_FREE_TIME = "the spooled MQTT reading takes the next free nanosecond"
     PUT_BEFORE_SUCCESSOR = "is put before its successor's readings"
     CAME_LATE = "Any other old value that came late may be the latest until the device sends again."
     DATED_AHEAD = "One that a clock dated ahead may be the latest until that time has passed"

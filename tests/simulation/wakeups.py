@@ -6,7 +6,7 @@ that no event announces their work.
 """
 
 from appliance.node.core import NodeCore
-from appliance.node.scheduler import NEVER, Job
+from appliance.node.scheduler import NEVER, Event, Job
 from tests.simulation.failure import CheckFailed
 
 EARLY_NS = 2_000_000
@@ -60,6 +60,9 @@ class WakeupCheck:
         if not engine.is_leader:
             # A follower writes new entries before it applies earlier ones, and polls for room in a full send queue.
             return core.pipeline.is_committing or engine._promises.is_blocked
+        if not engine._replica.others and core.scheduler.waiting.get(Event.CONFIRMED):
+            # Others confirm a leader at its next heartbeat, and the only voter confirms itself no sooner.
+            return True
         # A leader notices at its next heartbeat that it has no majority, or that its disk has stalled.
         timeout_ns = core.consensus_options.election_timeout_min_ns
         has_majority = (engine.confirmed_ns() or 0) > core.scheduler.now_ns() - timeout_ns

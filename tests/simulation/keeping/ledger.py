@@ -140,8 +140,10 @@ class Ledger(Checker):
         assert self._meters is not None
         batch = decode_batch(operation.change_broker.readings).batch
         for time_ns, value in zip(batch.times.tolist(), batch.bits.view(np.float64).tolist(), strict=True):
-            self._meters.check_time(int(value), time_ns, is_merged=operation.change_broker.HasField("spool"))
-            self._store(self._meters.key_of(int(value)), time_ns, value)
+            key = self._meters.key_of(int(value))
+            is_merged = operation.change_broker.HasField("spool")
+            self._meters.check_time(int(value), time_ns, self.owed[key], is_merged=is_merged)
+            self._store(key, time_ns, value)
 
     def _store(self, key: SeriesKey, time_ns: int, value: Value) -> None:
         self.allow(Reason.SAME_TIME, self.owed[key].get(time_ns, value) != value)

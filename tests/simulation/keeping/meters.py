@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
@@ -63,23 +63,31 @@ class Meters(Home):
             self._wrong_ns[process] = true_ns
 
     def _may_correct(self, dating: Dating, time_ns: int) -> bool:
-        """Return whether a time has moved far, and the process that gave it has had a wrong time then or since."""
+        """Return whether a time has moved far: to the true one, or by a process whose time was wrong then or since."""
         is_far = abs(time_ns - dating.time_ns) > CLOCK_AGREEMENT_NS
-        return is_far and self._wrong_ns.get(dating.process, 0) >= dating.true_ns
+        # An idle process may have no step while its clock is wrong.
+        is_true = abs(time_ns - dating.true_ns) < SECOND_NS
+        return is_far and (is_true or self._wrong_ns.get(dating.process, 0) >= dating.true_ns)
 
     def key_of(self, number: int) -> SeriesKey:
         return key_of(*series_of(self._checker.topic_of(number)))
 
-    def check_time(self, number: int, time_ns: int, *, is_merged: bool) -> None:
+    def check_time(self, number: int, time_ns: int, taken_ns: Container[int], *, is_merged: bool) -> None:
         """Check the time at which a message is stored. It is the one that the message got from its broker.
 
-        Only a merge may change a time, and only one of arrival.
+        Only a merge may change a time: one of arrival, or one in `taken_ns`, at which the series has other values.
         """
         checker = self._checker
         given_ns = [dating.time_ns for dating in checker.datings[number]]
         has_own_time = set(given_ns) == {checker.own_times_ns.get(number)}
         checker.counts["own_times_merged"] += has_own_time and is_merged
         if time_ns in given_ns:
+            return
+        is_next_free = is_merged and any(
+            each_ns < time_ns and all(ns in taken_ns for ns in range(each_ns, time_ns))
+            for each_ns in given_ns
+        )
+        if Reason.NEXT_FREE_TIME.excuses(is_next_free, checker.counts):
             return
         is_corrected = any(self._may_correct(dating, time_ns) for dating in checker.datings[number])
         is_late = time_ns < max(given_ns) and checker.has_successor(number)
