@@ -29,7 +29,7 @@ _EITHER_STOPS = "two voters are worse than one: if either stops, the cluster sto
 
 TWO_VOTERS = (
     f"{_EITHER_STOPS}; add a third machine with "
-    "`sudo raftberry invite`, or make one a copy with `sudo raftberry members demote NAME`"
+    "`sudo raftberry invite`, or make one a replica with `sudo raftberry members demote NAME`"
 )
 
 
