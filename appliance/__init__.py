@@ -3,4 +3,4 @@
 A write is acknowledged once it is on the disks of a majority.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"

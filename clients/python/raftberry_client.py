@@ -34,7 +34,7 @@ from typing import Any, NamedTuple, Union
 from urllib.parse import urlsplit
 
 __all__ = ["Writer"]
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 log = logging.getLogger("raftberry_client")
 
