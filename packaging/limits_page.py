@@ -52,7 +52,7 @@ ROWS: Final = (
         "a longer one, and line protocol and MQTT skip the text and count it",
     ),
     (
-        "[Origins](../readings.md#origins) of a series",
+        "[Origins](../influxql.md#origins) of a series",
         f"{limits.ORIGINS_MAX}, of {size(limits.ORIGIN_BYTES_MAX)} each. Beyond {limits.ORIGINS_OWN_BYTES} bytes for "
         f"each, all series share {size(limits.ORIGINS_SHARED_BYTES)}. All origins have "
         f"{size(limits.ORIGINS_TOTAL_BYTES)} in total. An origin past a limit is skipped and reported, "
