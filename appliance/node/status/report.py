@@ -191,7 +191,7 @@ def _two_voters(core: NodeCore) -> str:
     if any(member.is_promotable and member.member_id in present for member in members):
         return ""
     if core.log.configuration.copies:
-        return f"{_EITHER_STOPS}; let the copy vote too, with `sudo raftberry members promote --all`"
+        return f"{_EITHER_STOPS}; let the replica vote too, with `sudo raftberry members promote --all`"
     return TWO_VOTERS
 
 
