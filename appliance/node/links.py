@@ -69,4 +69,4 @@ class CoreLinks:
             log.error(
                 "peer=%s refused this node: %s", self._core.contacts.name_of(member_id), refusal.message
             )
-        self._core.on_refused(refusal)
+        self._node.guarded(lambda: self._core.on_refused(refusal))

@@ -9,12 +9,14 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from appliance.consensus import Engine
-from appliance.errors import CorruptData, NoLeader, Overloaded, Quarantined
+from appliance.errors import CorruptData, NoLeader, Overloaded, Quarantined, StorageFailed
 from appliance.limits import KIB, SCANS_MAX
 from appliance.model import MemberId
 from appliance.node import runtime
+from appliance.node.links import CoreLinks
 from appliance.node.reads import scan
 from appliance.node.reads.scan import RunningScan
 from appliance.node.recovery.backup_file import BackupReader
@@ -23,6 +25,7 @@ from appliance.node.workers import ThreadWorkers
 from appliance.state.membership import RemoveMember
 from appliance.state.operations import put_key
 from appliance.tsdb.query.spec import QuerySpec
+from raftberry.internal.v1.peer_pb2 import Refusal
 from raftberry.v1 import reading_pb2
 from tests.memory_node import MemoryNode, memory_cluster, memory_node, until
 from tests.node.harness import MILLISECOND_NS, put
@@ -74,6 +77,17 @@ async def test_a_bug_in_a_threads_callback_ends_the_node(node: MemoryNode) -> No
     node.workers.write("store", lambda: None, lambda _: failing(bug)())
     await brought_back(node.workers)
     assert node.fatal_errors.pop() is bug
+
+
+@pytest.mark.parametrize("cause", ["damage", "refusal"])
+async def test_a_quarantine_that_cannot_be_stored_ends_the_node(node: MemoryNode, cause: str) -> None:
+    read_only = StorageFailed("writing QUARANTINED: Read-only file system")
+    node.core._hooks = replace(node.core._hooks, on_quarantined=lambda _: failing(read_only)())
+    if cause == "damage":
+        node.handle(failing(CorruptData("store", "a wrong checksum")))
+    else:
+        CoreLinks(node.core, node).on_refused(MemberId(2), Refusal(reason=Refusal.REASON_AMNESIA))
+    assert node.fatal_errors.pop() is read_only
 
 
 async def test_damage_found_by_a_query_is_reported_as_a_quarantine(node: MemoryNode) -> None:
