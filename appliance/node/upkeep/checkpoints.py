@@ -223,7 +223,7 @@ class Checkpoints:
 
     @property
     def pause_ends_ns(self) -> int:
-        """The earliest time of the next checkpoint that frees space on a full disk."""
+        """The earliest time of the next checkpoint that frees space on a full disk, or in a full store."""
         pause_ns = DELETED_READINGS_PAUSE_NS if self.holds_deleted_readings else FULL_DISK_PAUSE_NS
         return self._freed_disk_ns + pause_ns
 
@@ -281,7 +281,12 @@ class Checkpoints:
         """Return whether the quota or the disk needs the space of data that was deleted since the last checkpoint."""
         if self._deleted_index <= self.latest.index:
             return False
-        if self._owners_delete_index > self.latest.index and self._space.is_replacing_oldest:
+        is_paused = self._node.clock.monotonic_ns() < self.pause_ends_ns
+        if (
+            self._owners_delete_index > self.latest.index
+            and self._space.is_replacing_oldest
+            and not is_paused
+        ):
             # Only a checkpoint shows the owner whether the delete has ended the problem of a full store.
             return True
         disk = self._space.disk
@@ -289,7 +294,6 @@ class Checkpoints:
             self.deleted_readings_index > self.latest.index and self._space.is_drop_urgent
         ):
             return True
-        is_paused = self._node.clock.monotonic_ns() < self.pause_ends_ns
         return disk.is_full and disk.can_delete_help and not is_paused
 
     def _compacted(self, store_bytes: int) -> None:

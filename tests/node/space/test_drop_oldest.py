@@ -461,8 +461,25 @@ def test_deleting_series_ends_the_problem_of_a_full_store_without_further_writes
     space = core.housekeeping.space
     assert space.quota_problem() or space.low_disk_problem()
     submit(made, made.leader, delete_series("*", "*"))
-    made.run_for(300)
+    made.run_for(1_100)
     assert (space.quota_problem(), space.low_disk_problem()) == ("", "")
+
+
+@alone
+def test_many_deletes_in_a_full_store_cause_one_checkpoint_a_second(house: House) -> None:
+    made = house.made
+    core = made.leader.core
+    house.leave_free(made.leader, LOW)
+    house.write(2)
+    house.dropped_turns()
+    before = core.events.counts["checkpointed"]
+    # A delete of a span takes one entry for each series.
+    for number in range(20):
+        submit(made, made.leader, delete_series(f"sensor-{number}", "*"))
+        made.run_for(10)
+    made.run_for(1_000)
+    assert core.events.counts["checkpointed"] - before == 2
+    assert core.housekeeping.checkpoints.latest == core.state.position
 
 
 def test_the_quota_of_a_member_without_a_vote_drops_nothing_and_is_no_problem(house: House) -> None:
