@@ -14,11 +14,13 @@ from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType, current_zone, zone_option
 from appliance.client.connection import Connection
-from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, LIST_CORRECTIONS
+from appliance.client.texts import numbers_of
+from appliance.errors import RaftberryError
+from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, LIST_CORRECTIONS, QUERY
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
-from appliance.times.text import Instant, format_local_time
+from appliance.times.text import Instant, format_local_time, format_time
 from raftberry.v1 import correction_pb2
-from raftberry.v1.reading_pb2 import Correction
+from raftberry.v1.reading_pb2 import Correction, QueryRequest
 
 TABLE_COLUMNS: Final = ("id", "sensor", "metric", "kind", "start", "end", "at", "detail")
 COLUMNS: Final = (
@@ -82,9 +84,53 @@ def _adds_correction(make: Callable[..., Correction]) -> Callable[..., None]:
         emit_one(_fields(response.correction) | {"index": response.index, "term": response.term}, output)
         if response.warning:
             note(f"warning: {response.warning}")
+        try:
+            _note_effect(connection, response.correction)
+        except RaftberryError as error:
+            # The correction is stored, so the command must not fail and be repeated.
+            note(f"the readings that it concerns are not known: {error}")
         note(f"to undo it: raftberry correction delete {response.correction.id}")
 
     return add
+
+
+def _note_effect(connection: Connection, added: Correction) -> None:
+    """Say which readings a correction meets, so that a time that is slightly off shows."""
+    if added.kind == Correction.KIND_STRIKE:
+        span = _span(added.start_time_unix_nano, added.end_time_unix_nano)
+        if not _first_readings(connection, added, raw=True, **span):
+            note("warning: the series has no stored reading in this span, which excludes its end")
+    elif added.kind in (Correction.KIND_NEW_METER, Correction.KIND_CONTINUE):
+        at = added.at_time_unix_nano
+        before = _first_readings(connection, added, end_time_unix_nano=at, descending=True)
+        if not before:
+            note(f"warning: the series has no reading before {format_time(at)}")
+            return
+        after = _first_readings(connection, added, start_time_unix_nano=at)
+        is_cancelled = added.kind == Correction.KIND_NEW_METER or added.new_meter
+        effect = "counts 0" if is_cancelled else "joins the two series"
+        note(f"the step from {before[-1]} to {after[0] if after else 'the next reading'} {effect}")
+
+
+def _first_readings(connection: Connection, added: Correction, **fields: Any) -> list[str]:
+    """Query the first number and the first text of a correction's series, and describe them, the older first."""
+    request = QueryRequest(
+        sensor=added.sensor,
+        metric=added.metric,
+        limit=1,
+        include_text=True,
+        **fields,
+    )
+    found = sorted(
+        (
+            readings.time_unix_nano[0],
+            repr((readings.text_value or numbers_of(readings))[0]).removesuffix(".0"),
+        )
+        for response in connection.collect(QUERY, request)
+        for readings in response.readings
+        if readings.time_unix_nano
+    )
+    return [f"{value} at {format_time(time)}" for time, value in found]
 
 
 def _span(start: int | None, end: int | None) -> dict[str, Any]:
