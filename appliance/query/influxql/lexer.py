@@ -117,6 +117,14 @@ class Tokens:
         if not self.take_sign(sign):
             raise self.refusal(understood or sign)
 
+    def refuse_word(self, *words: str, instead: str) -> None:
+        """Raise StatementError if the next token is one of these keywords that write. It names what to do instead."""
+        token = self.next
+        if self.take_word(*words):
+            raise StatementError(
+                f"{token.text} at character {token.start + 1}: InfluxQL only reads here. {instead}"
+            )
+
     def take_pattern(self) -> Pattern | None:
         """Consume and return a regular expression between slashes, or return None if none comes next."""
         if self.next.kind is not Kind.SIGN or self.next.text != "/":
@@ -167,7 +175,8 @@ def duration_ns(text: str) -> int:
     """Return the nanoseconds of a duration such as `1h30m`."""
     if _DURATION.fullmatch(text) is None:
         raise StatementError(
-            f"{text[:40]} is no duration: understood are 10s, 1h30m and the units ns u ms s m h d w"
+            f"{text[:40]} is no duration: understood are 10s, 1h30m and the units ns u ms s m h d w. "
+            "For months and years, use `raftberry query --step 1mo` or `--step 1y`"
         )
     parts = _DURATION_PART.findall(text)
     total = sum(integer(amount) * UNITS_NS[unit] for amount, unit in parts)

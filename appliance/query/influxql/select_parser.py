@@ -62,6 +62,11 @@ def _select(tokens: Tokens, now_ns: int, depth: int) -> Select:
     items = [_item(tokens, depth)]
     while tokens.take_sign(","):
         items.append(_item(tokens, depth))
+    tokens.refuse_word(
+        "INTO",
+        instead="To downsample, use `raftberry policy set --rollup`; to keep a history under a new name, "
+        "`raftberry correction continue`",
+    )
     tokens.expect_word("FROM", "+ - * / % & | or ^, AS, a comma or FROM")
     sources = [_source(tokens, now_ns, depth)]
     while tokens.take_sign(","):
