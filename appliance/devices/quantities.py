@@ -63,9 +63,11 @@ def in_base_unit(unit: str) -> tuple[str, float]:
 
 
 def series_kind(description: Description) -> SeriesKind:
-    """Return how totals are computed for a series: as a meter of some kind, by integrating power, or not at all."""
+    """Return how totals are computed for a series: as a meter of some kind, as a state, as a power, or not at all."""
     if description.kind is Kind.METER:
         return SeriesKind(meter=description.meter_kind)
+    if description.kind is Kind.STATE:
+        return SeriesKind(is_state=True)
     return SeriesKind(is_power=description.kind is Kind.MEASUREMENT and description.unit in KILOWATTS)
 
 

@@ -13,7 +13,7 @@ from appliance.tsdb.query.spec import QuerySpec, SeriesKind
 
 
 async def kinds_of(state: StateMachine, spec: QuerySpec) -> dict[Names, SeriesKind]:
-    """Return, by name, which of a query's series are meters or powers, including those with only roll-ups left.
+    """Return, by name, which of a query's series are meters, powers or states, including those with only roll-ups left.
 
     The result is empty unless the query has `from_history`.
     """

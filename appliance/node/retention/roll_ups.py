@@ -271,7 +271,7 @@ def _prepare(
         one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
     if series.names in state.corrections.present.by_names:
         one.corrected = state.corrections.view_of(series)
-    meter, one.is_power = series_kind(Descriptions(state).describe(sensor, metric))
+    meter, one.is_power, _ = series_kind(Descriptions(state).describe(sensor, metric))
     if meter:
         one.increase_rows = increases.prepare(state, series, meter, width, kept_from)
     weighted = roll_up_metric(metric, width, TIME_MEAN_FIGURE)

@@ -8,7 +8,7 @@ reading that ends it. Otherwise the next reading is accepted. Each step between 
     the others    its rise, or after a restart the new value, unless the next reading is lower still
 
 The only inference is for meters without a declared kind: one that restarts regularly is treated as a counter that
-restarts, whose gaps are not spread, and which may return to yesterday's total by right.
+restarts, whose gaps are not spread, and which may truly return to yesterday's total.
 
 Invariant: the steps depend on the series alone, not on the span that is asked for. Time is linear in the span and its
 margins, and memory is bounded by LONG_READINGS_MAX. Any thread, one at a time.

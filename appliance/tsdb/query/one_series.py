@@ -233,7 +233,15 @@ class SeriesQuery:
         until = min(self._held_until, spec.now or last)
         if spec.as_chart:
             is_power = self._kind.is_power or Aggregation.INTEGRAL in aggregations
-            pieces = held_in_history(self._history, first, last, until, report.caveats, is_power=is_power)
+            pieces = held_in_history(
+                self._history,
+                first,
+                last,
+                until,
+                report.caveats,
+                is_power=is_power,
+                is_state=self._kind.is_state,
+            )
             for part in self._history.parts if Aggregation.INTEGRAL in aggregations else ():
                 # A mean stands for its whole window, although the sensor may have been silent for some of it.
                 report.caveats.add_span(Reason.ESTIMATED, part.start, part.end)

@@ -108,6 +108,7 @@ def held_until_silent(
     caveats: Caveats,
     *,
     is_power: bool,
+    is_state: bool = False,
     part: Part | None = None,
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, with a NaN and a caveat for each silence.
@@ -119,7 +120,8 @@ def held_until_silent(
     # A line's lone reading holds for an instant, so that its window has a mean.
     instant_ns = 0 if is_power else 1
     for edges, values in _intervals(holding(readings, first, last), readings, last, until):
-        silent = find(edges, values)
+        # The reading of a state holds however long, as in its timeline. The mean of a window does not.
+        silent = np.empty(0, np.intp) if is_state and not part else find(edges, values)
         begins = part.window_ends(edges[silent]) if part and len(silent) else edges[silent] + instant_ns
         is_left_out = (begins < edges[silent + 1]) & ~np.isnan(values[silent])
         silent, begins = silent[is_left_out], begins[is_left_out]
@@ -131,7 +133,7 @@ def held_until_silent(
 
 
 def held_in_history(
-    history: History, first: int, last: int, until: int, caveats: Caveats, *, is_power: bool
+    history: History, first: int, last: int, until: int, caveats: Caveats, *, is_power: bool, is_state: bool
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, with a NaN and a caveat for each silence.
 
@@ -146,7 +148,9 @@ def held_in_history(
             sources = [(history.readings, low, high)]
             end = next((one.start for one in history.parts if one.start > high), until)
         for readings, since, through in sources:
-            pieces = held_until_silent(readings, since, through, end, caveats, is_power=is_power, part=part)
+            pieces = held_until_silent(
+                readings, since, through, end, caveats, is_power=is_power, is_state=is_state, part=part
+            )
             yield from _from(pieces, since) if history.parts else pieces
 
 

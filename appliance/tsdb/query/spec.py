@@ -61,6 +61,7 @@ class SeriesKind(NamedTuple):
 
     meter: MeterKind | None = None
     is_power: bool = False
+    is_state: bool = False
 
 
 class QuerySpec(Struct, frozen=True):
