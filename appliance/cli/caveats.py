@@ -7,17 +7,15 @@ from collections.abc import Iterator
 from typing import Final
 
 from appliance.cli.common import note
+from appliance.client.connection import Connection
+from appliance.rpc.methods import LIST_DESCRIPTIONS
 from appliance.times.nanoseconds import SECOND_NS, TIME_MIN
 from appliance.times.text import format_time
-from raftberry.v1.reading_pb2 import Caveat, QueryResponse
+from raftberry.v1 import device_pb2
+from raftberry.v1.reading_pb2 import Caveat, QueryRequest, QueryResponse
 
 SERIES_MAX: Final = 5
 """The most series that are named for one reason. A policy may have dropped readings of thousands."""
-
-_ADVICE: Final = {
-    Caveat.REASON_HELD: " --as-chart leaves silences out.",
-    Caveat.REASON_RESTART: " If it restarts by right, say so with `series set --kind restarting`. If not, correct it.",
-}
 
 
 class CaveatNotes:
@@ -36,13 +34,35 @@ class CaveatNotes:
                     self._named.append(caveat)
             yield response
 
-    def print_all(self) -> None:
+    def print_all(self, connection: Connection, asked: QueryRequest) -> None:
         for caveat in self._named:
             start, end = caveat.start_time_unix_nano, _format_rounded(caveat.end_time_unix_nano)
             span = f"before {end}" if start == TIME_MIN else f"{_format_rounded(start)} to {end}"
-            note(f"{caveat.sensor}/{caveat.metric}, {span}: {caveat.text}{_ADVICE.get(caveat.reason, '')}")
+            note(
+                f"{caveat.sensor}/{caveat.metric}, {span}: {caveat.text}{_advice(connection, asked, caveat)}"
+            )
         if more_count := self._counts.total() - len(self._named):
             note(f"and {more_count:,} more such notes, on other series")
+
+
+def _advice(connection: Connection, asked: QueryRequest, caveat: Caveat) -> str:
+    """Return what helps against a caveat. That depends on the kind of its series."""
+    if caveat.reason not in (Caveat.REASON_HELD, Caveat.REASON_RESTART):
+        return ""
+    request = device_pb2.ListDescriptionsRequest(
+        sensor=caveat.sensor, metric=caveat.metric, consistency=asked.consistency
+    )
+    found = [one for part in connection.collect(LIST_DESCRIPTIONS, request) for one in part.descriptions]
+    if caveat.reason == Caveat.REASON_HELD:
+        is_state = any(one.kind == device_pb2.KIND_STATE for one in found)
+        return "" if is_state else " --as-chart leaves silences out."
+    advice = " If that is wrong, see `raftberry correction`."
+    if not any(one.meter_kind for one in found):
+        advice += (
+            " Or declare the kind: `series set --kind amount` if each reading is the use of one interval, "
+            "`--kind restarting` if it returns to 0."
+        )
+    return advice
 
 
 def _format_rounded(time_ns: int) -> str:

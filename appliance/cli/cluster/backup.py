@@ -325,8 +325,8 @@ def _note_spooled(reader: BackupReader) -> None:
 def _print_summary(reader: BackupReader, tables: Counter[str], output: str, **more: object) -> None:
     """Print the header and record counts of a verified backup.
 
-    At a terminal it also says that the backup is sound: a young store has no blocks, which must not look like no
-    readings.
+    It also says that the backup is sound: at a terminal, and below a table with series but 0 blocks, as a young
+    store has, which must not look like no readings.
     """
     header = reader.header
     row = {
@@ -341,5 +341,5 @@ def _print_summary(reader: BackupReader, tables: Counter[str], output: str, **mo
     }
     emit_one(row | more, output)
     _note_spooled(reader)
-    if is_at_terminal():
+    if is_at_terminal() or (output == "table" and tables["series"] and not tables["blocks"]):
         note(f"the backup is sound, and holds the readings of {tables['series']:,} series")

@@ -27,6 +27,7 @@ from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadshe
 from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows
 from appliance.tools.export.spreadsheet_locales import Marks, marks_of
 from appliance.tools.export.wide import write_wide_rows
+from appliance.tools.plural import counted
 from raftberry.v1 import correction_pb2, reading_pb2
 
 SHEET_ROWS_MAX: Final = 1_048_576
@@ -109,7 +110,7 @@ def export_csv(
     else:
         with whole_file(file, encoding="utf-8") as out:
             written = write(out)
-        note(f"{written.readings} readings written to {click.format_filename(file)}")
+        note(f"{counted(written.readings)} written to {click.format_filename(file)}")
     if marks and written.rows >= SHEET_ROWS_MAX:
         note(
             f"warning: a sheet shows {SHEET_ROWS_MAX} rows, and this file has {written.rows}: export a shorter span"
@@ -124,8 +125,8 @@ def _note_corrected(connection: Connection, sensor: str, metric: str) -> None:
         parts = connection.collect(LIST_CORRECTIONS, request)
         if names := dict.fromkeys(f"{one.sensor} {one.metric}" for part in parts for one in part.corrections):
             note(
-                f"{len(names)} series are exported with their corrections, such as {next(iter(names))}: --raw exports "
-                "the stored readings"
+                f"corrections apply to {len(names)} of the exported series, such as {next(iter(names))}: --raw "
+                "exports the stored readings"
             )
 
 

@@ -32,6 +32,7 @@ from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.summary import describe_changes, describe_outcome, describe_series
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.writing import ImportWriter
+from appliance.tools.plural import counted
 
 
 @click.command("import")
@@ -155,7 +156,7 @@ def import_files(
         for line in warnings:
             note(line)
         series = collected.present()
-        question = f"Write {collected.reading_count} readings into {len(series)} series?"
+        question = f"Write {counted(collected.reading_count)} into {len(series)} series?"
         may_ask = not yes and sys.stdin is not None and sys.stdin.isatty()
         zones = zones_of(collected)
         roll_ups = _check_roll_ups(connection, collected, writer)
@@ -187,8 +188,8 @@ def _check_roll_ups(connection: Connection, collected: Collected, writer: Import
         return None
     for (name, width), count in check.missed.items():
         note(
-            f"warning: {count} readings of {name} will be in no roll-up of {format_width(width)}, unless they were "
-            "stored before: their windows have lost readings, and keep the roll-up that they have"
+            f"warning: {counted(count)} of {name} will be in no roll-up of {format_width(width)}, unless "
+            "stored before: windows that have lost readings keep the roll-up that they have"
         )
     return check
 
@@ -205,7 +206,8 @@ def _warn_of_retention(
     total = sum(count for _, count in dropped)
     if total:
         note(
-            f"warning: {total} readings are older than their retention policy keeps them, and will be dropped:"
+            f"warning: {counted(total, 'reading is', 'readings are')} older than "
+            "the retention policy allows, and will be dropped:"
         )
     for series, count in dropped:
         widths = ", ".join(map(format_width, roll_ups.complete_widths(series))) if roll_ups else ""

@@ -187,7 +187,7 @@ def _read_backup(
     count = read_backup(path, collected)
     return SourceSummary(
         count,
-        (f"{name}: a backup, of which only the {count} readings and values of roll-ups are taken",),
+        (f"{name}: a backup, of which only the readings and values of roll-ups are taken: {count}",),
         is_backup=True,
     )
 

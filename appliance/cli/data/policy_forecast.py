@@ -58,8 +58,9 @@ def warn_of_undeclared_meters(connection: Connection, wanted: policy_pb2.Policy)
             and not is_roll_up(one.metric)
         ]
         if undeclared:
+            are = "is not known as a meter" if len(undeclared) == 1 else "are not known as meters"
             note(
-                f"warning: {len(undeclared)} series of energy or volume are not known as meters, such as "
+                f"warning: {len(undeclared)} series of energy or volume {are}, such as "
                 f"{undeclared[0].sensor}/{undeclared[0].metric}; the totals of a meter stay exact only if "
                 "`raftberry series set --kind` declares it before its readings are dropped"
             )

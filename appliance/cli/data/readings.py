@@ -307,7 +307,7 @@ def query(
             "upgraded (--endpoint)"
         ) from error
     emit(() if first is None else chain((first,), rows), _with_type(columns, with_text), output)
-    caveats.print_all()
+    caveats.print_all(connection, request)
     if first is None:
         _explain_empty_result(connection, request)
 

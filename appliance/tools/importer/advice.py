@@ -20,6 +20,7 @@ from appliance.times.text import format_time
 from appliance.tools.importer.refusal import SKIP_BAD, FileRefused, NoTable, Remedy
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.zones import Zone
+from appliance.tools.plural import counted
 
 DRY_RUNS_MAX: Final = 40
 """Bounds the search, since remedies combine exponentially and each dry run reads the whole file."""
@@ -198,6 +199,6 @@ def _describe(solutions: Sequence[_Solution]) -> Iterator[str]:
                 yield f"      {remedy.effect}"
         span = ", " + " to ".join(map(format_time, outcome.span_unix_nano)) if outcome.reading_count else ""
         lost = f"; {outcome.lost_count} left out" if outcome.lost_count else ""
-        yield f"      gives {outcome.reading_count} readings in {outcome.series_count} series{span}{lost}"
+        yield f"      gives {counted(outcome.reading_count)} in {outcome.series_count} series{span}{lost}"
     if any(outcome.assumes_utc for _, outcome in solutions):
         yield "If the times are local ones, add --timezone with their place. Otherwise they count as UTC."

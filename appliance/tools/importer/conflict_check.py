@@ -13,6 +13,7 @@ from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import PLAIN_FORM
 from appliance.tools.importer.table.survey import TablePlan
+from appliance.tools.plural import counted
 
 CORRECTIONS_SHARE_MAX: Final = 0.01
 """The fraction of readings that later rows may overwrite in a table that has only `timestamp` and `value`."""
@@ -37,13 +38,14 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
     are_few = conflicts.total <= max(EXAMPLES_MAX, CORRECTIONS_SHARE_MAX * collected.reading_count)
     if not keeps_last and not all(_takes_corrections(plan, are_few=are_few) for plan in tables):
         raise FileRefused(
-            f"{conflicts.total} readings would be lost, because a series keeps one value per time: "
+            f"{counted(conflicts.total)} would be lost, because a series keeps one value per time: "
             f"{'; '.join(examples[:3])}. Nothing was written",
             *conflict_remedies(collected, tables),
             hint=_HINT,
         )
     lines = [
-        f"  warning: {conflicts.total} readings are left out, because a later one has their time and another value:"
+        f"  warning: {counted(conflicts.total, 'reading is', 'readings are')} left out, because a later one "
+        "has the same time and another value:"
     ]
     return lines + [f"    {example}" for example in examples]
 

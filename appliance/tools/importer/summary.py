@@ -25,6 +25,7 @@ from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.importer.typed_export import TypedReport
 from appliance.tools.importer.workbook import WorkbookReport
 from appliance.tools.importer.writing import Written
+from appliance.tools.plural import counted
 
 _SEPARATORS = {"\t": "tabs", ";": "';'", ",": "','"}
 _UNITS = {BY_SIZE: "s, ms, us or ns by their size", SECONDS_OR_NANO: "s or ns by their size"}
@@ -188,7 +189,7 @@ def describe_series(collected: Collected) -> Iterator[str]:
     for one in collected.present():
         unit = f" [{one.unit}]" if one.unit else ""
         span = f"{format_time(one.first_unix_nano)} to {format_time(one.last_unix_nano)}"
-        yield f"  {one.name}{unit}: {one.count} readings, {span}"
+        yield f"  {one.name}{unit}: {counted(one.count)}, {span}"
     yield from _describe_losses(collected)
 
 
@@ -196,13 +197,14 @@ def describe_changes(counts: Written, *, keeps_stored: bool) -> Iterator[str]:
     """Yield warnings about readings that an import will overwrite, skip, or have converted by a correction."""
     if counts.differing and not keeps_stored:
         yield (
-            f"warning: {counts.differing} readings will replace another stored value, such as "
+            f"warning: {counted(counts.differing)} will replace another stored value, such as "
             f"{counts.first_differing}"
         )
     if counts.doubtful:
         yield (
-            f"warning: {counts.doubtful} readings are left out, such as those of {counts.first_doubtful}: a correction "
-            "changes what is stored for their time, so they may be from an earlier export; --again writes them"
+            f"warning: {counted(counts.doubtful, 'reading is', 'readings are')} left out, such as in "
+            f"{counts.first_doubtful}: a correction changes what is stored for that time, so the file may be an "
+            "earlier export; --again writes all"
         )
     if counts.converted:
         yield (
@@ -216,33 +218,37 @@ def describe_outcome(
 ) -> Iterator[str]:
     """Yield lines that say what is stored after an import, and what is not."""
     before = f", {counts.present_before} of them were before" if counts.present_before else ""
-    yield f"{collected.reading_count} readings are there now{before}"
+    yield f"{counted(collected.reading_count, 'reading is', 'readings are')} there now{before}"
     yield from _describe_losses(collected)
     if collected.conflicts.total:
         example = describe_conflict(collected, 0)
-        yield f"  {collected.conflicts.total} readings gave way to a later value, such as: {example}"
+        yield f"  {counted(collected.conflicts.total)} gave way to a later value, such as: {example}"
     if counts.exported:
         yield (
-            f"  {counts.exported} readings were not written, because they are stored ones as an export shows them: "
-            "corrected, or with times cut to the millisecond"
+            f"  {counted(counts.exported, 'reading was', 'readings were')} not written, because the file has "
+            "stored values as an export shows them: corrected, or with times cut to the millisecond"
         )
     if counts.doubtful:
-        yield f"  {counts.doubtful} readings were not written, because a corrected one is stored for their time"
+        yield (
+            f"  {counted(counts.doubtful, 'reading was', 'readings were')} not written, because a corrected one is "
+            "stored for that time"
+        )
     if counts.differing and keeps_stored:
         yield (
-            f"  {counts.differing} readings were not written, because the cluster has another value for their time, "
-            f"such as {counts.first_differing}; --again replaces those"
+            f"  {counted(counts.differing, 'reading was', 'readings were')} not written, because the cluster has "
+            f"another value for that time, such as {counts.first_differing}; --again replaces those"
         )
     elif counts.differing:
-        yield f"  {counts.differing} readings replaced another stored value, such as {counts.first_differing}"
+        yield f"  {counted(counts.differing)} replaced another stored value, such as {counts.first_differing}"
     if dropped_count:
-        yield f"  {dropped_count} readings will be dropped by their retention policy"
+        yield f"  {counted(dropped_count)} will be dropped by the retention policy"
 
 
 def _describe_losses(collected: Collected) -> Iterator[str]:
     if collected.gap_count:
-        yield f"  {collected.gap_count} gaps: cells without a reading"
+        yield f"  {counted(collected.gap_count, 'gap', 'gaps')}: cells without a reading"
     if collected.long_text_count:
-        yield f"  {collected.long_text_count} texts left out: they have more than {TEXT_BYTES_MAX} bytes"
+        yield f"  {counted(collected.long_text_count, 'text', 'texts')} left out: more than {TEXT_BYTES_MAX} bytes"
     if collected.repeated_count:
-        yield f"  {collected.repeated_count} readings are there twice with the same value, and count once"
+        repeated = counted(collected.repeated_count, "reading is", "readings are")
+        yield f"  {repeated} there twice with the same value, and counted once"

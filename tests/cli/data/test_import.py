@@ -153,7 +153,7 @@ def test_two_values_for_one_time_are_found_across_blocks_and_runs(
     file = save(tmp_path, "time,t\n2025-10-26 02:00,11\n2025-10-26 02:30,12\n2025-10-26 02:00,13.5\n")
     refused = raftberry("import", file)
     assert (refused.status, node.writes) == (1, [])
-    assert ": 1 readings would be lost" in refused.err
+    assert ": 1 reading would be lost" in refused.err
     assert "has 11 and 13.5 at 2025-10-26T02:00:00Z" in refused.err
     assert "--timezone" in refused.err
     assert raftberry("import", file, "--keep-last").status == 0

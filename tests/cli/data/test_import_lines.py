@@ -72,6 +72,6 @@ def test_a_last_line_is_left_out_wherever_it_is_cut(without_node: Raftberry, tmp
         path.write_text(f"gas v=1 {THEN}\n{last[:length]}\0\0")
         result = without_node("import", str(path), "--dry-run")
         assert "the last line is cut off and left out" in result.out
-        assert "gas v: 1 readings" in result.out
+        assert "gas v: 1 reading," in result.out
     path.write_text(f"gas v=1 {THEN}\n{last}")
     assert "gas v: 2 readings" in without_node("import", str(path), "--dry-run").out

@@ -155,7 +155,7 @@ def test_many_long_texts_fit_into_messages_and_longer_ones_are_counted(
     (tmp_path / "a.csv").write_text(
         f"{HEADER}{''.join(rows)}2026-01-02,a,b,{'x' * (TEXT_BYTES_MAX + 1)},text\n"
     )
-    assert "1 texts left out" in raftberry("import", str(tmp_path / "a.csv")).err
+    assert "1 text left out" in raftberry("import", str(tmp_path / "a.csv")).err
     assert node.texts == {("a", "b"): texts}
 
 
