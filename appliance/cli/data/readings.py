@@ -222,8 +222,8 @@ def latest(
     "--as-chart",
     "is_as_chart",
     is_flag=True,
-    help="Give the statistics of the dashboard's charts: integral and time_mean leave out a sensor's silences, and "
-    "they, min, max and last go on with roll-ups where the readings are gone.",
+    help="Give the statistics of the dashboard's charts: integral and time_mean leave out a sensor's silences, "
+    "except for a state. They, min, max and last go on with roll-ups where the readings are gone.",
 )
 @text_option
 @raw_option
