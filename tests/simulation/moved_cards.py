@@ -29,6 +29,7 @@ from tests.simulation.lmdb_disk import open_disk
 from tests.simulation.members import MACHINES_MAX, Site
 from tests.simulation.network import Network
 from tests.simulation.node import Machine, Process
+from tests.simulation.reasons import Reason
 from tests.simulation.scene import Strike
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 from tests.storage.memory import MemoryDisk
@@ -213,7 +214,17 @@ class BoardFaults:
         machines = self._site.machines
         if len(machines) >= MACHINES_MAX:
             return []
-        return [one for one in machines if one.process is not None and len(one.process.core.members) > 1]
+        running = [one for one in machines if one.process is not None and len(one.process.core.members) > 1]
+        return [one for one in running if not self._rebuilds_alone(one)]
+
+    def _rebuilds_alone(self, machine: Machine) -> bool:
+        """Return whether the only voter has a member whose card has not learnt its new id yet."""
+        assert machine.process is not None
+        configuration = machine.process.core.log.configuration
+        is_awaited = any(
+            board.successor and configuration.member(board.successor.member_id) for board in self.waiting
+        )
+        return Reason.DIES_IN_REBUILD.excuses(is_awaited and len(configuration.voters) == 1, self._counts)
 
     # the life of a waiting card --------------------------------------------------------------------------
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from appliance.node.recovery import moved_member
 from appliance.node.recovery.moved_member import MovedMember, Step
+from tests.simulation.boards import recover_in_new_board
 from tests.simulation.bugs import Bug, each_of, replacing
 from tests.simulation.failure import require
 from tests.simulation.moved_cards import Board, image_of
@@ -221,6 +222,25 @@ def test_the_last_card_of_the_only_voter_returns_when_its_copy_has_answered() ->
         world.boards.move(world.machines[0])
         finish(world)
         assert voters(world) == {world.machines[0].member_id}
+
+
+def test_the_last_voter_that_dies_while_it_rebuilds_the_other_waits_and_is_recovered_whole() -> None:
+    with calm_world(size=2) as world:
+        last, other = leader_of(world), follower_of(world)
+        rebuilt = world.boards.move(other)
+        change_members = process_of(last).core.change_members
+        process_of(last).core.change_members = lambda change, deadline_ns, _: change_members(
+            change, deadline_ns, lambda _: None
+        )
+        world.run_until(lambda: rebuilt.successor is not None and voters(world) == {last.member_id})
+        committed_index = world.raft.commit_index
+        board = world.boards.move(last)
+        world.run_for(5 * SECOND_NS)
+        assert (board.step, rebuilt.step) == (Step.VOTERS_SILENT, Step.OUTDATED)
+        recovered = image_of(last)
+        recover_in_new_board(world, recovered)
+        world.run_until(lambda: process_of(recovered).core.engine.has_committed_in_term)
+        assert process_of(recovered).core.state.position.index > committed_index
 
 
 LOST_WRITES = "leader_completeness|state_machine_safety|log_matching"
