@@ -33,6 +33,7 @@ def _statement(tokens: Tokens, now_ns: int) -> Statement:
     if tokens.take_word("SHOW"):
         return parse_show(tokens, now_ns)
     if tokens.take_word("CREATE"):
+        tokens.refuse_word("CONTINUOUS", "RETENTION", instead="Use `raftberry policy set`")
         tokens.expect_word("DATABASE")
         take_name(tokens, f"a database's {NAME_SYNTAX}")
         while tokens.next.kind is not Kind.END and tokens.next.text != ";":

@@ -170,6 +170,7 @@ def test_fill_is_parsed(fill: str, value: str | float) -> None:
         ("SELECT holt_winters(mean(f), 1, 1) FROM m", "holt_winters at character 8.* median min mode "),
         ("SELECT f INTO n FROM m", "INTO at character 10"),
         ("SELECT f into n FROM m", "raftberry correction continue"),
+        ("CREATE CONTINUOUS QUERY c ON x", "raftberry policy set"),
         ("DROP MEASUREMENT m", "raftberry series delete"),
         ("delete FROM m", "raftberry series delete"),
         ("SELECT mean(f) FROM m GROUP BY time(1mo)", "raftberry query --step 1mo"),
