@@ -75,6 +75,12 @@ class Guard:
         self.leader_confirmed_ns: int | None = None
         """The time when a majority last confirmed the leader, as the leader says."""
 
+        self._last_report_ns = 0
+        """When a frame last said so."""
+
+        self._silence_ended_ns = 0
+        """When the first such frame came after an election timeout without one."""
+
         self.needs_tick = False
         """True if something arrived that a tick can act on."""
 
@@ -365,8 +371,16 @@ class Guard:
 
     def _note_confirmation(self, term: int, confirmed_ms_ago: int) -> None:
         """Record when a majority last confirmed the leader of `term`, as the leader's frame says."""
-        self.leader_confirmed_ns = self._replica.now_ns() - confirmed_ms_ago * MILLISECOND_NS
-        self._replica.confirmations.note(term, self.leader_confirmed_ns)
+        now_ns = self._replica.now_ns()
+        self.leader_confirmed_ns = now_ns - confirmed_ms_ago * MILLISECOND_NS
+        # After a silence, the frames that TCP resends or that waited in the socket come first. They may be as old as
+        # the silence, so they would make an outage count as time with a majority.
+        timeout_ns = self._replica.options.election_timeout_min_ns
+        if now_ns - self._last_report_ns > timeout_ns:
+            self._silence_ended_ns = now_ns
+        self._last_report_ns = now_ns
+        if now_ns - self._silence_ended_ns > timeout_ns:
+            self._replica.confirmations.note(term, self.leader_confirmed_ns)
 
     def _answer_at_once(self, member: MemberId, round_number: int) -> None:
         """Send a heartbeat reply if the ReadIndex round is new, or the last response is half a heartbeat old.

@@ -8,8 +8,11 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from itertools import combinations
 from typing import TypeVar
+from unittest.mock import patch
 
 import pysyncobj.syncobj as syncobj
 from msgspec import Struct, field
@@ -282,6 +285,25 @@ class Cluster:
         self.frames = deque(frame for frame in self.frames if {frame[0], frame[1]} != ends)
         self.machines[MemberId(one)].core.on_down(MemberId(other))
         self.machines[MemberId(other)].core.on_down(MemberId(one))
+
+    def fail_with_frames_under_way(self, outage_ms: int) -> None:
+        """Cut all links for outage_ms. Then the followers get the leader's last frames, as TCP resends them, and meet."""
+        leader, followers = self.leader.member.member_id, self.followers
+        held: list[tuple[Machine, peer_pb2.Frame]] = []
+        with ExitStack() as stack:
+            for machine in followers:
+                hold = partial(lambda to, _sender, frame: held.append((to, frame)), machine)
+                stack.enter_context(patch.object(machine.core, "on_frame", hold))
+            self.run_for(400)
+        for pair in _all_pairs(len(self.machines)):
+            self.disconnect(*pair)
+        self.run_for(outage_ms)
+        assert held
+        for machine, frame in held:
+            machine.core.on_frame(leader, frame)
+            machine.is_woken = True
+        self.run_for(3_000)
+        self.connect(*combinations([machine.member.member_id for machine in followers], 2))
 
     # time ------------------------------------------------------------------------------------------------
 

@@ -96,6 +96,18 @@ def test_an_outage_of_the_cluster_raises_no_silence_alarm(quick_home: Cluster) -
     assert len(quick_home.receiver.taken) == 1
 
 
+def test_frames_that_an_outage_delayed_do_not_shorten_the_sensors_time_to_return(quick_home: Cluster) -> None:
+    submit(quick_home, set_alarm_target(ALARMS_ONLY))
+    submit(quick_home, set_alarm(SILENT))
+    read(quick_home, 1.0, "greenhouse")
+    quick_home.run_for(19 * SECOND_MS)
+    quick_home.fail_with_frames_under_way(40 * SECOND_MS)
+    quick_home.run_for(9 * SECOND_MS)
+    assert quick_home.receiver.taken == []
+    quick_home.run_for(6 * SECOND_MS)
+    assert len(quick_home.receiver.taken) == 1
+
+
 def test_a_leader_that_lost_its_majority_proposes_no_silence_alarm(quick_home: Cluster) -> None:
     submit(quick_home, set_alarm_target(ALARMS_ONLY))
     submit(quick_home, set_alarm(SILENT))

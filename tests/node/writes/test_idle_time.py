@@ -79,6 +79,19 @@ def test_the_time_without_a_majority_does_not_shorten_the_life_of_a_key() -> Non
         assert leader.core.state.key_count == 0
 
 
+def test_frames_that_an_outage_delayed_do_not_shorten_the_life_of_a_key() -> None:
+    with cluster() as made:
+        old = made.elect()
+        put_for_a_while(made)
+        made.run_for(10_000)
+        made.fail_with_frames_under_way(60_000)
+        made.run_for(ELECTION_MS_MAX + 10_000)
+        leader = led_by_another(made, old)
+        assert leader.core.state.key_count == 1
+        made.run_for(12_000)
+        assert leader.core.state.key_count == 0
+
+
 def lose_all_connections(made: Cluster) -> None:
     for machine in made.machines.values():
         cut_off(made, machine)
