@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from appliance import features
 from appliance.model import MemberId
 from appliance.node.clocks.cluster_clock import SPOOL_LEAD_NS_MAX
 from appliance.node.clocks.problems import (
@@ -79,6 +80,18 @@ def test_the_time_goes_on_after_a_power_cut_even_before_an_election(
         assert errors_s(made) == [0] * size
         made.elect(MINUTE_MS)
         assert errors_s(made) == [0] * size
+
+
+def test_the_time_goes_on_after_a_power_cut_while_an_old_version_keeps_it_out_of_checkpoints() -> None:
+    with cluster(levels={3: features.V0_2}, consensus=RARE_HEARTBEATS) as made:
+        made.elect(MINUTE_MS)
+        submit(made, put())
+        made.catch_up()
+        made.machines[MemberId(1)].core.checkpoint(lambda _: None)
+        made.run_for(100)
+        set_clocks(made, -3 * DAY_S)
+        assert made.restart(1).core.state.times.last_ns == 0
+        assert errors_s(made) == [0, 0, 0]
 
 
 @pytest.mark.parametrize("right", [1, 2, 3])
