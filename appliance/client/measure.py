@@ -59,11 +59,14 @@ class _TimedThreads:
         self._error: errors.RaftberryError | None = None
         self._began_s = time.perf_counter()
         self._cpu_s = time.process_time()
-        self.end_s = self._began_s + seconds
+        self._end_s = self._began_s + seconds
+        self._is_finished = False
 
-    @property
-    def is_over(self) -> bool:
-        return self._error is not None or time.perf_counter() >= self.end_s
+    def may_call(self, number: int) -> bool:
+        """Return whether a thread's call `number` is due. The first is, even if the thread starts after the end."""
+        if self._error is not None or self._is_finished:
+            return False
+        return number == 0 or time.perf_counter() < self._end_s
 
     def record(self, latencies_s: list[float], items: int) -> None:
         with self._lock:
@@ -84,7 +87,7 @@ class _TimedThreads:
                 thread.join()
         finally:
             # After an interrupt, perhaps while threads still start, no new call may begin during the cleanup.
-            self.end_s = 0.0
+            self._is_finished = True
             for thread in threads:
                 if thread.ident is not None:
                     thread.join()
@@ -107,7 +110,7 @@ def measure_calls(call: Callable[[int, int], int], *, clients: int, seconds: flo
         items = 0
         number = 0
         try:
-            while not run.is_over:
+            while run.may_call(number):
                 began_s = time.perf_counter()
                 items += call(client, number)
                 latencies_s.append(time.perf_counter() - began_s)
@@ -141,7 +144,7 @@ def measure_stream(
 
     def requests() -> Iterator[reading_pb2.StreamWriteRequest]:
         number = 0
-        while not run.is_over and number < messages_max:
+        while run.may_call(number) and number < messages_max:
             slots.acquire()
             sent_s.append(time.perf_counter())
             yield message(number)

@@ -287,7 +287,7 @@ class Cluster:
         self.machines[MemberId(other)].core.on_down(MemberId(one))
 
     def fail_with_frames_under_way(self, outage_ms: int) -> None:
-        """Cut all links for outage_ms. Then the followers get the leader's last frames, as TCP resends them, and meet."""
+        """Cut all links for a while. Then give the followers the leader's last frames, as TCP does, and link them."""
         leader, followers = self.leader.member.member_id, self.followers
         held: list[tuple[Machine, peer_pb2.Frame]] = []
         with ExitStack() as stack:

@@ -15,7 +15,8 @@ from tests.process.support.nodes import Command, Node, wait_for
 def test_bench_measures_every_kind_of_work_and_deletes_its_data(node: Node, tmp_path: Path) -> None:
     disk = tmp_path / "disk"
     disk.mkdir()
-    done = node.command("bench", "--for", "100ms", "--clients", "2", "--disk", str(disk), "-o", "json")
+    # No time at all is what a client's thread gets that starts late on a busy machine.
+    done = node.command("bench", "--for", "0ms", "--clients", "2", "--disk", str(disk), "-o", "json")
     rows, err = json.loads(done.stdout), done.stderr
     assert [row["work"].split(",")[0].split(" ")[0] for row in rows] == [
         *("fdatasync", "status", "write", "write", "stream", "latest", "latest", "query", "watch")
