@@ -6,9 +6,11 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <array>
 #include <cerrno>
 #include <cstring>
+#include <deque>
 #include <stdexcept>
 #include <system_error>
 
@@ -31,8 +33,14 @@ Address Address::parse(const std::string& whole) {
   return address;
 }
 
+// A TLS handshake takes this one thread several milliseconds. With a thousand at once, the last would run into a
+// server's limit for the time of a handshake. So only the first streams of this queue connect.
+static std::deque<Stream*> handshakes;
+constexpr std::size_t HANDSHAKES_AT_ONCE = 64;
+
 Stream::~Stream() {
   if (fd_ >= 0) {
+    end_handshake();
     loop_.remove(fd_, this);
     close(fd_);
   }
@@ -54,14 +62,29 @@ void Stream::open() {
   is_connected_ = false;
   output_.clear();
   output_at_ = 0;
+  if (address_.has_tls) {
+    begin_tls();
+    handshakes.push_back(this);
+  }
+  if (!address_.has_tls || handshakes.size() <= HANDSHAKES_AT_ONCE) dial();
+  on_open();
+}
+
+void Stream::dial() {
   // A refusal shows as an event, like every other end.
   const int result = connect(fd_, reinterpret_cast<const sockaddr*>(&address_.socket), sizeof address_.socket);
   if (result != 0 && errno != EINPROGRESS && errno != ECONNREFUSED)
     throw std::system_error(errno, std::generic_category(), "connect to " + address_.text);
   loop_.add(fd_, EPOLLIN | EPOLLOUT, this);
   wants_output_ = true;
-  if (address_.has_tls) begin_tls();
-  on_open();
+}
+
+void Stream::end_handshake() {
+  const auto found = std::ranges::find(handshakes, this);
+  if (found == handshakes.end()) return;
+  const bool had_dialed = static_cast<std::size_t>(found - handshakes.begin()) < HANDSHAKES_AT_ONCE;
+  handshakes.erase(found);
+  if (had_dialed && handshakes.size() >= HANDSHAKES_AT_ONCE) handshakes[HANDSHAKES_AT_ONCE - 1]->dial();
 }
 
 void Stream::begin_tls() {
@@ -81,6 +104,7 @@ void Stream::decrypt(std::string_view records) {
   while (fd_ >= 0) {
     ERR_clear_error();
     const int got = SSL_read(tls_.get(), buffer.data(), buffer.size());
+    if (SSL_is_init_finished(tls_.get())) end_handshake();
     if (got <= 0) {
       if (SSL_get_error(tls_.get(), got) == SSL_ERROR_WANT_READ) return;
       const char* reason = ERR_reason_error_string(ERR_get_error());
@@ -104,6 +128,7 @@ void Stream::gather_records() {
 
 void Stream::break_off(const std::string& reason) {
   if (fd_ < 0) return;
+  end_handshake();
   loop_.remove(fd_, this);
   close(fd_);
   fd_ = -1;

@@ -51,6 +51,8 @@ class Stream : public Source {
 
  private:
   void open();
+  void dial();
+  void end_handshake();
   void want_output(bool wanted);
   void begin_tls();
   void decrypt(std::string_view records);
