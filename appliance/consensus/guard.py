@@ -73,13 +73,16 @@ class Guard:
         """The term and the highest commit index that its leader has sent for verified entries."""
 
         self.leader_confirmed_ns: int | None = None
-        """The time when a majority last confirmed the leader, as the leader says."""
+        """The time when a majority last confirmed the leader, as the leader says.
+
+        Even a frame that was delayed counts here, because the broker and the address must follow a new leader at once.
+        """
 
         self._last_report_ns = 0
-        """When a frame last said so."""
+        """When the last frame with `confirmed_ms_ago` arrived."""
 
         self._silence_ended_ns = 0
-        """When the first such frame came after an election timeout without one."""
+        """When such frames resumed after a gap of more than an election timeout."""
 
         self.needs_tick = False
         """True if something arrived that a tick can act on."""

@@ -35,7 +35,7 @@ class Reason(Enum):
     CAME_LATE = "Any other old value that came late may be the latest until the device sends again."
     DATED_AHEAD = "One that a clock dated ahead may be the latest until that time has passed"
     BEFORE_SPOOLS = "**The order of a device's messages while a node still runs 0.2.0.**"
-    BEFORE_STORED_TIME = "After a power cut without a time server, the cluster's time may then go back too."
+    BEFORE_STORED_TIME = "**A time that goes on after a power cut while a node still runs 0.2.0.**"
     TIME_SERVER = "**Protection from a wrong date that you or a time server confirm.**"
 
     # A disk is damaged or forgets.
