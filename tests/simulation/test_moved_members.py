@@ -224,13 +224,19 @@ def test_the_last_card_of_the_only_voter_returns_when_its_copy_has_answered() ->
         assert voters(world) == {world.machines[0].member_id}
 
 
-def test_the_last_voter_that_dies_while_it_rebuilds_the_other_waits_and_is_recovered_whole() -> None:
+def test_the_last_voter_that_dies_while_it_rebuilds_the_other_waits_and_is_recovered_whole(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     with calm_world(size=2) as world:
         last, other = leader_of(world), follower_of(world)
         rebuilt = world.boards.move(other)
-        change_members = process_of(last).core.change_members
-        process_of(last).core.change_members = lambda change, deadline_ns, _: change_members(
-            change, deadline_ns, lambda _: None
+        core = process_of(last).core
+        change_members = core.change_members
+        # The answer never comes, so the rebuild stops after its first step.
+        monkeypatch.setattr(
+            core,
+            "change_members",
+            lambda change, deadline_ns, _: change_members(change, deadline_ns, lambda _: None),
         )
         world.run_until(lambda: rebuilt.successor is not None and voters(world) == {last.member_id})
         committed_index = world.raft.commit_index

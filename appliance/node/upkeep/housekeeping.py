@@ -221,6 +221,9 @@ class Housekeeping:
         facts = (
             shortage,
             self.space.disk.is_full,
+            self.space.disk.can_delete_help,
+            self.space.is_replacing_oldest,
+            self.space.is_drop_urgent,
             self.space.bytes_to_drop,
             self._refusals.lasting_from_ns,
             reason or leaders_reason,

@@ -466,6 +466,19 @@ def test_deleting_series_ends_the_problem_of_a_full_store_without_further_writes
 
 
 @alone
+def test_a_delete_is_checkpointed_when_the_disk_gets_low_afterwards(house: House) -> None:
+    made = house.made
+    core = made.leader.core
+    submit(made, made.leader, delete_series("*", "*"))
+    deleted_index = core.state.position.index
+    made.run_for(2_000)
+    assert core.housekeeping.checkpoints.latest.index < deleted_index
+    house.leave_free(made.leader, LOW)
+    made.run_for(100)
+    assert core.housekeeping.checkpoints.latest.index >= deleted_index
+
+
+@alone
 def test_many_deletes_in_a_full_store_cause_one_checkpoint_a_second(house: House) -> None:
     made = house.made
     core = made.leader.core
