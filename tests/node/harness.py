@@ -8,11 +8,9 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
-from functools import partial
+from contextlib import contextmanager
 from itertools import combinations
 from typing import TypeVar
-from unittest.mock import patch
 
 import pysyncobj.syncobj as syncobj
 from msgspec import Struct, field
@@ -289,12 +287,11 @@ class Cluster:
     def fail_with_frames_under_way(self, outage_ms: int) -> None:
         """Cut all links for a while. Then give the followers the leader's last frames, as TCP does, and link them."""
         leader, followers = self.leader.member.member_id, self.followers
-        held: list[tuple[Machine, peer_pb2.Frame]] = []
-        with ExitStack() as stack:
-            for machine in followers:
-                hold = partial(lambda to, _sender, frame: held.append((to, frame)), machine)
-                stack.enter_context(patch.object(machine.core, "on_frame", hold))
-            self.run_for(400)
+        first = len(self.sent)
+        kept, self.loses = self.loses, lambda sender, _receiver, _frame: sender == leader
+        self.run_for(400)
+        self.loses = kept
+        held = [(self.machines[to], frame) for _, sender, to, frame in self.sent[first:] if sender == leader]
         for pair in _all_pairs(len(self.machines)):
             self.disconnect(*pair)
         self.run_for(outage_ms)
