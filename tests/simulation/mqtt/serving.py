@@ -271,7 +271,8 @@ class Server:
             read_in_thread=lambda job, done: done(job()),
         )
         process.core.serving.listeners.append(lambda: schedule.after(0, partial(process.call, self._follow)))
-        process.core.applied_listeners.append(lambda _: self._note_applied())
+        process.core.applied_listeners.append(lambda _: self._note_state_changed())
+        process.core.interruption_listeners.append(self._note_state_changed)
         self._tick_later()
 
     @property
@@ -288,7 +289,7 @@ class Server:
             self.period.tick()
         self._follow()
 
-    def _note_applied(self) -> None:
+    def _note_state_changed(self) -> None:
         if self.period is not None and self.period.committer.is_superseded:
             self._schedule.after(0, partial(self.process.call, self._end_if_superseded))
 

@@ -96,7 +96,8 @@ class BrokerServer:
 
     def start(self) -> None:
         self._node.serving.listeners.append(self._follow_soon)
-        self._core.applied_listeners.append(self._note_applied)
+        self._core.applied_listeners.append(lambda _: self._note_state_changed())
+        self._core.interruption_listeners.append(self._note_state_changed)
         self._follow()
 
     async def stop(self) -> None:
@@ -177,8 +178,8 @@ class BrokerServer:
         """Schedule `_follow` outside the node's own callback, in which any error would end the node."""
         self._loop.call_soon(self._follow)
 
-    def _note_applied(self, _applied: object) -> None:
-        """End the period at once if another node's broker has written.
+    def _note_state_changed(self) -> None:
+        """End the period at once if an entry or a snapshot shows that another node's broker has written.
 
         A retained message that this one accepted from now on would lose against that node's.
         """

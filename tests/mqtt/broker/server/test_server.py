@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 
 import pytest
@@ -75,4 +76,35 @@ async def test_a_stand_in_ends_its_period_as_soon_as_another_node_has_written(
         )
         await node.commit(Operation(change_broker=change))
         await until(lambda: not server.describe()["serving"])
+        await server.stop()
+
+
+async def test_a_stand_in_ends_its_period_as_soon_as_a_snapshot_brings_another_nodes_writes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("appliance.mqtt.broker.server.server.TICK_S", 3_600)
+    async with memory_cluster(3) as (leader, _, node):
+        await leader.commit(set_broker(BrokerSwitches(is_on=True)))
+        await until(lambda: leader.serving.duty.epoch and node.state.position == leader.state.position)
+        node.serving.stop()
+        node.serving.duty = Duty(is_serving=True)
+        server = BrokerServer(node.core, node, memory_spool(node.clock), [], LeftOut(), source_client_id="")
+        server.start()
+        period = server._period
+        assert period is not None
+
+        member = node.core.me.member_id
+        link = leader.links.pop(member)
+        leader.core.on_down(member)
+        change = ChangeBroker(
+            epoch=leader.state.settings.epoch, writer=7, sequence=1, changes=[retain("lamp", b"offline")]
+        )
+        await leader.commit(Operation(change_broker=change))
+        await leader.trim_log()
+        outdated = node.state
+        leader.links[member] = link
+        leader.core.on_up(member)
+        await until(lambda: node.state is not outdated)
+        await asyncio.sleep(0)
+        assert server._period is not period
         await server.stop()
