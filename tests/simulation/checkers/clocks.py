@@ -73,8 +73,11 @@ class ClockChecker(Checker):
             is_excused = Reason.TIME_SERVER.excuses(may_go_back, self.counts)
             is_excused |= Reason.BEFORE_STORED_TIME.excuses(applied.term in self._undated, self.counts)
             require(is_excused, "stamps_go_on", f"entry {applied.index} goes back by {behind_ns:,} ns")
-        # A time server may set a date that counts as unset. No restart goes on from that.
-        self._time_ns = time_ns if time_ns >= CLOCK_EARLIEST_UNIX_NANO else 0
+        if time_ns >= CLOCK_EARLIEST_UNIX_NANO:
+            self._time_ns = time_ns
+        elif may_go_back:
+            # A time server may set a date that counts as unset. No restart goes on from that.
+            self._time_ns = 0
 
     def check_end(self, machines: Sequence[Machine]) -> None:
         """Check the machines that take part. The samples of others count until they are too old."""

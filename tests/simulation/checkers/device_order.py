@@ -69,9 +69,6 @@ class _Fate(Struct):
     is_dropped: bool = False
     """Whether a full broker has dropped its reading, and counted that."""
 
-    is_superseded: bool = False
-    """Whether a snapshot had just brought a successor's messages. The broker learns of them at its next tick."""
-
 
 def series_of(topic: str) -> tuple[str, str]:
     return "mqtt", topic.replace("/", "_")
@@ -118,7 +115,6 @@ class DeviceOrder:
             may_have_waited=process.was_paused_within(AFTER_HANG_NS),
             has_spools=core.state.feature_level >= features.V0_3,
             is_dropped=committer.is_full and sent.qos == 0,
-            is_superseded=committer.is_superseded,
         )
 
     def note_retained(self, sent: Sent, machine: Machine) -> None:
@@ -159,8 +155,7 @@ class DeviceOrder:
         """Check that the devices of these topics, which are connected, are not offline."""
         for topic in connected:
             numbers = [retained_number(process, topic), latest_number(process, topic)]
-            fate = None if numbers[0] is None else self._fates.get(numbers[0])
-            if Reason.UNACKNOWLEDGED.excuses(fate is not None and fate.is_dropped, self._counts) or (
+            if Reason.UNACKNOWLEDGED.excuses(self._was_dropped_after(*numbers), self._counts) or (
                 numbers[1] is not None
                 and self._has_wrong_time(self._sent[numbers[1]], self._last_kept[topic])
             ):
@@ -168,6 +163,12 @@ class DeviceOrder:
             is_online = all(number is not None and not self._sent[number].is_will for number in numbers)
             require(is_online, "broker_will", f"the device of {topic} is connected, but stored as {numbers}")
             self._counts["checked_online"] += 1
+
+    def _was_dropped_after(self, retained: int | None, latest: int | None) -> bool:
+        """Return whether a full broker dropped the reading of the retained message, which would be the latest."""
+        if retained is None or retained not in self._fates or not self._fates[retained].is_dropped:
+            return False
+        return latest is None or self._sent[latest].rank < self._sent[retained].rank
 
     def _check_older_reading(self, last: Sent, found: Sent) -> None:
         if self._is_before_spools(last, found) or self._has_wrong_time(found, last):
@@ -225,7 +226,6 @@ class DeviceOrder:
             # A broker whose memory is full retains a message, and makes no reading of it.
             was_known = self._retained_at[found.number][0] <= own.applied_index
         else:
-            was_applied = 0 < other.index <= own.applied_index and not own.is_superseded
-            was_known = other.machine is own.machine or was_applied
+            was_known = other.machine is own.machine or 0 < other.index <= own.applied_index
         is_excused = Reason.CAME_LATE.excuses(not (own.is_committed or was_known), self._counts)
         require(is_excused, check, f"{found} counts, not {last}: {other} and {own}")
