@@ -12,7 +12,6 @@ only.
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Final
 
@@ -29,27 +28,27 @@ PAUSE_PER_SENSOR_NS: Final = 10 * MILLISECOND_NS
 
 
 class SilentDevices:
-    """Maps sensors to devices, and picks the silence alarms that fire or resolve for each device."""
+    """Maps sensors to devices, and picks the silence alarms that fire or resolve for each device.
+
+    It serves one term of a leader, so no snapshot replaces the state that it searches.
+    """
 
     def __init__(self) -> None:
         self._device_of: dict[str, str] = {}
         self._sensors_of: dict[str, list[str]] = {}
         self._search: Iterator[bool] | None = None
-        self._alarms: weakref.ref[object] | None = None
         self._links_version = -1
         self._descriptions_version: Hashable = None
         self._paused_until_ns = 0
 
     def search_some(self, state: StateMachine) -> bool:
         """Map the next slice of sensors to their devices. Return whether the search is unfinished."""
-        self._reset_after_snapshot(state)
         if self._search is not None and not next(self._search, False):
             self._search = None
         return self._search is not None
 
     def ensure_devices(self, state: StateMachine, silences: Sequence[AlarmInstance], elapsed_ns: int) -> bool:
         """Return whether the table of devices is current for these instances. Start its rebuild if it is stale."""
-        self._reset_after_snapshot(state)
         if self._search is not None:
             return False
         version = Descriptions(state).version
@@ -104,13 +103,6 @@ class SilentDevices:
                 or _is_announced_online(state, one)
             ]
         return found
-
-    def _reset_after_snapshot(self, state: StateMachine) -> None:
-        """Forget the search and its results if a snapshot has replaced the alarms."""
-        if self._alarms is None or self._alarms() is not state.alarms:
-            self._alarms = weakref.ref(state.alarms)
-            self._search = None
-            self._links_version = -1
 
     def _by_device(
         self, state: StateMachine, silences: Sequence[AlarmInstance]

@@ -294,17 +294,6 @@ def test_exit_codes_and_heartbeats_are_signs_of_life(globs, names, value: float,
     assert [event.sensor for event in home.wait(4 * MINUTE)] == [names[0]]
 
 
-def test_a_search_for_devices_begins_anew_in_a_state_that_replaces_its_own() -> None:
-    home = Home(DEAD)
-    home.read(20.0)
-    home.reopen()
-    devices = SilentDevices()
-    assert not devices.ensure_devices(home.state, list(home.state.alarms.instances.values()), 0)
-    home.restart()
-    home.state.alarms.search_some()
-    assert devices.ensure_devices(home.state, list(home.state.alarms.instances.values()), 0)
-
-
 def test_the_search_for_devices_does_not_wait_for_another_job_to_link_the_series() -> None:
     home = Home(DEAD)
     home.read(20.0)
