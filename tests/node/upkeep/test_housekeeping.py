@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
+from unittest.mock import patch
+
 import pytest
 
+from appliance.node.clocks.cluster_clock import SAMPLE_AGE_MAX_NS
 from appliance.node.options import NodeOptions
+from appliance.node.scheduler import NEVER
 from appliance.node.upkeep import compaction, log_sizes
+from raftberry.internal.v1.peer_pb2 import ClockSample
 from tests.node.harness import cluster, put
 
 TINY = NodeOptions(journal_bytes_max=4_000, watch_keep_bytes=0, checkpoint_bytes_min=300)
@@ -49,3 +55,18 @@ def test_compaction_goes_on_after_a_request_for_a_checkpoint_that_exists(
         made.run_for(100)
         assert answers == [core.state.position]
         assert not core.housekeeping.checkpoints.compactions.is_active
+
+
+@pytest.mark.parametrize("early_ns", range(1, 6))
+def test_a_report_of_no_space_keeps_its_timer_if_it_expires_during_a_step(early_ns: int) -> None:
+    with cluster() as made:
+        leader = made.elect()
+        housekeeping = made.followers[0].core.housekeeping
+        housekeeping.on_space_report(leader.member.member_id, ClockSample(no_room="full"))
+        expiry_ns = made.clock.monotonic_ns() + SAMPLE_AGE_MAX_NS + 1
+        readings_ns = itertools.count(expiry_ns - early_ns)
+        job = housekeeping._job
+        job.due_ns = job.latest_ns = NEVER
+        with patch.object(made.clock, "monotonic_ns", lambda: next(readings_ns)):
+            job.step()
+        assert job.due_ns == expiry_ns
