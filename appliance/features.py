@@ -34,10 +34,13 @@ series, scheduled backups, time-weighted roll-ups, the journal's ring, group com
 reserve. Alarms got quiet hours, meters and silence by device."""
 
 V0_4: Final = 14
-"""0.4.0 brings retention's own clock, guarded drops, kinds of meters and roll-ups of what they counted, ordered merges
+"""0.4.0 brought retention's own clock, guarded drops, kinds of meters and roll-ups of what they counted, ordered merges
 of spools, the records that detect a diverged history, and receipts for notifications about problems."""
 
-LEVEL: Final = V0_4
+V0_5: Final = 15
+"""0.5.0 answers a numbered write as a duplicate only after it has compared the content."""
+
+LEVEL: Final = V0_5
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {
