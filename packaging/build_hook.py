@@ -6,7 +6,6 @@ Called by hatchling (see pyproject.toml) for a wheel and for an editable install
 
 from __future__ import annotations
 
-import importlib
 import os
 import shutil
 from pathlib import Path
@@ -23,16 +22,16 @@ def generate(root: Path) -> Path:
     fresh = root / f"generated.{os.getpid()}.new"
     shutil.rmtree(fresh, ignore_errors=True)
     fresh.mkdir()
-    # google/protobuf comes with protoc, google/rpc with googleapis-common-protos.
-    rpc = Path(importlib.import_module("google.rpc.status_pb2").__file__ or "")
-    includes = [source, Path(protoc.__file__).parent / "_proto", rpc.parents[2]]
+    includes = [source, Path(protoc.__file__).parent / "_proto"]
+    # The code of google/rpc comes with googleapis-common-protos.
+    files = sorted(path for path in source.rglob("*.proto") if not path.is_relative_to(source / "google"))
     command = [
         "protoc",
         *(f"-I{include}" for include in includes),
         f"--python_out={fresh}",
         f"--pyi_out={fresh}",
         f"--grpc_python_out={fresh}",
-        *(str(path) for path in sorted(source.rglob("*.proto"))),
+        *map(str, files),
     ]
     if (status := protoc.main(command)) != 0:
         raise RuntimeError(f"protoc ended with status {status}: see its message above")

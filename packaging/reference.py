@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-import google.rpc
 from google.protobuf.descriptor_pb2 import (
     DescriptorProto,
     EnumDescriptorProto,
@@ -89,11 +88,10 @@ def render() -> str:
 def read_files() -> list[FileDescriptorProto]:
     """Return protoc's descriptors of the files, with their comments."""
     names = sorted(path.relative_to(PROTO).as_posix() for path in (PROTO / "raftberry/v1").glob("*.proto"))
-    shared = Path(next(iter(google.rpc.__path__))).parents[1]
     well_known = Path(protoc.__file__).parent / "_proto"
     with tempfile.TemporaryDirectory() as folder:
         out = Path(folder) / "descriptors"
-        includes = [f"-I{path}" for path in (PROTO, shared, well_known)]
+        includes = [f"-I{path}" for path in (PROTO, well_known)]
         status = protoc.main(
             ["protoc", *includes, "--include_source_info", f"--descriptor_set_out={out}", *names]
         )

@@ -1,0 +1,9 @@
+version: v2
+lint:
+  use:
+    - STANDARD
+  ignore:
+    # Names that existing clients and nodes depend on.
+    - api/v1
+    - google
+    - raftberry/internal
