@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 
 from appliance.cli.common import given, note
@@ -10,6 +9,7 @@ from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
 from appliance.errors import NotFound, PermissionDenied
 from appliance.rpc.methods import Method, Request, Response
+from appliance.util.shell import shell_command
 from appliance.util.units import format_duration
 
 Options = Mapping[str, bool | str | list[str] | list[tuple[str, str]]]
@@ -47,7 +47,7 @@ def warn_of_resets(before: Options, after: Options) -> None:
         elif value and value != now and not given(option):
             words = [option] if value is True else [option, value]
         if words:
-            note(f"warning: this resets {shlex.join(words)}, which was set before")
+            note(f"warning: this resets {shell_command('', options=words)}, which was set before")
 
 
 def duration_option(duration_ns: int) -> str:

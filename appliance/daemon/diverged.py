@@ -16,6 +16,7 @@ from appliance.daemon.standing_by import stand_by, standby_status
 from appliance.model import Role
 from appliance.node.advice import save_advice
 from appliance.node.status.status import Problem, with_problems
+from appliance.util.shell import shell_word
 
 log = logging.getLogger(__name__)
 
@@ -26,9 +27,9 @@ def _problem_text(name: str, reason: str) -> str:
         f"diverged: {reason}. {name} may hold readings that no other node has, so it keeps its data, does not vote, "
         f"and is not rebuilt. Save them: {save_advice()}. "
         "If the others have no majority, the import needs `sudo raftberry recover` on "
-        f"one of them. Then `sudo raftberry invite --replace {name}` there (without --replace if it is no member "
-        "there), and here the line that it prints with --discard-data (a plaintext cluster: another, empty data "
-        "directory)"
+        f"one of them. Then `sudo raftberry invite --replace {shell_word(name)}` there (without --replace if it is "
+        "no member there), and here the line that it prints with --discard-data (a plaintext cluster: another, "
+        "empty data directory)"
     )
 
 

@@ -12,7 +12,6 @@ import asyncio
 import base64
 import logging
 import random
-import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -51,6 +50,7 @@ from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.addresses import check_host, is_loopback, split_address
+from appliance.util.shell import shell_command, shell_word
 
 log = logging.getLogger(__name__)
 
@@ -239,11 +239,11 @@ class Lifecycle:
         if not delay_ns:
             return f"it waits for you (cluster.rebuild_after is 0): {commands}"
         if folders := self._blocking_folders(identity):
-            folder = shlex.quote(str(folders[0]))
+            folder = folders[0]
             return (
                 f"it waits for you, because a rebuild would set its data aside, and {folder} holds such data already. "
                 f"If the cluster may lack some of those readings, type {save_advice(option=data_option(folders[0]))}. "
-                f"After `sudo rm -r {folder}` it is rebuilt"
+                f"After `{shell_command('sudo rm -r', folder)}` it is rebuilt"
             )
         return (
             f"its peers rebuild it by themselves, from {delay_ns / 1e9:g} s on and once they have a majority"
@@ -304,7 +304,7 @@ class Lifecycle:
         self.restart()
         remark = (
             f"it was known as {known}, which this machine does not have, and which does not answer. If that address "
-            f"is forwarded to it all the same, type `sudo raftberry invite --host {known}`"
+            f"is forwarded to it all the same, type `sudo raftberry invite --host {shell_word(known)}`"
         )
         return found, False, remark if is_dead else ""
 

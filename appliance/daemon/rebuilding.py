@@ -40,6 +40,7 @@ from appliance.storage.directory import JOURNAL_DIRECTORY, mark_diverged
 from appliance.storage.identity import Identity
 from appliance.storage.remains.journal import JournalRemains
 from appliance.times.retry_delay import RetryDelay
+from appliance.util.shell import shell_command
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)
@@ -79,7 +80,7 @@ def rebuild_keeps_data(identity: Identity) -> bool:
 def by_hand(name: str) -> str:
     """Return the instructions by which the owner rebuilds the named node manually."""
     return (
-        f"on another member `sudo raftberry members remove {name}` and `sudo raftberry invite`, "
+        f"on another member `{shell_command('sudo raftberry members remove', name)}` and `sudo raftberry invite`, "
         "and here the line that it prints with --discard-data. If this node may have readings that the others "
         f"lack, first save them: {save_advice()}"
     )

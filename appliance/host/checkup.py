@@ -35,6 +35,7 @@ from appliance.host.wifi import connected_wifi, saves_power
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, GIB, KIB, MIB, PAGE_BYTES
 from appliance.storage.directory import page_sizes
 from appliance.times.nanoseconds import DAY_NS
+from appliance.util.shell import shell_command, shell_word
 
 SYNCS: Final = 50
 """The syncs that are timed: enough for a steady median, and done within seconds on a slow SD card."""
@@ -153,7 +154,7 @@ def check_owner(data: Path) -> Finding:
             Harm.LOSES_DATA,
             "permissions",
             found,
-            f"others can read keys and readings in it: chmod 0700 {data}",
+            f"others can read keys and readings in it: {shell_command('chmod 0700', data)}",
         )
     return Finding(Harm.NONE, "permissions", found)
 
@@ -217,7 +218,7 @@ def check_wifi(interface: str, is_saving: bool | None) -> Finding:
     """Check a connected Wi-Fi interface. `is_saving` is None if the kernel does not report it."""
     if is_saving is None:
         found = f"{interface}: not known whether it saves power"
-        return Finding(Harm.UNKNOWN, "wi-fi", found, f"see `iw dev {interface} get power_save`")
+        return Finding(Harm.UNKNOWN, "wi-fi", found, f"see `iw dev {shell_word(interface)} get power_save`")
     if not is_saving:
         return Finding(Harm.NONE, "wi-fi", f"{interface} does not save power")
     return Finding(
@@ -226,7 +227,7 @@ def check_wifi(interface: str, is_saving: bool | None) -> Finding:
         f"{interface} saves power: its delays pass the election timeout",
         "use a cable, or switch it off for good: `printf '[connection]\\nwifi.powersave=2\\n' | sudo tee "
         "/etc/NetworkManager/conf.d/wifi-powersave.conf`, and reboot; without NetworkManager, run "
-        f"`iw dev {interface} set power_save off` at each boot",
+        f"`iw dev {shell_word(interface)} set power_save off` at each boot",
     )
 
 

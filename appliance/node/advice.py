@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import Final
+
+from appliance.util.shell import shell_word
 
 SET_CLOCK: Final = "timedatectl set-ntp false, then set-time, then set-ntp true"
 """`set-time` fails while NTP is on, also if no server answers. Left off, the clock would never be synchronised."""
@@ -21,9 +22,9 @@ def save_advice(backup_on: str = "here", import_on: str = "on a member", *, opti
 
 def data_option(path: Path) -> str:
     """Return the option of `backup` that reads this directory."""
-    return f"--data {shlex.quote(str(path))}"
+    return f"--data {shell_word(str(path))}"
 
 
 def salvage_advice(path: Path) -> str:
     """Return advice to run `backup --salvage` on a damaged data directory."""
-    return f"`sudo raftberry backup {data_option(path)} --salvage FILE` saves all that can be read"
+    return f"`sudo raftberry backup --data {shell_word(str(path))} --salvage FILE` saves all that can be read"

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from appliance.errors import ConditionFailed, NotFound, Overloaded
 from appliance.limits import MEMBERS_MAX, REMOVED_MEMBERS_MAX, VOTERS_MAX
 from appliance.model import Configuration, Member, MemberId, hex_id
+from appliance.util.shell import shell_command, shell_word
 
 
 class AddLearner(Struct, frozen=True):
@@ -138,8 +139,8 @@ def _check_newcomer(current: Configuration, change: AddLearner) -> None:
         if member.name == change.name:
             raise ConditionFailed(
                 f"{change.name} is a member already, with the id {hex_id(member.member_id)}: if that board is gone, "
-                f"join with the line of `sudo raftberry invite --replace {change.name}`, or remove it first "
-                f"(raftberry members remove {change.name})"
+                f"join with the line of `sudo raftberry invite --replace {shell_word(change.name)}`, or remove it "
+                f"first ({shell_command('raftberry members remove', change.name)})"
             )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from typing import Final
 
@@ -23,6 +22,7 @@ from appliance.node.access.tokens import parse_invite
 from appliance.node.status.report import TWO_VOTERS
 from appliance.rpc.methods import CANCEL_JOIN, CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
 from appliance.util.addresses import split_address
+from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import access_pb2, cluster_pb2, local_pb2
 
@@ -101,9 +101,9 @@ def invite(
     times = "once" if uses == 1 else f"{uses} times"
     note(f"on the other machine, within {_format_ttl(ttl_seconds)}, {times}:")
     if not discover:
-        click.echo(f"sudo raftberry join {shlex.quote(made.host)} {made.invite}")
+        click.echo(shell_command("sudo raftberry join", made.host, made.invite))
         return
-    click.echo(f"sudo raftberry join --discover {made.invite}")
+    click.echo(shell_command("sudo raftberry join --discover", made.invite))
     _advertise(own_host, made, ttl)
 
 

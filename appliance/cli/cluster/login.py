@@ -28,6 +28,7 @@ from appliance.names.globs import check_name
 from appliance.node.access.tokens import INVITE_PREFIX
 from appliance.rpc.methods import CREATE_LOGIN, END_LOGIN, GET_DASHBOARD, LIST_LOGINS
 from appliance.times.text import Instant
+from appliance.util.shell import shell_word
 from raftberry.v1 import login_pb2
 
 COLUMNS: Final = ("id", "name", "may", "browser", "created", "last_used", "expires")
@@ -207,7 +208,8 @@ def _explain(dashboard: login_pb2.GetDashboardResponse, *, is_read_only: bool) -
         note("the dashboard listens on loopback, so only a browser on this machine can open the link")
     elif dashboard.node_address and f"//{dashboard.node_address}:" not in dashboard.url:
         note(
-            f"if the phone does not find this address, add --host {dashboard.node_address} (this node alone)"
+            f"if the phone does not find this address, add --host {shell_word(dashboard.node_address)} "
+            "(this node alone)"
         )
     if dashboard.certificate_sha256:
         pairs = dashboard.certificate_sha256.hex(" ").upper()

@@ -21,6 +21,7 @@ from appliance.rpc.methods import (
     UPDATE_MEMBER,
 )
 from appliance.util.addresses import read_address
+from appliance.util.shell import shell_word
 from raftberry.v1 import cluster_pb2
 
 COLUMNS: Final = ("number", "name", "member_id", "peer_address", "voter", "promote", "connected")
@@ -180,8 +181,8 @@ def update_member(connection: Connection, member: str, peer_address: str, output
             note(
                 f"warning: {peer.name} runs, and announces {peer.peer_address}. It puts that back, unless its machine "
                 "has lost that address and has the new one. If `raftberry members` shows the old one again, type "
-                f"`sudo raftberry invite --host {read_address(peer_address)[0]}` on {peer.name}, or set its "
-                "peer.advertise"
+                f"`sudo raftberry invite --host {shell_word(read_address(peer_address)[0])}` on {peer.name}, or set "
+                "its peer.advertise"
             )
 
 

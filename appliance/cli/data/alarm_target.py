@@ -22,6 +22,7 @@ from appliance.rpc.methods import (
     SET_ALARM_TARGET,
     TEST_ALARM_TARGET,
 )
+from appliance.util.shell import shell_command
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2, local_pb2
 
@@ -106,7 +107,7 @@ def set_target(
     warn_of_resets(_options(earlier), _options(stored))
     if not earlier.name and (ringing := [one.alarm.name for one in listed.alarms if one.ringing]):
         note(f"a new target is not notified of the alarms that fire already: {', '.join(ringing)}")
-    note(f"try it with `raftberry alarm test {name}`")
+    note(f"try it with `{shell_command('raftberry alarm test', name)}`")
 
 
 @target.command(name="list")

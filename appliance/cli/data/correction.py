@@ -19,6 +19,7 @@ from appliance.errors import RaftberryError
 from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, LIST_CORRECTIONS, QUERY
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.times.text import Instant, format_local_time, format_time
+from appliance.util.shell import shell_command
 from raftberry.v1 import correction_pb2
 from raftberry.v1.reading_pb2 import Correction, QueryRequest
 
@@ -288,5 +289,5 @@ def _detail(row: Row) -> str:
     """Format the parameters of a correction, except its times, as command-line options."""
     words = [f"--{name} {row[name]:.15g}" for name in ("min", "max", "factor", "offset") if name in row]
     if "old_sensor" in row:
-        words.append(f"--from {row['old_sensor']} {row['old_metric']}")
+        words.append(shell_command("", options=["--from", row["old_sensor"], row["old_metric"]]))
     return " ".join([*words, "--new-meter"] if "new_meter" in row else words)

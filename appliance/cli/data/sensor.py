@@ -17,6 +17,7 @@ from appliance.client.connection import Connection
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.host.machine_id import host_name
 from appliance.host.sensors import read_sensors
+from appliance.util.shell import shell_word
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
 
@@ -69,7 +70,8 @@ def usual_name(file: Path) -> str:
             usual = file.read_text().strip()
             if usual and usual != present:
                 note(
-                    f"this machine is called {present!r} now; --name {present} begins new series of that name"
+                    f"this machine is called {present!r} now; --name {shell_word(present)} begins new series "
+                    "of that name"
                 )
             return usual or present
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -24,6 +24,7 @@ from appliance.client.measure import Measured, measure_calls, measure_stream, me
 from appliance.errors import NoLeader, RaftberryError
 from appliance.host.disk import sync_latencies_s
 from appliance.rpc.methods import DELETE_SERIES, GET_LATEST, GET_STATUS, QUERY, WRITE
+from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2, reading_pb2
 
@@ -144,7 +145,8 @@ class Bench:
                 self._connection.call(DELETE_SERIES, request)
             except RaftberryError as error:
                 note(
-                    f"the series are still there ({error}); delete them: raftberry series delete {self.sensor} '*'"
+                    f"the series are still there ({error}); delete them: "
+                    f"{shell_command('raftberry series delete', self.sensor, '*')}"
                 )
 
     def rows(self, readings_max: int, disk: Path | None) -> Iterator[Row]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shlex
 import signal
 import threading
 import time
@@ -30,6 +29,7 @@ from appliance.tools.supervisor import (
     own_executable,
     plan_nodes,
 )
+from appliance.util.shell import shell_word
 from raftberry.v1 import login_pb2
 
 DEFAULT_DATA = "~/.local/state/raftberry/dev"
@@ -122,7 +122,7 @@ def _show_login_link(plan: NodePlan) -> None:
         else:
             click.echo(
                 f"Log in as owner, once, within ten minutes: {link}\n"
-                f"  raftberry login -e {shlex.quote(endpoint)}    makes another link"
+                f"  raftberry login -e {shell_word(endpoint)}    makes another link"
             )
         return
 
@@ -138,7 +138,7 @@ def _introduction(plans: Sequence[NodePlan], data: Path) -> str:
         )
     lines += [
         "Try next, in another terminal:",
-        f"  export RAFTBERRY_ENDPOINTS={shlex.quote(endpoints)}",
+        f"  export RAFTBERRY_ENDPOINTS={shell_word(endpoints)}",
         "  raftberry sensor                  stream this machine's sensors",
         "  raftberry status --live           who leads, rates, lag",
         f"  http://{plans[0].web_address}/           the dashboard, in a browser",

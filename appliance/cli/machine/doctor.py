@@ -44,6 +44,7 @@ from appliance.problems import Severity
 from appliance.rpc.methods import GET_STATUS, LIST_MEMBERS
 from appliance.util.addresses import split_address
 from appliance.util.mqtt_address import parse_broker, without_login
+from appliance.util.shell import shell_command
 from raftberry.v1 import cluster_pb2
 
 COLUMNS: Final = ("harm", "what", "found", "advice")
@@ -256,7 +257,7 @@ def check_passwords(directory: Path) -> Iterator[Finding]:
                 Harm.SLOWS,
                 "password",
                 f"everybody on this machine may read the MQTT broker's password in {file}",
-                f"sudo chgrp raftberry {file} && sudo chmod 0640 {file}",
+                f"{shell_command('sudo chgrp raftberry', file)} && {shell_command('sudo chmod 0640', file)}",
             )
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 import os
 import secrets
-import shlex
 import signal
 import sys
 import time
@@ -42,6 +41,7 @@ from appliance.tools.drill.faults import FAULTS, TRANSFER, Cluster, Faults, Timi
 from appliance.tools.drill.measuring import tally
 from appliance.tools.drill.record import COLUMNS, Record, Setting, Span, is_clean, make_record, rows, verdict
 from appliance.tools.drill.report import render
+from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2, reading_pb2
 
@@ -261,7 +261,10 @@ def _delete_series(connection: Connection, sensor: str) -> None:
         # The drill ended before anything was written.
         return
     except RaftberryError as error:
-        note(f"the series are still there ({error}); delete them: raftberry series delete {sensor} '*'")
+        note(
+            f"the series are still there ({error}); delete them: "
+            f"{shell_command('raftberry series delete', sensor, '*')}"
+        )
 
 
 def _setting(options: DrillOptions, nodes: int) -> Setting:
@@ -269,7 +272,7 @@ def _setting(options: DrillOptions, nodes: int) -> Setting:
         date=datetime.now(tz=UTC).strftime("%Y-%m-%d %H:%M UTC"),
         machine=describe_machine(),
         version=installed_version(),
-        command=f"raftberry {shlex.join(sys.argv[1:])}",
+        command=shell_command("raftberry", options=sys.argv[1:]),
         nodes=nodes,
         clients=options.clients,
         streams=options.streams,

@@ -10,6 +10,7 @@ from typing import Literal, Protocol
 from appliance.errors import PermissionDenied, Unauthenticated
 from appliance.node.access.access import Caller, TokenCaller
 from appliance.node.interfaces import Authorizer
+from appliance.util.shell import shell_command
 from raftberry.internal.v1.command_pb2 import CreateToken
 
 log = logging.getLogger(__name__)
@@ -52,7 +53,8 @@ def check_may_write(caller: Caller) -> None:
 
 
 def _how_to_get(right: str) -> str:
-    return f"on a node, `sudo raftberry token create NAME --{right} '*'` makes one that may {right} all"
+    command = shell_command("sudo raftberry token create NAME", options=[f"--{right}", "*"])
+    return f"on a node, `{command}` makes one that may {right} all"
 
 
 def authorization_of(request: RequestHead) -> str | None:
@@ -103,7 +105,7 @@ class WriteOnlyAccess:
         if isinstance(caller, TokenCaller) and not _is_write_only(caller.record):
             text = (
                 f"this port is not encrypted: revoke this token, make one with --write only "
-                f"(`sudo raftberry token revoke {caller.name}`)"
+                f"(`{shell_command('sudo raftberry token revoke', caller.name)}`)"
             )
             if caller.name not in self._named:
                 self._named.add(caller.name)

@@ -21,6 +21,7 @@ from appliance.node.access.tokens import hash_token
 from appliance.state.access import AccessTable
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.util.shell import shell_command
 from raftberry.internal.v1.command_pb2 import CreateToken
 
 SERIES_REMEMBERED_MAX: Final = 10_000
@@ -169,7 +170,7 @@ class TokenCaller:
         has = " ".join(f"{option} {glob!r}" for glob in globs) or f"no {option}"
         return PermissionDenied(
             f"token {self.name} may not {what}: it has {has}; "
-            f"`sudo raftberry token create NAME {option} {wanted!r}` makes one that may"
+            f"`{shell_command('sudo raftberry token create NAME', options=[option, wanted])}` makes one that may"
         )
 
 

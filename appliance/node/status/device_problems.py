@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
@@ -15,6 +14,7 @@ from appliance.state import StateMachine
 from appliance.state.descriptions.device_changes import is_hint
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MIN
 from appliance.tsdb.encoding.series_keys import Names
+from appliance.util.shell import shell_command
 from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
 
 NAMED_MAX: Final = 5
@@ -35,7 +35,8 @@ def device_problems(state: StateMachine) -> Iterator[Problem]:
 
 def _of_change(change: ShownChange) -> Problem:
     apply, dismiss, undo = (
-        f"`raftberry device {verb} {change.record.id}`" for verb in ("apply", "dismiss", "undo")
+        f"`{shell_command('raftberry device', verb, change.record.id)}`"
+        for verb in ("apply", "dismiss", "undo")
     )
     if change.progress is Progress.UNFINISHED:
         return Problem(
@@ -82,7 +83,7 @@ def _still_sending(state: StateMachine) -> Iterator[Problem]:
     renames = [one for one in table.by_id.values() if is_hint(one) and one.kind == one.KIND_RENAME]
     for change in map(table.by_id.__getitem__, sorted(table.retired.by_change)):
         if _is_in_use(state, change, renames):
-            command = shlex.join(["raftberry", "device", "set", change.old_device, "--no-hidden"])
+            command = shell_command("raftberry device set", change.old_device, options=["--no-hidden"])
             yield Problem(
                 "replaced_device_sends",
                 f"{change.old_device} was replaced, but still sends, and no alarm watches it: `{command}` ends "

@@ -18,6 +18,7 @@ from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.status.status import NodeStatus, PeerStatus, Problem
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.util.shell import shell_command
 
 REJOIN = (
     "to use this machine again, `sudo raftberry invite` on a member, and here the line that it prints with "
@@ -210,8 +211,10 @@ def _absences(core: NodeCore, *, has_quorum: bool) -> Iterator[Problem]:
                 continue
             if not has_quorum:
                 port = contact.peer_address.rpartition(":")[2]
-                text += (
-                    f"; if it has a new address, type on {core.me.name}: "
-                    f"`{core.options.own_command} members update {member.name} --peer-address NEW_ADDRESS:{port}`"
+                command = shell_command(
+                    f"{core.options.own_command} members update",
+                    member.name,
+                    options=["--peer-address", f"NEW_ADDRESS:{port}"],
                 )
+                text += f"; if it has a new address, type on {core.me.name}: `{command}`"
             yield Problem("not_connected", text, node=member.name)

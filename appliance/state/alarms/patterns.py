@@ -8,7 +8,6 @@ Invariant: the results are not replicated. Each step examines a few series for o
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from typing import Final
 
@@ -20,6 +19,7 @@ from appliance.state.alarms.quiet_hours import minute_text
 from appliance.state.alarms.rules import Rule
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
 from appliance.tsdb.series.table import SeriesTable
+from appliance.util.shell import shell_command
 from appliance.util.units import format_duration
 
 NAMES_PER_STEP: Final = 512
@@ -117,7 +117,7 @@ class PatternCheck:
 
 
 def _warning(rule: Rule, pattern: str) -> str:
-    command = shlex.join(["raftberry", "alarm", "set", rule.name, pattern, *_options(rule)])
+    command = shell_command("raftberry alarm set", rule.name, pattern, options=_options(rule))
     return (
         f"alarm {rule.name} matches no series: its pattern was read as sensor {rule.sensor!r}, metric "
         f"{rule.metric!r}. To watch the series that have the slash in their name: {command}"

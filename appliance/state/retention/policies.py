@@ -58,6 +58,7 @@ from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
 from appliance.tsdb.series.table import SeriesTable, decode_columns_of
+from appliance.util.shell import shell_command
 from raftberry.internal.v1 import command_pb2
 
 RETENTION_KINDS: Final = (
@@ -396,7 +397,7 @@ class Retention:
             elif (held := found.value_type) is not None and held is not (now := _type_of(figure, series)):
                 return 0, (
                     f"{found.name} holds {held.plural} of an earlier series, the readings are {now.plural} now: "
-                    f"delete it (raftberry series delete {sensor} '{source}@*')"
+                    f"delete it ({shell_command('raftberry series delete', sensor, f'{source}@*')})"
                 )
         return missing, ""
 

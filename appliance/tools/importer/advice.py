@@ -8,7 +8,6 @@ Invariant: only options with which a dry run has read the whole file are advised
 
 from __future__ import annotations
 
-import shlex
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
@@ -21,6 +20,7 @@ from appliance.tools.importer.refusal import SKIP_BAD, FileRefused, NoTable, Rem
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.zones import Zone
 from appliance.tools.plural import counted
+from appliance.util.shell import shell_word
 
 DRY_RUNS_MAX: Final = 40
 """Bounds the search, since remedies combine exponentially and each dry run reads the whole file."""
@@ -180,7 +180,7 @@ def _flags(steps: _Steps) -> Iterator[str]:
     for name, value in _changes(steps, ImportOptions()).items():
         flag = _FLAGS.get(name, f"--{name.replace('_', '-')}")
         for one in value if isinstance(value, tuple) else (value,):
-            yield flag if one is True else f"{flag} {shlex.quote(one.name if isinstance(one, Zone) else one)}"
+            yield flag if one is True else f"{flag} {shell_word(one.name if isinstance(one, Zone) else one)}"
 
 
 def _as_flags(steps: _Steps) -> str:

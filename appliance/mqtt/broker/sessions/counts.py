@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from enum import StrEnum, auto
 from typing import Final
@@ -12,6 +11,7 @@ from msgspec import Struct, field
 from appliance import limits
 from appliance.mqtt.broker.sessions.rights import is_reserved
 from appliance.node.status.arrivals import Arrivals, Reason, Sender, without_tokens
+from appliance.util.shell import shell_command
 
 EXAMPLE_CHARACTERS_MAX: Final = 100
 """The length to which a client id or topic is cut for the log and the status. Clients may send 64 KiB."""
@@ -122,7 +122,7 @@ class BrokerCounts(Struct):
         if sender is not None:
             text = f"{refusal.text}: {detail[:EXAMPLE_CHARACTERS_MAX]}" if detail else refusal.text
             if refusal is Refusal.NOT_AUTHORIZED and (is_subscription or not is_reserved(detail)):
-                command = f"sudo raftberry mqtt user set {shlex.quote(sender.name)} --all-topics"
+                command = shell_command("sudo raftberry mqtt user set", sender.name, options=["--all-topics"])
                 text += f"; change the topic, or the user's filters: `{command}` allows all topics"
             self.arrivals.note_refusal(sender, _REASONS.get(refusal, Reason.LIMIT), text)
         self.refusals[refusal] += 1

@@ -19,6 +19,7 @@ from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.importer.table.written_times import is_clock, time_shape
+from appliance.util.shell import shell_word
 
 SAMPLE_ROWS: Final = 1_000
 """The earlier rows that each block is compared with. It bounds memory."""
@@ -271,6 +272,6 @@ class DeviceGuard:
                 if not column.is_doubtful and not column.has_weather_codes():
                     raise refusal
                 warnings.append(
-                    f"warning: {refusal} --sensor-column {quoted(column.name)} makes series of each"
+                    f"warning: {refusal} --sensor-column {shell_word(column.name)} makes series of each"
                 )
         return warnings

@@ -3,7 +3,7 @@
 import { Field, FormContext, useForm } from "../ui/forms.js";
 import { Card, Copyable } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { shellWord } from "./programs.js";
+import { shellCommand } from "../shell.js";
 
 const EXAMPLE = "readings.csv";
 const ABOUT =
@@ -13,7 +13,7 @@ export function FilesGuide() {
   const form = useForm({ file: "" });
   const { file } = form.values;
   // A name that begins with - would be an option.
-  const command = `sudo raftberry import ${shellWord(file.startsWith("-") ? `./${file}` : file || EXAMPLE)}`;
+  const command = shellCommand("sudo raftberry import", [file.startsWith("-") ? `./${file}` : file || EXAMPLE]);
   return html`<${Card} title="Import a file">
     <div class="form">
       <p>${ABOUT}</p>

@@ -1,6 +1,8 @@
 // @partly-typed
 // The programs that the page knows, and the values for the form or the file of each.
 
+import { shellCommand } from "../shell.js";
+
 /**
  * @typedef {string | symbol | { label: string, value?: string, hint?: string, choice?: string }} Step
  *   A sentence, a `value` to copy, a `choice` in a box or a list, or CERTIFICATE.
@@ -16,16 +18,10 @@ export const CERTIFICATE_FILE = "raftberry-ca.pem";
 
 // JSON's strings are also strings of YAML and of TOML.
 const quoted = (text) => JSON.stringify(text);
-export const shellWord = (text) => (/^[\w@%+:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 const value = (label, text, hint) => ({ label, value: String(text), hint });
 const choice = (label, text) => ({ label, choice: text });
 const lines = (...all) => all.filter(Boolean).join("\n");
-const command = (...words) =>
-  words
-    .flat()
-    .map((word) => shellWord(String(word)))
-    .join(" ");
 const topics = (...filters) => ({ publish: filters, subscribe: filters });
 const isPlain = (name) => /^[A-Za-z][\w.-]*$/.test(name);
 const plainName = (name) => (isPlain(name) ? "" : "Begin with a letter, and use only letters, digits, dots, - and _.");
@@ -157,7 +153,7 @@ export const PROGRAMS = {
       return [
         "Add these lines to rtl_433.conf, and restart rtl_433.",
         value("rtl_433.conf", lines(`output ${output}`, "report_meta time:unix:usec")),
-        value("Or as a command", command("rtl_433", "-M", "time:unix:usec", "-F", output)),
+        value("Or as a command", shellCommand("rtl_433", [], ["-M", "time:unix:usec", "-F", output])),
       ];
     },
   },
@@ -276,12 +272,14 @@ export const PROGRAMS = {
       "Send lines of InfluxDB's line protocol. This one stores the temperature of the sensor cellar.",
       value(
         "Command",
-        command(
-          ["curl", "-sS"],
-          isEncrypted ? ["--cacert", CERTIFICATE_FILE] : [],
-          ["-H", `Authorization: Bearer ${secret}`],
-          ["--data-binary", "temperature,sensor=cellar value=12.5"],
-          `${url}/write`,
+        shellCommand(
+          "curl -sS",
+          [`${url}/write`],
+          [
+            isEncrypted ? ["--cacert", CERTIFICATE_FILE] : [],
+            ["-H", `Authorization: Bearer ${secret}`],
+            ["--data-binary", "temperature,sensor=cellar value=12.5"],
+          ].flat(),
         ),
       ),
       value("Token", secret),
@@ -303,20 +301,11 @@ export const PROGRAMS = {
       "Publish a number, or JSON with numbers. This message stores the temperature of the sensor shed.",
       value(
         "Command",
-        command("mosquitto_pub", [
-          "-h",
-          host,
-          "-p",
-          port,
-          "-u",
-          name,
-          "-P",
-          secret,
-          "-t",
-          "shed",
-          "-m",
-          '{"temperature": 12.5}',
-        ]),
+        shellCommand(
+          "mosquitto_pub",
+          [],
+          ["-h", host, "-p", port, "-u", name, "-P", secret, "-t", "shed", "-m", '{"temperature": 12.5}'],
+        ),
       ),
     ],
   },

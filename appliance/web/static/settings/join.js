@@ -2,7 +2,7 @@
 
 import { CallError, call, millisecondsOf } from "../call.js";
 import { rolesOf } from "../cluster/members.js";
-import { shellWord } from "../connect/programs.js";
+import { shellCommand } from "../shell.js";
 import { list, since } from "../format.js";
 import { live, useLive } from "../live.js";
 import { confirm } from "../ui/dialogs.js";
@@ -75,16 +75,15 @@ function demote(member, voters) {
 
 /** @param {Proto.CreateInviteResponse} made */
 export function joinLines({ host, invite, expires_unix_nano, copy, replaced_name }) {
-  const words = [host, invite].map(shellWord).join(" ");
   // sudo would drop a variable of the shell, and the node would found a cluster of its own.
-  const forContainer = `echo ${shellWord(`RAFTBERRY_JOIN=${host} ${invite}`)} >> .env && sudo docker compose up -d`;
+  const forContainer = `${shellCommand("echo", [`RAFTBERRY_JOIN=${host} ${invite}`])} >> .env && sudo docker compose up -d`;
   const end = since(millisecondsOf(expires_unix_nano));
   const hint = replaced_name
     ? `It is good until ${end}. The new machine may have the old one's host name and address.`
     : `It is good for ${copy ? "one replica" : "two Pis"}, until ${end}. Give each machine its own host name first.`;
   return html`<${Copyable} label="On a new Pi, with Raftberry in ~/raftberry"
-    text="sudo raftberry/script/install --join ${words}" />
-    <${Copyable} label="If it is installed already" text="sudo raftberry join ${words}" />
+    text=${shellCommand("sudo raftberry/script/install", [], ["--join", host, invite])} />
+    <${Copyable} label="If it is installed already" text=${shellCommand("sudo raftberry join", [host, invite])} />
     ${copy && html`<${Copyable} label="As a container, in raftberry/packaging/container" text=${forContainer} />`}
     <p class="hint">${hint}</p>`;
 }
