@@ -61,7 +61,7 @@ from appliance.tools.plural import counted
 @click.option(
     "--again",
     is_flag=True,
-    help="Write all readings, also those that are stored already, or would replace corrected ones.",
+    help="Write all readings, also those that are stored already.",
 )
 @click.option(
     "--keep-last",

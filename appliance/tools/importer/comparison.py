@@ -2,8 +2,7 @@
 
 A file does not say whether `export` wrote it, and an export differs from the stored readings: it has their corrections,
 and for a spreadsheet its times are cut to the millisecond. Invariant: a reading that `export` would write now is
-recognised, so importing a cluster's own export changes nothing. An export from before the latest correction cannot be
-recognised. So where a correction changes values, a file's reading does not take the place of a stored one.
+recognised, so importing a cluster's own export changes nothing.
 """
 
 from __future__ import annotations
@@ -43,9 +42,6 @@ class Compared(NamedTuple):
     is_exported: Mask
     """It is not stored like this, but an export would have it."""
 
-    is_doubtful: Mask
-    """A correction changes what is stored for its time, so it may be that reading as an earlier export had it."""
-
     differs: Mask
     """Another value is stored for its time."""
 
@@ -55,13 +51,8 @@ class Compared(NamedTuple):
 class Comparison:
     """Asks the cluster for the readings of the same series and times."""
 
-    def __init__(self, connection: Connection, texts: TextSpool, *, is_raw: bool, is_trusted: bool) -> None:
-        """Fetch the cluster's corrections.
-
-        `is_raw`: the readings come from a backup, so no corrections were applied to them. `is_trusted`: none counts as
-        doubtful.
-        """
-        self._is_trusted = is_trusted
+    def __init__(self, connection: Connection, texts: TextSpool, *, is_raw: bool) -> None:
+        """Fetch the cluster's corrections. `is_raw`: the readings come from a backup, so none was applied to them."""
         self._connection = connection
         self._texts = texts
         self._is_raw = is_raw
@@ -74,19 +65,16 @@ class Comparison:
                         self._corrections[composed(one.sensor), composed(one.metric)].append(one)
 
     def compare(self, series: CollectedSeries, readings: Readings, *, exists: bool) -> Compared:
-        """Classify ascending readings of one series against the cluster's: already stored, exported, doubtful or
-        differing.
+        """Classify ascending readings of one series against the cluster's: already stored, exported or differing.
 
         `exists` says whether the cluster stores readings under the series' name.
         """
-        is_stored, is_exported, is_doubtful, differs = np.zeros((4, readings.size), np.bool_)
+        is_stored, is_exported, differs = np.zeros((3, readings.size), np.bool_)
         step_ns = 1 if self._is_raw or (readings.times % MILLISECOND_NS).any() else MILLISECOND_NS
         # A series that only continues another has readings too.
         if self._corrections_of(series.key):
             for shown, indexes, rows in self._matches(series.key, readings, step_ns, is_raw=False):
                 is_exported[rows[self._are_equal(readings.at(rows), shown, indexes)]] = True
-        if not self._is_trusted:
-            is_doubtful = self._has_corrected_reading(series.key, readings, step_ns)
         examples: dict[int, str] = {}
         for stored, indexes, rows in (
             self._matches(series.key, readings, step_ns, is_raw=True) if exists else ()
@@ -96,11 +84,10 @@ class Comparison:
             is_stored[rows[is_equal & is_exact]] = True
             is_exported[rows[is_equal]] = True
             differs[rows[is_exact]] = True
-            for index in np.flatnonzero(is_exact & ~is_exported[rows] & ~is_doubtful[rows])[:1].tolist():
+            for index in np.flatnonzero(is_exact & ~is_exported[rows])[:1].tolist():
                 value = (stored.text_value or stored.int_value or stored.value)[indexes[index]]
                 examples[int(rows[index])] = quoted(str(value))
-        is_doubtful &= ~is_exported
-        differs &= ~(is_exported | is_doubtful)
+        differs &= ~is_exported
         first = next(
             (
                 f"{value} of {series.name} at {format_time(int(readings.times[row]))}"
@@ -109,54 +96,17 @@ class Comparison:
             ),
             "",
         )
-        return Compared(is_stored, is_exported & ~is_stored, is_doubtful, differs, first)
+        return Compared(is_stored, is_exported & ~is_stored, differs, first)
 
     def count_converted(self, series: CollectedSeries, times: NDArray[np.int64]) -> int:
         """Count the `times` that a convert correction of the series covers."""
-        return int(self._is_converted(series.key, times).sum())
-
-    def _is_converted(self, key: Key, times: NDArray[np.int64], step_ns: int = 1) -> Mask:
-        """Return a mask of the `times` that a convert correction covers. Each time stands for the next `step_ns`."""
         is_converted = np.zeros(len(times), np.bool_)
-        for one in self._corrections_of(key):
-            if one.kind == Correction.KIND_CONVERT and not key[2]:
-                start = one.start_time_unix_nano // step_ns * step_ns
-                is_late = times >= start if one.HasField("start_time_unix_nano") else True
+        for one in self._corrections_of(series.key):
+            if one.kind == Correction.KIND_CONVERT and not series.is_text:
+                is_late = times >= one.start_time_unix_nano if one.HasField("start_time_unix_nano") else True
                 is_early = times < one.end_time_unix_nano if one.HasField("end_time_unix_nano") else True
                 is_converted |= is_late & is_early
-        return is_converted
-
-    def _has_corrected_reading(self, key: Key, readings: Readings, step_ns: int) -> Mask:
-        """Return a mask of the readings for whose time the cluster stores one that a correction changes or renames.
-
-        An earlier export may have had such a reading with another value.
-        """
-        source, width = rolled_from(key[1])
-        # Strikes and ranges only hide readings, but they change the windows of a roll-up, also beyond their span.
-        is_changed = self._is_converted(key, readings.times, step_ns) | bool(
-            width and self._corrections_of(key)
-        )
-        has_reading = self._has_reading(key, readings, step_ns, is_changed)
-        # The cluster refuses a circle of continued series, so this ends.
-        pending = [(key[0], source, np.ones(readings.size, np.bool_))]
-        while pending:
-            sensor, metric, is_shown = pending.pop()
-            for one in self._corrections_of((sensor, metric, key[2])):
-                if one.kind == Correction.KIND_CONTINUE:
-                    is_old = is_shown & (readings.times < one.at_time_unix_nano)
-                    old = one.old_sensor, one.old_metric, key[2]
-                    # Windows may be computed from the old series' readings, also where it stores none.
-                    has_reading |= is_old if width else self._has_reading(old, readings, step_ns, is_old)
-                    pending.append((one.old_sensor, one.old_metric, is_old))
-        return has_reading
-
-    def _has_reading(self, key: Key, readings: Readings, step_ns: int, is_asked: Mask) -> Mask:
-        """Return a mask of the readings for whose time the series stores one. Only those in `is_asked` are queried."""
-        has_reading = np.zeros(readings.size, np.bool_)
-        if len(asked := np.flatnonzero(is_asked)):
-            for _, _, rows in self._matches(key, readings.at(asked), step_ns, is_raw=True):
-                has_reading[asked[rows]] = True
-        return has_reading
+        return int(is_converted.sum())
 
     def _corrections_of(self, key: Key) -> list[Correction]:
         """Return the corrections of a series, and for a roll-up those of its source too."""

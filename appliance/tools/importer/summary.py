@@ -194,17 +194,11 @@ def describe_series(collected: Collected) -> Iterator[str]:
 
 
 def describe_changes(counts: Written, *, keeps_stored: bool) -> Iterator[str]:
-    """Yield warnings about readings that an import will overwrite, skip, or have converted by a correction."""
+    """Yield warnings about readings that an import will overwrite, or have converted by a correction."""
     if counts.differing and not keeps_stored:
         yield (
             f"warning: {counted(counts.differing)} will replace another stored value, such as "
             f"{counts.first_differing}"
-        )
-    if counts.doubtful:
-        yield (
-            f"warning: {counted(counts.doubtful, 'reading is', 'readings are')} left out, such as in "
-            f"{counts.first_doubtful}: a correction changes what is stored for that time, so the file may be an "
-            "earlier export; --again writes all"
         )
     if counts.converted:
         yield (
@@ -227,11 +221,6 @@ def describe_outcome(
         yield (
             f"  {counted(counts.exported, 'reading was', 'readings were')} not written, because the file has "
             "stored values as an export shows them: corrected, or with times cut to the millisecond"
-        )
-    if counts.doubtful:
-        yield (
-            f"  {counted(counts.doubtful, 'reading was', 'readings were')} not written, because a corrected one is "
-            "stored for that time"
         )
     if counts.differing and keeps_stored:
         yield (

@@ -58,10 +58,6 @@ class Written(Struct):
     exported: int = 0
     """The number of readings that are left out because they are what an export makes of stored ones."""
 
-    doubtful: int = 0
-    """The number of readings that are left out because an earlier export may have made them of stored ones."""
-
-    first_doubtful: str = ""
     converted: int = 0
     """The number of readings to write that a correction will convert."""
 
@@ -123,15 +119,13 @@ class ImportWriter:
             self._on_trouble(
                 "this token may not read, so it is not known which stored values will be replaced"
             )
-        comparison = Comparison(
-            self._connection, self._collected.texts, is_raw=self._keeps_stored, is_trusted=self._writes_all
-        )
+        comparison = Comparison(self._connection, self._collected.texts, is_raw=self._keeps_stored)
         counts = self.counts
         for number, readings in self._by_series():
             series = self._collected.series[number]
             known = self._known.get(series.key)
             found = comparison.compare(series, readings, exists=bool(known and known.reading_count))
-            is_chosen = ~(found.is_exported | found.is_doubtful)
+            is_chosen = ~found.is_exported
             if not self._writes_all:
                 is_chosen &= ~(found.is_stored | (found.differs & self._keeps_stored))
             if self._value_types[number] is ValueType.INTEGER and not readings.are_whole()[is_chosen].all():
@@ -143,9 +137,6 @@ class ImportWriter:
             counts.exported += int(found.is_exported.sum())
             counts.differing += int(found.differs.sum())
             counts.first_differing = counts.first_differing or found.first_differing
-            if doubtful := int(found.is_doubtful.sum()):
-                counts.doubtful += doubtful
-                counts.first_doubtful = counts.first_doubtful or series.name
             if converted := comparison.count_converted(series, readings.times[is_chosen & ~found.is_stored]):
                 counts.converted += converted
                 counts.first_converted = counts.first_converted or series.name
