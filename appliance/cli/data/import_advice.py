@@ -15,7 +15,6 @@ from appliance.cli.data.import_source import OpenSource, read_source
 from appliance.tools.importer.advice import Outcome, advise, advise_keeping_all
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import check_conflicts
-from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.refusal import FileRefused, Remedy
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.zones import UTC_ZONE
@@ -57,7 +56,7 @@ class Adviser(Struct, frozen=True):
             closing(Collected(self.prefix, self.start_unix_nano)) as collected,
             redirect_stderr(io.StringIO()),
         ):
-            summaries = [read_source(one, collected, options, self.policy, Destination()) for one in sources]
+            summaries = [read_source(one, collected, options, self.policy) for one in sources]
             collected.finish()
             tables = [plan for summary in summaries for plan in summary.tables]
             check_conflicts(collected, tables, keeps_last=options.keeps_last)

@@ -27,7 +27,7 @@ from appliance.errors import RaftberryError
 from appliance.names.roll_ups import format_width
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import check_conflicts, conflict_remedies
-from appliance.tools.importer.home_assistant_meters import Destination
+from appliance.tools.importer.home_assistant_meters import correct_jumps
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.summary import describe_changes, describe_outcome, describe_series
 from appliance.tools.importer.table.options import ImportOptions
@@ -104,13 +104,10 @@ def import_files(
         adviser = Adviser(options, prefix, start, policy)
         sources = []
         summaries = []
-        destination = Destination(
-            None if dry_run else connection, replaces=again, has_other_sources=len(files) > 1
-        )
         for file in files:
             sources.append(source := copies.enter_context(open_source(file)))
             with adviser.advising([source], is_alone=len(files) == 1):
-                summaries.append(read_source(source, collected, options, policy, destination))
+                summaries.append(read_source(source, collected, options, policy))
         # Reading may take long. Later calls connect anew, and so find a node that is up by then.
         connection.close()
         # A backup is older than what the cluster has stored since.
@@ -172,6 +169,8 @@ def import_files(
         with click.progressbar(length=collected.reading_count, label=names, file=sys.stderr) as progress:
             writer.write(progress.update)
         for line in describe_outcome(collected, writer.counts, dropped_count, keeps_stored=keeps_stored):
+            click.echo(line, err=True)
+        for line in correct_jumps(connection, collected, [one for part in summaries for one in part.repairs]):
             click.echo(line, err=True)
         where = series[0].name if len(series) == 1 else f"{len(series)} series"
         rows = sum(summary.row_count for summary in summaries)

@@ -18,7 +18,6 @@ from msgspec import Struct
 from appliance.tools.importer.backup import is_backup, read_backup
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant import check_is_history, is_sqlite, read_history
-from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.influxdb import Database, parse_address, read_database
 from appliance.tools.importer.lines import holds_lines, read_lines
 from appliance.tools.importer.opening import check_is_text, is_workbook
@@ -83,14 +82,14 @@ OpenSource = OpenFile | Database
 
 
 def read_source(
-    source: OpenSource, collected: Collected, options: ImportOptions, policy: str, destination: Destination
+    source: OpenSource, collected: Collected, options: ImportOptions, policy: str
 ) -> SourceSummary:
     """Parse a file or a running InfluxDB into `collected`. A FileRefused is prefixed with the source's name."""
     count = collected.understood_count
     try:
         if isinstance(source, Database):
             return _read_influxdb(source, collected, options, policy)
-        summary = _read_file(source.named, source.path, collected, options, policy, destination)
+        summary = _read_file(source.named, source.path, collected, options, policy)
         bad = next((one for one in summary.bad if one.count), None)
         if bad and collected.understood_count == count:
             raise NoTable(f"none of its rows can be read: {bad.listed[0]}", *bad.remedies)
@@ -140,7 +139,6 @@ def _read_file(
     collected: Collected,
     options: ImportOptions,
     policy: str,
-    destination: Destination,
 ) -> SourceSummary:
     """Detect a file's format, and parse it into `collected`. `file` is the name as typed, `path` the readable copy."""
     if is_backup(path):
@@ -158,7 +156,7 @@ def _read_file(
     if policy:
         raise FileRefused("it is not InfluxDB's and has no retention policies: leave out --policy")
     if is_database:
-        return _read_history(path, source_name(file), collected, options, destination)
+        return _read_history(path, source_name(file), collected, options)
     file_sensor = options.sensor or _sensor_of(file)
     if has_sheets:
         return _read_workbook(path, source_name(file), file_sensor, collected, options)
@@ -224,17 +222,17 @@ def _read_workbook(
     )
 
 
-def _read_history(
-    path: Path, name: str, collected: Collected, options: ImportOptions, destination: Destination
-) -> SourceSummary:
+def _read_history(path: Path, name: str, collected: Collected, options: ImportOptions) -> SourceSummary:
     """Read Home Assistant's recorder database into `collected`. Options for tables are rejected."""
     check_is_history(path)
     if options.has_other_than():
         raise FileRefused("a database names its series and times itself: leave out the options for tables")
     with _progress_bar(name) as show:
-        report = read_history(path, collected, destination, show)
+        report = read_history(path, collected, show)
     rows = report.state_count + report.text_count + report.statistic_count
-    return SourceSummary(rows, tuple(describe_history(name, report)))
+    return SourceSummary(
+        rows, tuple(describe_history(name, report, collected)), repairs=tuple(report.repairs)
+    )
 
 
 def _read_lines(

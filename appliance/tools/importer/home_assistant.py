@@ -1,7 +1,7 @@
 """Reads the history of Home Assistant: the SQLite database that its recorder writes.
 
 The database holds each state of the last days, and hourly statistics of all years. Statistics are read only for the
-time before the first state of their series. home_assistant_meters.py has the rules for those of meters.
+time before the first state of their series. home_assistant_meters.py finds the repairs in those of meters.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import json
 import math
 import sqlite3
 from array import array
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -31,7 +30,7 @@ from appliance.tools.importer.home_assistant_fields import (
     read_state,
     unit_of,
 )
-from appliance.tools.importer.home_assistant_meters import Destination, Statistics, Stored
+from appliance.tools.importer.home_assistant_meters import Repair, find_repairs
 from appliance.tools.importer.opening import SQLITE_MAGIC
 from appliance.tools.importer.refusal import FileRefused, listed, quoted
 
@@ -43,8 +42,6 @@ _KNOWN_STATES_MAX: Final = 50_000
 _HOUR_S: Final = 3_600
 _TIME_S_MAX: Final = 9e9
 """Later times do not fit into 64 bits as nanoseconds."""
-
-_NO_STATE: Final = math.inf, math.nan
 
 
 class HistoryReport(Struct):
@@ -59,23 +56,7 @@ class HistoryReport(Struct):
     text_count: int = 0
     """States that are other text."""
 
-    shifted: list[str] = field(default_factory=list)
-    """The meters whose readings differ from what they showed, because of resets or repairs."""
-
-    kept: Counter[str] = field(default_factory=Counter)
-    """For each meter, the statistics that stay as they are stored, though this database gives other values."""
-
-    left_out: Counter[str] = field(default_factory=Counter)
-    """For each meter, the states that are left out, because shifted statistics are stored for their time."""
-
-    jumps: dict[str, list[tuple[int, float]]] = field(default_factory=dict)
-    """For each meter, the jumps that it keeps though `sum` lacks them: the end of the hour, and the size."""
-
-    unshifted: list[str] = field(default_factory=list)
-    """The meters that get the values that they showed, because unknown readings may lie among their statistics."""
-
-    unchecked: Counter[str] = field(default_factory=Counter)
-    """For each meter, the statistics that are left out, because an earlier import may have stored other values."""
+    repairs: list[Repair] = field(default_factory=list)
 
 
 class _Target(Struct, frozen=True):
@@ -126,13 +107,11 @@ def is_sqlite(path: Path) -> bool:
         return file.read(len(SQLITE_MAGIC)) == SQLITE_MAGIC
 
 
-def read_history(
-    path: Path, collected: Collected, destination: Destination, on_progress: Callable[[float], None]
-) -> HistoryReport:
+def read_history(path: Path, collected: Collected, on_progress: Callable[[float], None]) -> HistoryReport:
     """Read Home Assistant's recorder database into `collected`. `on_progress` gets the fraction that is done."""
     try:
         with _open(path) as database:
-            reader = _HistoryReader(database, collected, destination)
+            reader = _HistoryReader(database, collected)
             reader.read_states(on_progress)
             reader.read_means()
             reader.read_meters()
@@ -202,18 +181,17 @@ def _open(path: Path) -> Iterator[sqlite3.Connection]:
 class _HistoryReader:
     """Reads one database."""
 
-    def __init__(self, database: sqlite3.Connection, collected: Collected, destination: Destination) -> None:
+    def __init__(self, database: sqlite3.Connection, collected: Collected) -> None:
         self.report = HistoryReport()
         self._database = database
         self._collected = collected
-        self._destination = destination
         _check_tables(database)
         self._entities: dict[int, str] = dict(
             database.execute("SELECT metadata_id, entity_id FROM states_meta WHERE entity_id IS NOT NULL")
         )
         self._targets: dict[tuple[int, int | None, StateForm], _Target] = {}
-        self._first_states: dict[int, tuple[float, float]] = {}
-        """The time and the value of the first state of each series."""
+        self._first_state_s: dict[int, float] = {}
+        """The time of the first state of each series."""
 
         self._statistics: dict[int, tuple[str, str]] = {
             number: (name, unit or "")
@@ -221,12 +199,9 @@ class _HistoryReader:
                 "SELECT id, statistic_id, unit_of_measurement FROM statistics_meta"
             )
         }
-        self._shifted_until_s: dict[int, float] = {}
-        """For some series, the time until which the import of a newer database has stored shifted statistics."""
 
     def read_states(self, on_progress: Callable[[float], None]) -> None:
         """Read all rows of the table `states` into the import, with their attributes."""
-        self._find_shifted()
         first, last = self._database.execute("SELECT min(state_id), max(state_id) FROM states").fetchone()
         rows = self._database.execute(
             "SELECT state_id, metadata_id, attributes_id, state, last_updated_ts FROM states ORDER BY state_id"
@@ -253,12 +228,9 @@ class _HistoryReader:
             self.report.text_count += 1
         elif math.isfinite(value):
             self.report.state_count += 1
-            if time_s < self._shifted_until_s.get(target.series, -math.inf):
-                self.report.left_out[self._collected.series[target.series].name] += 1
-            else:
-                found.add(target.series, time_s, value)
-            if time_s < self._first_states.get(target.series, _NO_STATE)[0]:
-                self._first_states[target.series] = time_s, value
+            found.add(target.series, time_s, value)
+            if time_s < self._first_state_s.get(target.series, math.inf):
+                self._first_state_s[target.series] = time_s
         for series, number in target.others:
             found.add(series, time_s, number)
         if form is not StateForm.NUMBER:
@@ -307,95 +279,31 @@ class _HistoryReader:
         while block := rows.fetchmany(_ROWS_AT_ONCE):
             found = _Buffer()
             for number, start_s, mean in block:
-                if number in series and start_s < self._first_states.get(series[number], _NO_STATE)[0]:
+                if number in series and start_s < self._first_state_s.get(series[number], math.inf):
                     found.add(series[number], start_s, mean)
             self.report.statistic_count += len(found.series)
             found.flush_to(self._collected)
 
     def read_meters(self) -> None:
         """Import each meter's hourly statistics from before its first state, timed at the end of their hour."""
-        for number in self._statistics:
-            if len((statistics := self._meter(number)).ends):
-                self._read_meter(self._series_of(number), statistics)
-
-    def _read_meter(self, series: int, statistics: Statistics) -> None:
-        report, destination, name = self.report, self._destination, self._collected.series[series].name
-        first_s, first_state = self._first_states.get(series, _NO_STATE)
-        is_early = statistics.ends / 1e9 < first_s
-        known = destination.stored(self._collected.series[series], statistics.ends)
-        stored = known or Stored.nothing(len(is_early))
-        stored.has_readings[~is_early] = True
-        values = statistics.readings(stored, first_state)
-        # Beside the statistics of a newer database, these would be shifted by another amount.
-        if name not in report.left_out:
-            anew = statistics.readings(stored._replace(values=np.full(len(values), math.nan)), first_state)
-            if destination.replaces:
-                values = anew
-            elif count := int(statistics.differ(stored.values, anew)[is_early].sum()):
-                report.kept[name] = count
-        is_shifted = is_early & statistics.differ(values, statistics.states)
-        is_new_shift = is_shifted & (np.isnan(stored.values) | destination.replaces)
-        if is_shifted.any() and known is None and not destination.replaces:
-            # Versions and databases differ in these values, so either form could replace the other.
-            values[is_shifted] = math.nan
-            report.unchecked[name] = int(is_shifted.sum())
-        elif is_new_shift.any() and (known is None or destination.has_other_sources):
-            values[is_new_shift] = statistics.states[is_new_shift]
-            report.unshifted.append(name)
-        elif is_shifted.any():
-            report.shifted.append(name)
-        if jumps := statistics.jumps(values):
-            report.jumps[name] = jumps
-        hours = np.flatnonzero(is_early & ~np.isnan(values))
-        report.statistic_count += len(hours)
-        self._collected.add_numbers(
-            np.full(len(hours), series, np.uint32), statistics.ends[hours], values[hours]
-        )
-
-    def _find_shifted(self) -> None:
-        """Find the meters for which an earlier import stored offset statistics in the time of this database's states.
-
-        The states of that time would not fit them, so `_shifted_until_s` records up to when they are skipped.
-        """
-        (first_s,) = self._database.execute("SELECT min(last_updated_ts) FROM states").fetchone()
-        for number in self._statistics if first_s is not None else ():
-            statistics = self._meter(number, first_s - _HOUR_S)
-            if not len(statistics.ends):
-                continue
-            series = self._series_of(number)
-            stored = self._destination.stored(
-                self._collected.series[series], statistics.ends, int(statistics.ends[0])
+        columns = {row[1] for row in self._database.execute("PRAGMA table_info(statistics)")}
+        reset = "coalesce(last_reset_ts, 0)" if "last_reset_ts" in columns else "0"
+        start_ns = self._collected.start_unix_nano
+        for number, (name, _) in self._statistics.items():
+            # An integration has supplied the statistics without an entity. Their `state` is often the hour's amount.
+            value = "coalesce(sum, state)" if ":" in name else "coalesce(state, sum)"
+            rows = self._database.execute(
+                f"SELECT start_ts + {_HOUR_S}, {value}, sum, {reset} FROM statistics "
+                f"WHERE metadata_id = ? AND mean IS NULL AND {value} IS NOT NULL ORDER BY start_ts",
+                (number,),
             )
-            if stored is None:
-                continue
-            ends_s = [*(statistics.ends / 1e9).tolist(), math.inf]
-            for hour in np.flatnonzero(statistics.differ(stored.values, statistics.states)).tolist():
-                if not self._has_state_at(self._statistics[number][0], ends_s[hour]):
-                    # The shift ends somewhere in the next hour.
-                    self._shifted_until_s[series] = ends_s[hour + 1]
-
-    def _has_state_at(self, entity: str, time_s: float) -> bool:
-        found = self._database.execute(
-            "SELECT 1 FROM states JOIN states_meta USING (metadata_id) WHERE entity_id = ? AND last_updated_ts = ?",
-            (entity, time_s),
-        )
-        return found.fetchone() is not None
-
-    def _meter(self, number: int, start_s: float = -math.inf) -> Statistics:
-        """Load a meter's hourly statistics from `start_s` on. A sensor that has means instead gives none."""
-        rows = self._database.execute(
-            "SELECT start_ts, state, sum FROM statistics WHERE metadata_id = ? AND start_ts >= ? AND mean IS NULL "
-            "ORDER BY start_ts",
-            (number, start_s),
-        )
-        starts_s, states, sums = np.array(rows.fetchall(), np.float64).reshape(-1, 3).T
-        if np.isnan(sums).all():
-            sums = states
-        elif ":" in self._statistics[number][0]:
-            # An integration has supplied these. They have no entity, and their `state` is often the hour's amount.
-            states = sums
-        is_there = np.isfinite(sums)
-        return Statistics(_times_ns(starts_s[is_there] + _HOUR_S), states[is_there], sums[is_there])
+            ends_s, states, sums, resets = np.array(rows.fetchall(), np.float64).reshape(-1, 4).T
+            series, ends = self._series_of(number), _times_ns(ends_s)
+            hours = np.flatnonzero(ends_s < self._first_state_s.get(series, math.inf))
+            self.report.statistic_count += len(hours)
+            self._collected.add_numbers(np.full(len(hours), series, np.uint32), ends[hours], states[hours])
+            repairs = find_repairs(series, ends, states, sums, resets)
+            self.report.repairs += [one for one in repairs if start_ns is None or one.end_ns >= start_ns]
 
     def _series_of(self, number: int) -> int:
         return self._collected.series_index(*name_field(*self._statistics[number], "value"))

@@ -1,129 +1,130 @@
-"""Turns Home Assistant's hourly statistics of a meter into readings that fit those around them.
+"""Carries the jumps that an owner has repaired in Home Assistant over, as corrections.
 
-A statistic has the meter's last `state` in its hour, and `sum`, all that was counted until then. Only `sum` holds the
-resets and the owner's repairs. So the readings take its steps, shifted to meet the first state.
-
-Invariant: shifted values never lie between a meter's own readings, where each change from one to the other would count.
+An hourly statistic has the meter's last `state`, and `sum`, all that was counted until then. The recorder adds each
+change of the state to `sum`, and counts from 0 after a reset. A repair adds an amount to `sum` from one hour on, and
+leaves `state` alone. So it shows as an hour in which the state moves by more than `sum`.
 """
 
 from __future__ import annotations
 
-import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import numpy as np
-from msgspec import Struct
 from numpy.typing import NDArray
 
 from appliance.client.connection import Connection
-from appliance.errors import PermissionDenied
-from appliance.rpc.methods import QUERY
-from appliance.tools.importer.collected import CollectedSeries
-from raftberry.v1 import reading_pb2
+from appliance.client.failures import NotServed
+from appliance.client.texts import numbers_of
+from appliance.errors import PermissionDenied, RaftberryError
+from appliance.rpc.methods import ADD_CORRECTION, LIST_CORRECTIONS, QUERY
+from appliance.times.text import format_time
+from appliance.tools.importer.collected import Collected, CollectedSeries
+from appliance.util.shell import shell_command
+from raftberry.v1.correction_pb2 import AddCorrectionRequest, ListCorrectionsRequest
+from raftberry.v1.reading_pb2 import Correction, QueryRequest
 
 Floats = NDArray[np.float64]
-Times = NDArray[np.int64]
 
 _ROUNDING: Final = 1e-9
-"""The fraction of a meter's largest value that counts as a rounding error. Home Assistant adds up `sum` in doubles."""
+"""The fraction of a value that counts as a rounding error. Home Assistant adds up `sum` in doubles."""
+
+_RESTART_SHARE: Final = 0.9
+"""A meter that falls below this share of its total has restarted, for Home Assistant as for `increase`."""
 
 
-class Stored(NamedTuple):
-    """For each statistic, the value stored at its time or NaN, and whether a reading lies since the one before."""
+class Repair(NamedTuple):
+    """The span between two statistics of a meter, in which its states count more than Home Assistant does."""
 
-    values: Floats
-    has_readings: NDArray[np.bool_]
+    series: int
+    start_ns: int
+    end_ns: int
+    state_before: float
+    step: float
+    counted: float
 
-    @classmethod
-    def nothing(cls, count: int) -> Stored:
-        return cls(np.full(count, math.nan), np.zeros(count, np.bool_))
+    @property
+    def is_jump(self) -> bool:
+        """Whether a correction, which makes the step count 0, comes nearer to Home Assistant's count than none."""
+        return abs(self.counted) < self.step / 2
 
 
-class Destination(Struct, frozen=True):
-    """The cluster into which a database is imported. A dry run has no connection, and assumes an empty one."""
+def find_repairs(
+    series: int, ends: NDArray[np.int64], states: Floats, sums: Floats, resets: Floats
+) -> list[Repair]:
+    """Find the repairs in one meter's ascending statistics. `resets` has the `last_reset` of each, or 0."""
+    steps, counted = _steps(states), np.diff(sums)
+    tolerance = _ROUNDING * (np.abs(states) + np.abs(sums))[1:]
+    is_adjusted = np.abs(np.diff(states) - counted) > tolerance
+    # Where the sensor has announced a reset, the earlier state says nothing of what the hour should count.
+    is_repaired = is_adjusted & (np.diff(resets) == 0) & (steps - np.abs(counted) > tolerance)
+    return [
+        Repair(series, int(ends[hour]), int(ends[hour + 1]), states[hour], steps[hour], counted[hour])
+        for hour in np.flatnonzero(is_repaired).tolist()
+    ]
 
-    connection: Connection | None = None
-    replaces: bool = False
-    """Whether the owner wants the statistics of an earlier import replaced."""
 
-    has_other_sources: bool = False
-    """Whether the command imports further files, whose readings of the same meters are not stored yet."""
+def _steps(states: Floats) -> Floats:
+    """Return the size of each step of a meter, which counts from 0 after a restart."""
+    is_restart = (states[1:] >= 0) & (states[1:] < _RESTART_SHARE * states[:-1])
+    return np.where(is_restart, states[1:], np.abs(np.diff(states)))
 
-    def stored(self, series: CollectedSeries, ends: Times, start_ns: int | None = None) -> Stored | None:
-        """Query what the cluster has for a series at and between the ascending hour `ends`.
 
-        None if the token may not read.
-        """
-        stored = Stored.nothing(len(ends))
-        if self.connection is None or not len(ends):
-            return stored
-        request = reading_pb2.QueryRequest(
-            sensor=series.sensor,
-            metric=series.metric,
-            start_time_unix_nano=start_ns,
-            end_time_unix_nano=int(ends[-1]) + 1,
+def correct_jumps(connection: Connection, collected: Collected, repairs: Sequence[Repair]) -> Iterator[str]:
+    """Add a new-meter correction for each repaired jump that lacks one, and yield lines that say so."""
+    jumps: defaultdict[int, dict[Repair, dict[int, float]]] = defaultdict(dict)
+    for repair in repairs:
+        if repair.is_jump:
+            jumps[repair.series][repair] = {repair.start_ns: repair.state_before}
+    for piece in collected.readings() if jumps else ():
+        for number, readings in piece.by_series():
+            for jump, values in jumps.get(number, {}).items():
+                span = readings.at(slice(*readings.times.searchsorted((jump.start_ns, jump.end_ns), "right")))
+                values.update(zip(span.times.tolist(), span.numbers().tolist(), strict=True))
+    for number, of_series in jumps.items():
+        for jump, values in of_series.items():
+            if len(values) > 1:
+                yield from _correct(connection, collected.series[number], jump, values)
+
+
+def _correct(
+    connection: Connection, series: CollectedSeries, jump: Repair, values: dict[int, float]
+) -> Iterator[str]:
+    """Correct the largest step among the imported `values` of a jump's span and the stored ones."""
+    sensor, metric = series.sensor, series.metric
+    corrected_at: list[int] = []
+    with suppress(PermissionDenied, NotServed):
+        query = QueryRequest(
+            sensor=sensor,
+            metric=metric,
+            start_time_unix_nano=jump.start_ns + 1,
+            end_time_unix_nano=jump.end_ns,
             raw=True,
         )
-        try:
-            for found in (one for part in self.connection.stream(QUERY, request) for one in part.readings):
-                times = np.array(found.time_unix_nano, np.int64)
-                hours = ends.searchsorted(times)
-                is_at_end = ends[hours] == times
-                stored.values[hours[is_at_end]] = np.array(found.value or found.int_value)[is_at_end]
-                stored.has_readings[hours[~is_at_end]] = True
-        except PermissionDenied:
-            return None
-        return stored
-
-
-class Statistics:
-    """The statistics of one meter, ascending. ends: the ends of their hours. A missing state is NaN."""
-
-    def __init__(self, ends: Times, states: Floats, sums: Floats) -> None:
-        self.ends = ends
-        self.states = states
-        self._sums = sums
-        self._tolerance = _ROUNDING * float(
-            np.abs(np.nan_to_num([states, sums], posinf=0, neginf=0)).max(initial=0)
-        )
-
-    def differ(self, values: Floats, others: Floats) -> NDArray[np.bool_]:
-        """Return a mask of where two arrays differ by more than a rounding error. NaN differs from nothing."""
-        return np.abs(values - others) > self._tolerance
-
-    def readings(self, stored: Stored, first_state: float) -> Floats:
-        """Compute the meter reading at the end of each hour, or NaN, from the increments of `sum`.
-
-        They are offset to join the stored readings, and values that are stored stay. `first_state` is the level to join
-        if the statistics have no `state`, or NaN.
-        """
-        taken = np.flatnonzero(stored.has_readings | ~np.isnan(stored.values))
-        first = int(taken[0]) if len(taken) else len(self.ends)
-        values = self.states.copy()
-        if first:
-            is_imported = len(taken) and not stored.has_readings[first]
-            anchor = first if is_imported else first - 1
-            levels = (stored.values[anchor], self.states[anchor], first_state, self._sums[anchor])
-            level = next(one for one in levels if not math.isnan(one))
-            values[:first] = self._sums[:first] + (level - self._sums[anchor])
-        # After that, an hour goes on from the one before: shifted where an import was interrupted, else as shown.
-        shift = None
-        for hour in range(first, len(values)):
-            if not math.isnan(stored.values[hour]):
-                values[hour] = stored.values[hour]
-                shift = values[hour] - self._sums[hour]
-            elif stored.has_readings[hour]:
-                shift = None
-            elif shift is not None:
-                values[hour] = self._sums[hour] + shift
-            if abs(values[hour] - self.states[hour]) <= self._tolerance:
-                shift = None
-        # A meter without resets and repairs keeps its very numbers, which earlier versions have imported too.
-        is_as_shown = np.isnan(stored.values) & (np.abs(values - self.states) <= self._tolerance)
-        return np.where(is_as_shown, self.states, values)
-
-    def jumps(self, values: Floats) -> list[tuple[int, float]]:
-        """Return (end of hour, excess) for each hour in which `values` rise by more than Home Assistant's `sum`."""
-        surplus = np.diff(values) - np.diff(self._sums)
-        hours = np.flatnonzero(surplus > 2 * self._tolerance)
-        return list(zip(self.ends[hours + 1].tolist(), surplus[hours].tolist(), strict=True))
+        for found in (one for part in connection.stream(QUERY, query) for one in part.readings):
+            values.update(zip(found.time_unix_nano, numbers_of(found), strict=True))
+        parts = connection.collect(LIST_CORRECTIONS, ListCorrectionsRequest(sensor=sensor, metric=metric))
+        corrected_at = [
+            one.at_time_unix_nano
+            for part in parts
+            for one in part.corrections
+            if one.kind == Correction.KIND_NEW_METER
+        ]
+    times = sorted(values)
+    step = int(np.nan_to_num(_steps(np.array([values[time] for time in times]))).argmax())
+    before, at = times[step : step + 2]
+    if any(before < time <= at for time in corrected_at):
+        return
+    wanted = Correction(sensor=sensor, metric=metric, kind=Correction.KIND_NEW_METER, at_time_unix_nano=at)
+    what = f"the step of {series.name} from {values[before]:.12g} to {values[at]:.12g}"
+    try:
+        # With the time as its id, a token that may not list corrections adds each one once, too.
+        request = AddCorrectionRequest(correction=wanted, request_id=abs(at))
+        added = connection.call(ADD_CORRECTION, request, is_repeatable=True).correction
+    except RaftberryError as error:
+        yield f"  warning: {what} needs a correction, which was not added: {error}"
+        yield "    " + shell_command("sudo raftberry correction new-meter", sensor, metric, options=["--at", format_time(at)])
+    else:
+        yield f"  {what} counts 0; to undo that: raftberry correction delete {added.id}"

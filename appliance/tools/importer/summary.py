@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import zip_longest
+from itertools import groupby, zip_longest
 
 from msgspec import Struct
 
@@ -12,6 +12,7 @@ from appliance.times.text import format_time
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import describe_conflict
 from appliance.tools.importer.home_assistant import HistoryReport
+from appliance.tools.importer.home_assistant_meters import Repair
 from appliance.tools.importer.influxdb import DatabaseReport
 from appliance.tools.importer.lines import LinesReport
 from appliance.tools.importer.numbers import COMMA
@@ -43,42 +44,26 @@ class SourceSummary(Struct, frozen=True):
     """The input that --skip-bad has left out."""
 
     is_backup: bool = False
+    repairs: tuple[Repair, ...] = ()
 
 
-def describe_history(name: str, report: HistoryReport) -> Iterator[str]:
+def describe_history(name: str, report: HistoryReport, collected: Collected) -> Iterator[str]:
     """Yield lines that say what was read of Home Assistant's database."""
     states = report.state_count + report.text_count
     yield f"{name}: {states} states, and {report.statistic_count} hourly statistics before them"
     if report.text_count:
         yield f"  {report.text_count} of the states are text"
-    if report.shifted:
-        yield f"  older values are shifted, to hold the resets and repairs of: {listed(report.shifted)}"
-    if report.unshifted:
-        yield (
-            f"  warning: these meters get the values that they showed, without repairs: {listed(report.unshifted)}; "
-            "for those, import this file alone, with --again and a token that may read"
+    repairs = sorted(report.repairs, key=lambda one: (one.series, one.is_jump))
+    for (series, is_jump), found in groupby(repairs, lambda one: (one.series, one.is_jump)):
+        hours = listed(
+            f"{one.counted:g} instead of {one.step:g} in the hour before {format_time(one.end_ns)}"
+            for one in found
         )
-    if report.unchecked:
+        counts = f"for {collected.series[series].name}, Home Assistant counts {hours}"
         yield (
-            f"  warning: {report.unchecked.total()} statistics from before a reset or repair are left out, because "
-            f"they could replace those of an earlier import: {listed(report.unchecked)}; use a token that may read, "
-            "or --again"
-        )
-    if report.kept:
-        yield (
-            f"  warning: {report.kept.total()} statistics stay as they were imported before, without the resets or "
-            f"repairs that this database has: {listed(report.kept)}; --again replaces them"
-        )
-    if report.left_out:
-        yield (
-            f"  warning: {report.left_out.total()} states are left out, because they do not fit the statistics that "
-            f"were imported for their time: {listed(report.left_out)}"
-        )
-    for series, jumps in report.jumps.items():
-        hours = listed(f"by {size:g} in the hour before {format_time(end_ns)}" for end_ns, size in jumps)
-        yield (
-            f"  warning: {series} rises by more than Home Assistant counts: {hours}; "
-            "`raftberry correction new-meter` takes such a jump out"
+            f"  repaired jumps: {counts}"
+            if is_jump
+            else f"  warning: {counts}; such small repairs are not imported"
         )
 
 

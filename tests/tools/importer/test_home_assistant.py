@@ -13,7 +13,6 @@ import pytest
 
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant import HistoryReport, is_sqlite, read_history
-from appliance.tools.importer.home_assistant_meters import Destination
 from appliance.tools.importer.opening import check_is_text
 from appliance.tools.importer.refusal import FileRefused
 
@@ -24,7 +23,7 @@ CREATE TABLE states (state_id INTEGER PRIMARY KEY, metadata_id INTEGER, attribut
     last_updated_ts FLOAT);
 CREATE TABLE statistics_meta (id INTEGER PRIMARY KEY, statistic_id TEXT, unit_of_measurement TEXT);
 CREATE TABLE statistics (id INTEGER PRIMARY KEY, metadata_id INTEGER, start_ts FLOAT, mean FLOAT, state FLOAT,
-    sum FLOAT);
+    sum FLOAT, last_reset_ts FLOAT);
 """
 HOUR = 1_709_283_600
 """1 March 2024, 09:00 UTC."""
@@ -86,7 +85,7 @@ def read(path: Path) -> tuple[HistoryReport, dict[str, list[tuple[int, float]]]]
     """Return the report, and the readings by series."""
     collected = Collected()
     with closing(collected):
-        report = read_history(path, collected, Destination(), lambda share: None)
+        report = read_history(path, collected, lambda share: None)
         found: dict[str, list[tuple[int, float]]] = {}
         for piece in collected.readings():
             for number, time, value, bits in zip(
@@ -139,13 +138,13 @@ def test_statistics_end_where_the_states_begin(recorder: Recorder) -> None:
 @pytest.mark.parametrize(
     ("name", "hours", "expected"),
     [
-        ("sensor.daily", [(5, 0), (6, 1), (2, 3), (3, 4)], [-1, 0, 2, 3, 3.5]),
+        ("sensor.daily", [(5, 0), (6, 1), (2, 3), (3, 4)], [5, 6, 2, 3, 3.5]),
         ("sensor.rounded", [(0.1, 0), (0.3, 0.3 - 0.1), (3.1, 3.0000000000000004)], [0.1, 0.3, 3.1, 3.5]),
-        ("sensor.without_states", [(None, 1), (None, 2)], [2.5, 3.5, 3.5]),
+        ("sensor.without_states", [(None, 1), (None, 2)], [1, 2, 3.5]),
         ("utility:amounts", [(2, 2), (1, 3), (4, 7)], [2, 3, 7]),
     ],
 )
-def test_a_meter_gets_the_steps_of_its_sum(
+def test_a_meter_gets_the_values_that_it_showed(
     recorder: Recorder, name: str, hours: list[tuple[float | None, float]], expected: list[float]
 ) -> None:
     recorder.add_sums(name, *hours)
@@ -153,7 +152,31 @@ def test_a_meter_gets_the_steps_of_its_sum(
         recorder.add(name, "3.5", HOUR + 3600 * len(hours) + 60, unit_of_measurement="kWh")
     report, found = read(recorder.path)
     assert [[value for _, value in readings] for readings in found.values()] == [expected]
-    assert not report.jumps
+    assert not report.repairs
+
+
+@pytest.mark.parametrize(
+    ("hours", "expected"),
+    [
+        pytest.param([(100, 0), (3100, 0.5)], [True], id="a repaired rise"),
+        pytest.param([(5000, 0), (3000, 0.5)], [True], id="a repaired fall"),
+        pytest.param([(100, 0), (110, 8)], [False], id="a small repair"),
+        pytest.param([(100, 0), (3100, 3000)], [], id="no repair"),
+        pytest.param([(23, 0), (0.4, 0.9)], [], id="a reset within the hour"),
+        pytest.param([(10, 0), (8, -2), (-3, -13), (-1, -11)], [], id="a net meter"),
+    ],
+)
+def test_only_a_repair_counts_as_one(
+    recorder: Recorder, hours: list[tuple[float | None, float]], expected: list[bool]
+) -> None:
+    recorder.add_sums("sensor.meter", *hours)
+    assert [one.is_jump for one in read(recorder.path)[0].repairs] == expected
+
+
+def test_the_announced_reset_of_a_negative_total_is_no_repair(recorder: Recorder) -> None:
+    recorder.add_sums("sensor.net_today", (-12, -12), (0.25, -11.75))
+    recorder.database.execute("UPDATE statistics SET last_reset_ts = start_ts")
+    assert not read(recorder.path)[0].repairs
 
 
 def test_a_time_equals_the_one_in_the_line_of_home_assistant(recorder: Recorder) -> None:
