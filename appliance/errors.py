@@ -61,7 +61,7 @@ class ConditionFailed(NotApplied):
 
 
 class SequenceTooOld(NotApplied):
-    """The sequence is below the producer's window. This request did nothing, but an earlier one with it may have."""
+    """The sequence's earlier use is forgotten. This request did nothing, but an earlier one with it may have."""
 
     leaves_doubt = True
 

@@ -180,8 +180,8 @@ ROWS: Final = (
     ),
     (
         "Numbered writes whose repetition is recognised",
-        f"the last {limits.PRODUCER_WINDOW:,} of each of {limits.PRODUCERS_MAX:,} producers. The content of "
-        f"{limits.PRODUCER_DETAILS_MAX:,} writes in total is remembered, to notice a reused sequence",
+        f"the last {limits.PRODUCER_WINDOW:,} of each of {limits.PRODUCERS_MAX:,} producers, and "
+        f"{limits.PRODUCER_DETAILS_MAX:,} in total",
     ),
     (
         "Memory of a node",

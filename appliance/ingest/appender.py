@@ -34,7 +34,7 @@ from appliance.ingest.conversion import convert_one
 from appliance.ingest.known_fields import KnownFields, outdated
 from appliance.ingest.left_out import TEXT, Losses
 from appliance.ingest.missing_times import MissingTimes
-from appliance.ingest.readings import STRING, TYPE_MASK, Readings
+from appliance.ingest.readings import NO_TIME, STRING, TYPE_MASK, Column, Readings
 from appliance.node.access.access import EVERYONE, Caller
 from appliance.node.interfaces import WritableNode
 from appliance.node.status.arrivals import Arrivals
@@ -44,6 +44,7 @@ from appliance.state import StateMachine
 from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import Batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
+from appliance.tsdb.series.fingerprints import times_checksum
 from raftberry.internal.v1 import command_pb2
 
 RETRY_S: Final = 0.05
@@ -75,10 +76,22 @@ class Sequence(Struct, frozen=True):
     token: str
     """The name of the device's token, which has its own sequences. Empty if it needs none."""
 
+    times_checksum: int = 0
+    has_own_times: bool = False
+
+    def with_times(self, times: Column) -> Sequence:
+        """Return the sequence for readings with these times, before the node fills in the missing ones."""
+        own = times[times != NO_TIME]
+        return replace(
+            self, times_checksum=times_checksum(own.tobytes()), has_own_times=len(own) == len(times)
+        )
+
     def put_into(self, operation: command_pb2.Operation) -> None:
         operation.producer_id = self.producer
         operation.sequence = self.number
         operation.token = self.token
+        operation.times_checksum = self.times_checksum
+        operation.has_own_times = self.has_own_times
 
 
 class Appender:
@@ -123,6 +136,7 @@ class Appender:
 
         known: the cache of series ids for their fields.
         """
+        self._sequence = self._sequence and self._sequence.with_times(readings.times)
         rest: Readings | None = self._storable(readings)
         retry_end_ns = 0
         while rest:
@@ -179,6 +193,7 @@ class Appender:
             if converted is None:
                 return False
             values[series_id] = converted
+        self._sequence = self._sequence and self._sequence.with_times(np.full(len(values), time_ns, np.int64))
         time_ns = time_ns or self._times.arrival_ns()
         replaced_count = state.origins.replaced_count
         try:
@@ -254,6 +269,7 @@ class Appender:
         if is_marked and operation.HasField("write_batch"):
             operation.write_batch.is_from_mqtt = True
         deadline_ns = time.monotonic_ns() + self._timeout_ns
+        doubt: OutcomeUnknown | None = None
         while True:
             self._times.check_arrival()
             try:
@@ -263,8 +279,12 @@ class Appender:
                 is_sender_waiting = self._connection is not None
                 if isinstance(error, OutOfSpace) and is_sender_waiting:
                     raise
-                if isinstance(error, _FINAL) or time.monotonic_ns() + int(RETRY_S * 1e9) >= deadline_ns:
+                if isinstance(error, _FINAL):
                     raise
+                doubt = error if isinstance(error, OutcomeUnknown) else doubt
+                if time.monotonic_ns() + int(RETRY_S * 1e9) >= deadline_ns:
+                    # The refusal of the last try says nothing about an earlier one.
+                    raise doubt or error from None
                 await asyncio.sleep(RETRY_S)
             else:
                 return

@@ -8,6 +8,9 @@ content and the result. So the answer to a duplicate can name the first write, a
 noticed. The least recently used producer is evicted first. From features.V0_3 on, producers lose all but their last
 details in that order too, while all together have too many.
 
+From features.V0_5 on, details cover the whole window, and a sequence without them is too old. Lower levels take it for
+a duplicate, although a sensor that has restarted may use it for new readings.
+
 From features.V0_2 on, a producer has one record for each token with which it writes. So a token cannot use up the
 sequences of another. The records of other tokens only recognize a retry: the same sequence with the same content, for
 the same series or key. So a producer whose token is replaced still counts once. Loop thread only.
@@ -33,9 +36,10 @@ from raftberry.internal.v1.command_pb2 import CreateToken
 
 DETAILS_MIN: Final = 8
 """The details with which a producer starts. They double as it writes, so that rare writers take little memory."""
-DETAILS_MAX: Final = 256
-"""The most details of a producer, 12 to 28 bytes each. They are enough for the writes that one stream has in
-flight."""
+DETAILS_MAX: Final = limits.PRODUCER_WINDOW + 1
+"""The most details of a producer, 12 to 28 bytes each: of its highest sequence, and the window below it."""
+LEGACY_DETAILS_MAX: Final = 256
+"""The same below features.V0_5. They are enough for the writes that one stream has in flight."""
 
 WINDOW_MASK: Final = (1 << (limits.PRODUCER_WINDOW + 1)) - 1
 
@@ -47,11 +51,14 @@ _NO_TOKENS: Final[Mapping[str, CreateToken]] = MappingProxyType({})
 Subject = Callable[[], bytes]
 """Returns the name of the first series or the key that an operation changes. Its token had the right to that."""
 
-assert DETAILS_MAX >= limits.STREAM_IN_FLIGHT_MAX
+assert LEGACY_DETAILS_MAX >= limits.STREAM_IN_FLIGHT_MAX
 
 
 class FirstTime(Struct, frozen=True):
-    """The operation that a duplicate repeats. `index` is 0 if it is no longer known."""
+    """The operation that a duplicate repeats. `index` is 0 if it is no longer known.
+
+    The `result` of a write of readings is the checksum of their own times, which the fingerprint may lack.
+    """
 
     index: int = 0
     result: int = 0
@@ -97,13 +104,16 @@ class Producer:
         """
         if not self.subjects:
             return True
-        slot = sequence % self.details_size
-        if self.highest - sequence < self.details_size and self.indexes[slot]:
-            return self.subjects[slot] == subject
+        if self._has_details(sequence):
+            return self.subjects[sequence % self.details_size] == subject
         return is_replaced and subject in self.subjects
 
-    def is_seen(self, sequence: int) -> bool:
-        """Return whether a sequence was applied. Raises SequenceTooOld below the window."""
+    def _has_details(self, sequence: int) -> bool:
+        """Return whether the details of an applied sequence are kept."""
+        return self.highest - sequence < self.details_size and self.indexes[sequence % self.details_size] > 0
+
+    def is_seen(self, sequence: int, *, needs_details: bool = False) -> bool:
+        """Return whether a sequence was applied. Raises SequenceTooOld below the window, or without needed details."""
         below = self.highest - sequence
         if below < 0:
             return False
@@ -112,7 +122,13 @@ class Producer:
                 f"sequence {sequence} of producer {self._name} is more than {limits.PRODUCER_WINDOW} "
                 f"below its highest, {self.highest}: whether it was applied is no longer known"
             )
-        return bool(self.bits >> below & 1)
+        is_applied = bool(self.bits >> below & 1)
+        if is_applied and needs_details and not self._has_details(sequence):
+            raise SequenceTooOld(
+                f"sequence {sequence} of producer {self._name} was used before, and it is no longer known for which "
+                "content: this request changed nothing; take a new producer id at each start"
+            )
+        return is_applied
 
     def first_time(
         self, sequence: int, fingerprint: int, fingerprint_before: Callable[[], int] | None = None
@@ -122,11 +138,9 @@ class Producer:
         Raises SequenceReused if its content was different. fingerprint_before: returns the fingerprint that an earlier
         feature level gave this content.
         """
-        if self.highest - sequence >= self.details_size:
+        if not self._has_details(sequence):
             return FirstTime()
         slot = sequence % self.details_size
-        if not self.indexes[slot]:
-            return FirstTime()
         known = self.fingerprints[slot]
         if known != fingerprint and (fingerprint_before is None or known != fingerprint_before()):
             raise SequenceReused(
@@ -138,17 +152,17 @@ class Producer:
     def record(self, sequence: int, *, fingerprint: int, index: int, result: int, subject: int = 0) -> None:
         """Set a sequence's bit in the window, and keep its details if it is recent enough."""
         above = sequence - self.highest
-        if subject and abs(above) < DETAILS_MAX:
+        if subject and abs(above) < LEGACY_DETAILS_MAX:
             self._grow_to_keep(self.bits << above | 1 if above > 0 else self.bits | 1 << -above)
         if above > 0:
             # No bits remain after a gap larger than the window. The shift must not grow with the gap.
             self.bits = (self.bits << above & WINDOW_MASK if above <= limits.PRODUCER_WINDOW else 0) | 1
             self.highest = sequence
-        else:
+        elif -above <= limits.PRODUCER_WINDOW:
             self.bits |= 1 << -above
         size = self.details_size
         # Double the buffers when more than half of their slots are in use.
-        if size < DETAILS_MAX and (self.bits & ((1 << size) - 1)).bit_count() > size // 2:
+        if size < LEGACY_DETAILS_MAX and (self.bits & ((1 << size) - 1)).bit_count() > size // 2:
             size *= 2
             self.resize(size)
         if self.highest - sequence >= size:
@@ -165,12 +179,26 @@ class Producer:
             self.subjects[slot] = subject
 
     def _grow_to_keep(self, bits: int) -> None:
-        """Grow the detail buffers until they cover each sequence in the bitmap `bits`, up to DETAILS_MAX.
+        """Grow the detail buffers until they cover each sequence in the bitmap `bits`, up to LEGACY_DETAILS_MAX.
 
         Without its details, a retry of a sequence with another token would not be recognized.
         """
-        while self.details_size < DETAILS_MAX and bits % (1 << DETAILS_MAX) >> self.details_size:
+        while (
+            self.details_size < LEGACY_DETAILS_MAX and bits % (1 << LEGACY_DETAILS_MAX) >> self.details_size
+        ):
             self.resize(2 * self.details_size)
+
+    def reserve(self, sequence: int) -> None:
+        """Grow the detail buffers, so that a sequence gets a slot and displaces no details within the window."""
+        size = self.details_size
+        if size == DETAILS_MAX or abs(sequence - self.highest) > limits.PRODUCER_WINDOW:
+            return
+        first = max(self.highest - size + 1, sequence - limits.PRODUCER_WINDOW, 1)
+        displaced = range(first, min(sequence - size, self.highest) + 1)
+        oldest = next((one for one in displaced if self.indexes[one % size]), sequence)
+        span = max(sequence, self.highest) - oldest
+        if span >= size:
+            self.resize(min(1 << span.bit_length(), DETAILS_MAX))
 
     def resize(self, size: int) -> None:
         """Give the detail buffers another number of slots, and keep the latest details."""
@@ -202,6 +230,7 @@ class ProducerTable:
         self._tokens = tokens
         self.is_per_token = False
         self.limits_details = False
+        self.requires_comparison = False
         self.records: dict[str, Producer] = {}
         self._details_count = 0
         self._grown: dict[str, Producer] = {}
@@ -262,13 +291,15 @@ class ProducerTable:
         own = self.records.get(producer_key(producer_id, token))
         if own is None:
             check_name("producer_id", producer_id)
-        elif own.is_seen(sequence):
+        elif own.is_seen(sequence, needs_details=self.requires_comparison):
             return own.first_time(sequence, fingerprint, fingerprint_before)
         if not token and producer_id not in self._tokens_of:
             return None
         for other, producer in self._others(producer_id, token):
             try:
-                if producer.is_seen(sequence) and producer.has_subject(
+                if producer.is_seen(
+                    sequence, needs_details=self.requires_comparison
+                ) and producer.has_subject(
                     sequence, _digest(subject()), is_replaced=other not in self._tokens
                 ):
                     return producer.first_time(sequence, fingerprint, fingerprint_before)
@@ -302,6 +333,8 @@ class ProducerTable:
         self.uses += 1
         producer.used = self.uses
         self._uncount(producer)
+        if self.requires_comparison:
+            producer.reserve(sequence)
         producer.record(
             sequence,
             fingerprint=fingerprint,
@@ -319,7 +352,8 @@ class ProducerTable:
 
         One call frees at most about as many details as one operation can add.
         """
-        for producer in list(islice(self._grown.values(), DETAILS_MAX // DETAILS_MIN)):
+        added_max = DETAILS_MAX if self.requires_comparison else LEGACY_DETAILS_MAX
+        for producer in list(islice(self._grown.values(), added_max // DETAILS_MIN)):
             self.captures.before_change(producer)
             self._uncount(producer)
             producer.resize(DETAILS_MIN)

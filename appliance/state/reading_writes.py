@@ -16,7 +16,7 @@ from typing import Final
 import numpy as np
 
 from appliance import features
-from appliance.errors import ConditionFailed, InvalidArgument, SeriesGone
+from appliance.errors import ConditionFailed, InvalidArgument, SequenceTooOld, SeriesGone
 from appliance.model import IMPORT_PRODUCER_PREFIX, Verdict
 from appliance.state.alarms.instances import Now
 from appliance.state.broker.latest_times import latest_checksum
@@ -255,10 +255,21 @@ class ReadingWrites:
         producers = self.tables.producers
         checksum = fingerprint()
         token = operation.token
-        first_time = producers.find_first_time(
-            producer_id, sequence, checksum, earlier_fingerprint, token=token, subject=subject
-        )
-        if first_time is not None:
+        times_checksum = operation.times_checksum if producers.requires_comparison else 0
+        # A reading replaces the one with its time, so these count once even if they are stored twice.
+        is_idempotent = operation.has_own_times and producers.requires_comparison
+        try:
+            first_time = producers.find_first_time(
+                producer_id, sequence, checksum, earlier_fingerprint, token=token, subject=subject
+            )
+        except SequenceTooOld:
+            if not is_idempotent:
+                raise
+            first_time = None
+        # The same values at other times are new readings, as of a door that is still closed after a reboot.
+        if first_time is not None and (
+            first_time.result == times_checksum or not producers.requires_comparison
+        ):
             return OperationResult(Verdict.DUPLICATE, first_time.index, plain.term)
         apply()
         producers.record(
@@ -266,7 +277,7 @@ class ReadingWrites:
             sequence,
             fingerprint=checksum,
             index=plain.index,
-            result=0,
+            result=times_checksum,
             token=token,
             subject=subject,
         )

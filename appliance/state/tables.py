@@ -71,3 +71,4 @@ class Tables:
         self.series.keeps_units = level >= features.V0_3
         self.alarms.set_feature_level(level)
         self.producers.is_per_token = level >= features.V0_2
+        self.producers.requires_comparison = level >= features.V0_5

@@ -245,9 +245,10 @@ def test_the_window_ends_1024_below_the_highest(level: int) -> None:
     highest = 5000
     node.apply(write([1], [1.0], producer_id="p", sequence=highest))
     edge = highest - limits.PRODUCER_WINDOW
-    assert node.result(write([2], [1.0], producer_id="p", sequence=edge)).verdict is Verdict.APPLIED
+    first = node.result(write([2], [1.0], producer_id="p", sequence=edge))
+    assert first.verdict is Verdict.APPLIED
     assert node.result(write([2], [1.0], producer_id="p", sequence=edge)) == OperationResult(
-        Verdict.DUPLICATE, 0, term=1
+        Verdict.DUPLICATE, first.index if level >= features.V0_5 else 0, term=1
     )
     too_old = write([3], [1.0], producer_id="p", sequence=edge - 1)
     refused(node, too_old, errors.SequenceTooOld, "more than 1024 below its highest, 5000")
@@ -257,7 +258,7 @@ def test_the_window_ends_1024_below_the_highest(level: int) -> None:
 
 @pytest.mark.slow
 def test_the_original_index_is_known_for_all_writes_that_a_stream_has_in_flight() -> None:
-    node = Cluster()
+    node = Cluster(level=features.V0_4)
     for sequence in range(1, 1001):
         node.apply(write([sequence], [1.0], producer_id="p", sequence=sequence))
     for back in (0, 100, limits.STREAM_IN_FLIGHT_MAX - 1):

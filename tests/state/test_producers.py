@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import random
 from unittest.mock import patch
 
 import pytest
 
-from appliance import features
+from appliance import features, limits
 from appliance.errors import SequenceReused, SequenceTooOld
 from appliance.model import Verdict
 from appliance.state import OperationResult, StateOptions, layouts, write_operations
@@ -105,7 +106,7 @@ def test_a_retry_after_the_upgrade_counts_once() -> None:
 
 def test_the_whole_window_of_a_revoked_token_counts_once() -> None:
     boards = Boards()
-    for sequence in range(1, DETAILS_MAX + 9):
+    for sequence in range(1, DETAILS_MAX + 1):
         boards.write("freezer", sequence)
     boards.revoke("freezer")
     assert boards.write("new", 1).verdict is Verdict.DUPLICATE
@@ -168,3 +169,67 @@ def test_a_retry_is_found_behind_a_token_that_used_its_sequence_for_other_conten
     boards.write("all", 1, value=2.0)
     boards.write("freezer", 1)
     assert boards.write("new", 1).verdict is Verdict.DUPLICATE
+
+
+def numbered(sequence, time, value, *, has_own_times=False, producer_id="p"):
+    operation = write([time], [value], producer_id=producer_id, sequence=sequence)
+    operation.has_own_times = has_own_times
+    operation.times_checksum = time * has_own_times
+    return operation
+
+
+def test_the_content_of_the_whole_window_is_compared():
+    node = Cluster()
+    node.apply(*(numbered(sequence, sequence, 1.0) for sequence in range(1, DETAILS_MAX + 2)))
+    node.reopen()
+    assert isinstance(node.result(numbered(1, 1, 1.0)).error, SequenceTooOld)
+    for sequence in (2, 3, 500):
+        assert node.result(numbered(sequence, 9_000, 1.0)).verdict is Verdict.DUPLICATE
+        assert isinstance(node.result(numbered(sequence, 9_000, 2.0)).error, SequenceReused)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_gaps_and_late_sequences_cost_no_details(seed):
+    rng = random.Random(seed)
+    producer, indexes = Producer("p"), {}
+    for index in range(1, 200):
+        sequence = max(1, producer.highest + rng.randint(-(4**seed), 2 * 4**seed))
+        producer.reserve(sequence)
+        producer.record(sequence, fingerprint=sequence, index=index, result=0)
+        indexes[sequence] = index
+        for one, expected in indexes.items():
+            if producer.highest - one <= limits.PRODUCER_WINDOW:
+                assert producer.first_time(one, one).index == expected
+
+
+@pytest.mark.parametrize("cause", ["window", "total", "upgrade"])
+def test_without_a_fingerprint_only_readings_with_their_own_times_are_stored(cause, monkeypatch):
+    if cause == "total":
+        monkeypatch.setattr(limits, "PRODUCER_DETAILS_MAX", 512)
+    node = Cluster(level=features.V0_4 if cause == "upgrade" else features.LEVEL)
+    node.apply(*(numbered(sequence, sequence, 1.0) for sequence in range(1, 301)))
+    node.apply(numbered(HIGHEST, 301, 1.0, producer_id="p" if cause == "window" else "q"))
+    node.raise_level()
+    assert isinstance(node.result(numbered(1, 9_000, 2.0)).error, SequenceTooOld)
+    assert isinstance(node.result(put_key("k", b"v", producer_id="p", sequence=1)).error, SequenceTooOld)
+    assert node.result(numbered(1, 9_000, 2.0, has_own_times=True)).verdict is Verdict.APPLIED
+    node.reopen()
+    assert node.state.reading_count == 302
+
+
+def test_a_replaced_token_without_the_fingerprint_hides_no_write():
+    boards = Boards(features.V0_4)
+    for sequence in (1, 500):
+        boards.write("freezer", sequence)
+    boards.revoke("freezer")
+    assert boards.write("new", 1, 2.0).verdict is Verdict.DUPLICATE
+    boards.raise_level()
+    assert boards.write("new", 1, 2.0).verdict is Verdict.APPLIED
+
+
+def test_own_times_change_nothing_beside_a_member_that_does_not_know_them():
+    nodes = Cluster(level=features.V0_4), Cluster(level=features.V0_4)
+    for time, sequence in enumerate((1, 1, 5_000, 1, 5_001), 1):
+        old = nodes[0].result(numbered(sequence, time, 1.0))
+        assert nodes[1].result(numbered(sequence, time, 1.0, has_own_times=True)).verdict is old.verdict
+    assert nodes[0].hash() == nodes[1].hash()

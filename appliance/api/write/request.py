@@ -28,6 +28,7 @@ from appliance.times.time_slice import Steps, finish
 from appliance.tsdb.encoding.batch import KIND_MASK, Batch
 from appliance.tsdb.encoding.kinds import TEXT_KIND
 from appliance.tsdb.encoding.series_keys import names_of
+from appliance.tsdb.series.fingerprints import times_checksum
 from raftberry.internal.v1 import command_pb2
 
 TEXTS_PER_STEP: Final = 4_096
@@ -87,6 +88,10 @@ class WriteRequests:
             operation.sequence = sequence
             if fingerprint is not None:
                 operation.write_batch.fingerprint = fingerprint
+        if sequence:
+            own_times = batch.times if untimed is None else np.delete(batch.times, untimed)
+            operation.times_checksum = times_checksum(own_times.tobytes())
+            operation.has_own_times = untimed is None
         return operation
 
     def _single(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
@@ -106,6 +111,9 @@ class WriteRequests:
         if producer_id:
             operation.producer_id = producer_id
             operation.sequence = rest[1]
+        if rest[1] and time is not None:
+            operation.times_checksum = times_checksum(time.to_bytes(8, "little", signed=True))
+            operation.has_own_times = True
         return operation
 
     def _few(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:

@@ -2,7 +2,7 @@
 
 Invariant: the checksum depends on the content, not on its form. A retry may come through another node, which knows
 fewer refs of series or packs columns differently. That node may also give another time to a reading that came
-without one. So the time of a single reading is left out.
+without one. So the time of a single reading is left out, and the times that the sender gave have `times_checksum`.
 
 From features.V0_1 on, several single readings have a checksum over columns. Earlier writes are recognized
 by `fingerprint_parts`. Pure functions.
@@ -67,6 +67,11 @@ def fingerprint_one(key: SeriesKey, kind: int, value: bytes) -> int:
     """Return the checksum of a batch of one number."""
     assert kind != TEXT_KIND
     return zlib.crc32(value, _header(key, 1, kind, 0))
+
+
+def times_checksum(times: bytes) -> int:
+    """Return the checksum of the times that a sender gave, as little-endian int64. It is 0 only for none."""
+    return (zlib.crc32(times) or 1) if times else 0
 
 
 def _header(key: SeriesKey, count: int, kind: int, checksum: int) -> int:

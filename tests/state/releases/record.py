@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import lzma
-import re
+import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -55,9 +55,7 @@ def compare_subjects(tree: Path, level: int, folder: Path | None) -> None:
 
 
 def main(tree: Path, folder: Path | None = None) -> None:
-    level = int(
-        re.findall(r"^LEVEL: Final = (\d+)", (tree / "appliance/features.py").read_text(), re.MULTILINE)[0]
-    )
+    level = runpy.run_path(str(tree / "appliance/features.py"))["LEVEL"]
     recorded = []
     for seed in range(RECORDED_COUNT if folder else SEED_COUNT):
         print(f"level {level}, seed {seed}", end="\r", flush=True)
