@@ -134,8 +134,8 @@ class Changes:
         OutcomeUnknown.
         """
         for number, pending in list(self._requests.items()):
-            is_open = pending.is_begun
-            self._finish(number, OutcomeUnknown(f"{error}; the change may be made") if is_open else error)
+            unknown = OutcomeUnknown("this node has stopped serving; the change may be made")
+            self._finish(number, unknown if pending.is_begun else error)
 
     # asking ----------------------------------------------------------------------------------------------
 

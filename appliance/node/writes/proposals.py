@@ -227,7 +227,10 @@ class Proposals:
                 )
             else:
                 del self._sent[proposal.request]
-                self._finish(proposal, OutcomeUnknown(f"{reason}; the write may still be applied"))
+                unknown = (
+                    "no majority confirmed the write before its deadline; the write may still be applied"
+                )
+                self._finish(proposal, OutcomeUnknown(unknown))
 
     def next_deadline_ns(self) -> int | None:
         if not self._sent and len(self._deadlines) > 2 * len(self._queue):
@@ -250,8 +253,12 @@ class Proposals:
     def fail_all(self, error: NotApplied) -> None:
         """Fail the queued operations with `error`, and the sent ones with OutcomeUnknown."""
         self.fail_queued(error)
+        # The text of `error` may say that nothing was done.
+        cause = "reaches no majority" if isinstance(error, NoLeader) else "has stopped serving"
         for proposal in list(self._sent.values()):
-            unknown = OutcomeUnknown(f"{error}; the write may still be applied")
+            unknown = OutcomeUnknown(
+                f"this node {cause}; the write may still be applied. Try another node; `raftberry status` says more"
+            )
             self._finish(proposal, unknown)
         self._sent.clear()
 

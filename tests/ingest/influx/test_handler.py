@@ -23,6 +23,13 @@ async def test_a_write_does_not_wait_for_a_full_disk(port):
     assert (answer.status_code, answer.text) == (503, "disk full\n")
 
 
+async def test_a_refused_retry_does_not_deny_a_try_that_may_be_stored(port):
+    port.node.write_errors += [OutcomeUnknown("may be applied"), NoLeader("nothing was done")]
+    with patch("appliance.ingest.appender.time") as time:
+        time.monotonic_ns = lambda: 0 if port.node.write_errors else handler.STORE_NS
+        assert (await port.write("a x=1")).text == "may be applied\n"
+
+
 async def test_a_write_waits_for_the_next_leader(port):
     port.node.write_errors += [NoLeader("no leader"), OutcomeUnknown("who knows"), Overloaded("full")]
     assert (await port.write("a x=1")).status_code == 204

@@ -199,6 +199,15 @@ def test_a_node_that_stops_tells_every_caller_an_outcome() -> None:
     assert {type(outcome) for outcome in outcomes} == {NotApplied, OutcomeUnknown}
 
 
+@pytest.mark.parametrize("kind", [NoLeader, NotApplied])
+def test_a_write_that_was_sent_is_never_told_that_nothing_was_done(kind):
+    proposals, outcomes = make(put())
+    take(proposals, 1, is_forwarded=False)
+    proposals.fail_all(kind("nothing was done"))
+    assert "may still be applied" in str(outcomes[0])
+    assert "nothing was done" not in str(outcomes[0])
+
+
 def test_a_refusal_of_a_write_that_was_sent_twice_is_ignored() -> None:
     proposals, outcomes = make(put())
     number, _ = take(proposals, 3, is_forwarded=True)
