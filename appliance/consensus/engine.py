@@ -389,6 +389,13 @@ class Engine:
             return now_ns
         return confirmed_ns
 
+    def has_majority_since(self, since_ns: int) -> bool:
+        """Return whether this node leads, and has not been unconfirmed for an election timeout since that time."""
+        now_ns = self._replica.now_ns()
+        return (
+            self.is_leader and self._reads.regained_ns <= since_ns and self.had_majority_until_ns() >= now_ns
+        )
+
     def confirmed_before_ns(self, term: int) -> int | None:
         """Return when a majority last confirmed a leader of an earlier term, or None if this node does not know."""
         return self._replica.confirmations.before(term)

@@ -48,6 +48,9 @@ class Reads:
         self.confirmed_ns: int | None = None
         """The time when a majority last confirmed this leader."""
 
+        self.regained_ns = 0
+        """The last confirmation that was the first of its term, or the first for an election timeout."""
+
         self._confirmed_term = 0
 
     def ask(self, done: ReadDone) -> None:
@@ -140,7 +143,13 @@ class Reads:
         confirmed = self.begun if needed == 0 else rounds[needed - 1]
         if confirmed > self._confirmed:
             self._confirmed = confirmed
+            before_ns = self.confirmed_in_term_ns()
             self.confirmed_ns = self._replica.now_ns()
+            if (
+                before_ns is None
+                or self.confirmed_ns - before_ns > self._replica.options.election_timeout_min_ns
+            ):
+                self.regained_ns = self.confirmed_ns
             self._confirmed_term = self._term
             self._replica.confirmations.note(self._term, self.confirmed_ns)
             self._on_confirmed()

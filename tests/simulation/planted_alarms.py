@@ -9,6 +9,7 @@ from typing import Final
 from appliance.node.alarms.interfaces import Message
 from appliance.node.alarms.keeper import AlarmKeeper
 from appliance.node.alarms.notifications import NotificationDelivery
+from appliance.node.writes.write_path import WritePath
 from appliance.state import producers
 from appliance.state.alarms import instances, operations
 from appliance.state.alarms.batches import AlarmBatches
@@ -100,6 +101,16 @@ def outage_taken_for_silence(patch: Patch) -> None:
     )
 
 
+def timers_stop_during_commits(patch: Patch) -> None:
+    """Let a leader count the elapsed time from the end of each commit."""
+    mutate(patch, WritePath, "_answer_callers", "applied.term == self._proposed_term", "False")
+
+
+def timers_count_twice(patch: Patch) -> None:
+    """Let a leader count again what its last entry has counted."""
+    mutate(patch, WritePath, "_propose", "self._set_idle_time(0)", "pass")
+
+
 def future_taken_for_present(patch: Patch) -> None:
     """Let alarms judge readings of the future."""
     patch.setattr(present_readings, "FUTURE_AFTER_NS", 1 << 61)
@@ -168,6 +179,11 @@ def a_leader_that_hands_over_before_it_is_answered() -> None:
         finish(world)
 
 
+def a_busy_leader() -> None:
+    with calm_world(operations_per_second=400) as world:
+        world.run_for(SECOND_NS)
+
+
 _SEEDS: Final = Search(partial(Plan, mode=Mode.ALARMS))
 
 BUGS: Final = (
@@ -175,6 +191,8 @@ BUGS: Final = (
     Bug(
         outage_taken_for_silence, an_outage_and_a_sensor_that_needs_time, "outage_is_no_silence", is_long=True
     ),
+    Bug(timers_stop_during_commits, a_busy_leader, "timers_keep_pace"),
+    Bug(timers_count_twice, a_busy_leader, "timers_not_early"),
     Bug(everybody_sends, _SEEDS, "message_once"),
     Bug(sent_before_the_commit, _SEEDS, "message_is_committed|message_once"),
     Bug(time_lost_at_a_restart, _SEEDS, "alarm|alarm_in_time|state_hash"),

@@ -41,6 +41,7 @@ from tests.simulation.checkers import (
 from tests.simulation.checkers.broker import BrokerChecker
 from tests.simulation.checkers.clocks import ClockChecker
 from tests.simulation.checkers.disks import DiskView
+from tests.simulation.checkers.elapsed import ElapsedChecker
 from tests.simulation.checkers.reference import Reference
 from tests.simulation.checkers.registers import check_registers
 from tests.simulation.checkers.segments import check_segments
@@ -208,6 +209,7 @@ class World:
             self.state,
             self.watches,
             self.clocks,
+            ElapsedChecker(self.schedule),
         )
         self.alarms: AlarmChecker | None = None
         self.history = History(self.reference)
@@ -375,6 +377,7 @@ class World:
         """Stop the sensor, let the phone take every message, and wait until none is left to send."""
         self.household.is_stopped = self.phone.is_well = True
         self.phone.hand_over_rate = 0.0
+        alarms.faults_ended_ns = self.schedule.now_ns
         deadline = self.schedule.now_ns + HEAL_NS_MAX
         self.run_for(4 * SECOND_NS)
         self.household.end_reminders()

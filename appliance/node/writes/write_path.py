@@ -218,8 +218,7 @@ class WritePath:
     def running_time(self) -> RunningTime:
         """Return the time by which the next command advances retention's clock, and the synchronised part of it.
 
-        It counts from this leader's last proposal. `idle_ns` would leave out the commits, which fill nearly all the
-        time of a busy leader.
+        It counts from this leader's last proposal, also through a short loss of the majority, unlike `idle_ns`.
         """
         is_own = self._engine.is_leader and self._proposed_term == self._engine.term
         total_ns = self._clock.monotonic_ns() - self._proposed_ns if is_own else self.idle_ns()
@@ -260,7 +259,10 @@ class WritePath:
             self._entered_term(applied.term)
             return True
         self._entered_term(applied.term)
-        self._set_idle_time(0)
+        # A leader's idle time began with its proposal. Commits fill nearly all the time of a busy one, so they count,
+        # unless one has waited for a majority.
+        if not (applied.term == self._proposed_term and self._engine.has_majority_since(self._proposed_ns)):
+            self._set_idle_time(0)
         self.reading_count += applied.reading_count
         if applied.index > self._log.recovered_index:
             self.new_reading_count += applied.reading_count

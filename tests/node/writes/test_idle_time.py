@@ -167,3 +167,18 @@ def test_a_write_during_an_outage_does_not_count_the_outage() -> None:
         assert old.core.state.key_count == 2
         counted_ms = (old.core.state.elapsed_ns - before_ns) // MILLISECOND_NS
         assert 9_500 <= counted_ms <= 10_500
+
+
+def test_a_commit_that_waits_through_a_short_outage_does_not_count_it():
+    with cluster() as made:
+        leader = made.elect().core
+        put_for_a_while(made)
+        before_ns, term = leader.state.elapsed_ns, leader.engine.term
+        lose_all_connections(made)
+        leader.writes.propose_own([])
+        made.run_for(1_200)
+        made.connect()
+        made.run_for(300)
+        put_for_a_while(made)
+        assert leader.engine.term == term
+        assert leader.state.elapsed_ns - before_ns <= 500 * MILLISECOND_NS

@@ -101,12 +101,12 @@ class AlarmReference:
                 self._apply(operation, command.time_unix_nano)
         return self._events
 
-    def overdue_ns(self, rule: Rule) -> int:
-        """Return for how long a reminder has been due; less than 0 if none is."""
+    def reminder_counts_from_ns(self, rule: Rule) -> int | None:
+        """Return the elapsed time from which the next reminder counts, or None if none is to come."""
         watched = self.watched.get(rule.name)
         if not rule.repeat_ns or watched is None or not (watched.is_firing and watched.is_bad):
-            return -1
-        return self.elapsed_ns - self._told_ns[rule.name] - rule.repeat_ns
+            return None
+        return self._told_ns[rule.name]
 
     def _apply(self, operation: command_pb2.Operation, unix_ns: int) -> None:
         logged = self._numbers.take(operation)
@@ -211,7 +211,9 @@ class AlarmReference:
             self.counts["count_lapsed"] += 1
             return
         is_released = rule is SIESTA and self.is_held and watched.is_bad
-        if turn.ringing and (is_released or self.overdue_ns(rule) >= 0):
+        since_ns = self.reminder_counts_from_ns(rule)
+        is_due = since_ns is not None and self.elapsed_ns - since_ns >= rule.repeat_ns
+        if turn.ringing and (is_released or is_due):
             self.is_held &= not is_released
             self._told_ns[rule.name] = self.elapsed_ns
             self._events.append(Event(turn.alarm, True, is_reminder=not is_released, is_delayed=is_released))

@@ -45,6 +45,11 @@ class AlarmChecker(Checker):
         self._logged_before_outage = (0, 0)
         """Term and index of the last entry that a leader proposed while it had a majority."""
 
+        self._true_ns: dict[int, int] = {}
+        """The simulator's time at which the log reached each elapsed time."""
+
+        self._term = self._term_began_ns = 0
+        self.faults_ended_ns = 0
         self.counts: Counter[str] = Counter()
         phone.on_message = self._receiving
 
@@ -87,12 +92,15 @@ class AlarmChecker(Checker):
         if applied.index != self._index + 1:
             return
         self._index = applied.index
+        if applied.term > self._term:
+            self._term, self._term_began_ns = applied.term, self._schedule.now_ns
         if applied.command is None:
             return
         took_effect = [result.verdict is Verdict.APPLIED for result in applied.results]
         if any(operation.HasField("delete_alarm") for operation in applied.command.operations):
             self._check_reminded()
         expected = self._reference.apply(applied.command, took_effect)
+        self._true_ns[self._reference.elapsed_ns] = self._schedule.now_ns
         alarms = process.core.state.alarms
         events = alarms.events.by_id
         found = [event for number, event in events.items() if number not in self._events]
@@ -131,8 +139,14 @@ class AlarmChecker(Checker):
                 require(is_fair, "outage_is_no_silence", f"only {heard_for_ns:,} ns after an outage")
 
     def _check_reminded(self) -> None:
-        late_ns = self._reference.overdue_ns(NAG)
-        require(late_ns < LATE_NS_MAX, "alarm_in_time", f"a reminder is {late_ns:,} ns late")
+        if (since_ns := self._reference.reminder_counts_from_ns(NAG)) is not None:
+            late_ns = self._waited_ns(since_ns) - NAG.repeat_ns
+            require(late_ns < LATE_NS_MAX, "alarm_in_time", f"a reminder is {late_ns:,} ns late")
+
+    def _waited_ns(self, since_ns: int) -> int:
+        """Return the time since an entry's elapsed time: at least the true time under a leader and without faults."""
+        began_ns = max(self._true_ns[since_ns], self._term_began_ns, self.faults_ended_ns)
+        return max(self._schedule.now_ns - began_ns, self._reference.elapsed_ns - since_ns)
 
     def _receiving(self, process: Process, message: Message) -> None:
         self.counts["messages"] += 1
@@ -166,7 +180,7 @@ class AlarmChecker(Checker):
         require(not (is_due and is_over), "alarm_in_time", f"{SIESTA.name} is still held back")
         hot = self._reference.watched.get(HOT.name)
         if hot is not None and hot.is_bad and not hot.is_firing:
-            late_ns = self._reference.elapsed_ns - hot.since_ns - HOT.for_ns
+            late_ns = self._waited_ns(hot.since_ns) - HOT.for_ns
             require(late_ns < LATE_NS_MAX, "alarm_in_time", f"{HOT.name} is {late_ns:,} ns late")
 
     def is_settled(self, machines: Iterable[Machine]) -> bool:
