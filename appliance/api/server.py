@@ -15,13 +15,13 @@ from typing import Final
 
 import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from appliance import limits
 from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
 from appliance.api.calls import Service, log
 from appliance.api.open_streams import OpenStreams
+from appliance.api.reflection import reflection_handlers
 from appliance.api.services import (
     cluster,
     correction,
@@ -193,14 +193,8 @@ class ClientServer:
 
         server = Server((gate,), options=_OPTIONS, on_end=on_end)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
-        names = (
-            *(one.descriptor.full_name for one in self._services),
-            health.SERVICE_NAME,
-            reflection.SERVICE_NAME,
-        )
-        reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
-            reflection.aio.ReflectionServicer(names), server
-        )
+        names = (*(one.descriptor.full_name for one in self._services), health.SERVICE_NAME)
+        server.add_generic_rpc_handlers(reflection_handlers(names))
         return server
 
     def _bind(self, server: Server) -> int:

@@ -295,9 +295,9 @@ async def test_health_of_the_readings_follows_the_node_and_that_of_the_process_d
     assert await health_of(api, "raftberry.v1.ReadingService") == health_pb2.HealthCheckResponse.SERVING
 
 
-async def reflect(api: Api, **request: str) -> reflection_pb2.ServerReflectionResponse:
+async def reflect(api: Api, version: str, **request: str) -> reflection_pb2.ServerReflectionResponse:
     call = api.channel.stream_stream(
-        "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+        f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
         reflection_pb2.ServerReflectionRequest.SerializeToString,
         reflection_pb2.ServerReflectionResponse.FromString,
     )(iter([reflection_pb2.ServerReflectionRequest(**request)]))  # type: ignore[arg-type]
@@ -306,8 +306,9 @@ async def reflect(api: Api, **request: str) -> reflection_pb2.ServerReflectionRe
     return response
 
 
-async def test_reflection_lists_and_describes_every_service(api: Api) -> None:
-    listed = await reflect(api, list_services="")
+@pytest.mark.parametrize("version", ["v1", "v1alpha"])
+async def test_reflection_lists_and_describes_every_service(api: Api, version: str) -> None:
+    listed = await reflect(api, version, list_services="")
     names = {service.name for service in listed.list_services_response.service}
     assert names == {
         "raftberry.v1.ReadingService",
@@ -327,10 +328,11 @@ async def test_reflection_lists_and_describes_every_service(api: Api) -> None:
         "api.v1.KeyValueService",
         "api.v1.RaftService",
         "grpc.health.v1.Health",
+        "grpc.reflection.v1.ServerReflection",
         "grpc.reflection.v1alpha.ServerReflection",
     }
     for name in names:
-        described = await reflect(api, file_containing_symbol=name)
+        described = await reflect(api, version, file_containing_symbol=name)
         (raw,) = described.file_descriptor_response.file_descriptor_proto[:1]
         service = FileDescriptorProto.FromString(raw).service
         assert name.rpartition(".")[2] in [each.name for each in service]
