@@ -51,8 +51,9 @@ CONNECTIONS_MAX: Final = 2_000
 """The most connections of one port. gRPC closes further ones unread. They take some 100 MB at worst, and far fewer
 file descriptors than the service may open."""
 
-HANDSHAKE_TIMEOUT_MS: Final = 5_000
-"""The time for a handshake. A Pi Zero takes 100 ms for TLS; a sensor on a bad radio takes a second or two."""
+HANDSHAKE_TIMEOUT_MS: Final = 20_000
+"""The time for a handshake: as long as gRPC's clients give an attempt to connect. Between its calls, a blocking client
+on gRPC 1.51 (Debian 12) looks at its socket only every 5 s, and needs up to three such steps to reconnect with TLS."""
 
 IDLE_MS: Final = 300_000
 """The time after which a connection without calls is closed."""
