@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias
@@ -23,6 +24,9 @@ from appliance.rpc.completions import Completions
 
 HEADS_AHEAD: Final = 128
 """Calls whose headers the core may accept before the loop handles them. With 16, 64 clients write 7% slower."""
+
+HOLD_S: Final = 0.1
+"""How long a stop holds back new calls before it sends GOAWAY. A busy client makes its next call within this time."""
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +75,9 @@ class Server:
         self._down: asyncio.Future[None] = self._loop.create_future()
         self._is_taking = False
         self._is_grace_over = False
+        self._last_end_s = 0.0
+        self._held: deque[Any] | None = None
+        """The calls that arrive just before a stop's GOAWAY, as the core's events."""
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         """Add services. Generated code and the grpc packages call this, as on grpc.aio.Server."""
@@ -101,8 +108,16 @@ class Server:
         if not self._is_taking:  # It was never started, because a port could not be bound.
             await self._completions.close()
             return
+        # The core answers a call that crosses its GOAWAY with CANCELLED, which few clients retry. A client that waits
+        # for an answer sends no such call, so the last ones are answered after the GOAWAY.
+        held = self._held = deque()
+        if grace and (self._calls or self._loop.time() - self._last_end_s < grace):
+            await asyncio.sleep(HOLD_S)
+        self._held = None
         self._is_taking = False
         self._server.shutdown(self._completions.queue, lambda _: self._down.set_result(None))
+        while held:
+            self._dispatch(held.popleft())
         if grace:
             await asyncio.wait((self._down,), timeout=grace)
         self._is_grace_over = True
@@ -128,6 +143,12 @@ class Server:
         if not event.success or self._is_grace_over:
             return
         self._completions.postpone(self._request_call, None)
+        if self._held is None:
+            self._dispatch(event)
+        else:
+            self._held.append(event)
+
+    def _dispatch(self, event: Any) -> None:
         call = Call(event, self._loop, self._completions, self._ended)
         self._calls.add(call)
         context = contextvars.copy_context()
@@ -232,6 +253,7 @@ class Server:
 
     def _ended(self, call: Call) -> None:
         self._calls.discard(call)
+        self._last_end_s = self._loop.time()
         if self._on_end is not None:
             self._on_end(call)
 

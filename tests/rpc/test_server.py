@@ -279,6 +279,24 @@ async def test_a_call_that_waits_for_the_loop_when_the_port_closes_is_answered(
     assert await answer == b"21.5"
 
 
+async def test_a_busy_client_gets_its_last_answer_after_the_goaway(
+    serve: Serve, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise its next call would cross the GOAWAY, and the core would answer that with CANCELLED."""
+    served = await serve(call=Immediate(lambda _, call: call.finish(b"%d" % served.server._is_taking)))
+    assert await served.unary()(b"") == b"1"
+    sleep = asyncio.sleep
+
+    async def hold_until_a_call_waits(_seconds: float) -> None:
+        while not served.server._held and not answer.done():
+            await sleep(0.001)
+
+    monkeypatch.setattr(asyncio, "sleep", hold_until_a_call_waits)
+    answer = served.unary()(b"")
+    await served.server.stop(60)
+    assert await answer == b"0"
+
+
 async def test_a_call_that_ends_within_the_grace_is_answered(serve: Serve) -> None:
     started = asyncio.Event()
 
