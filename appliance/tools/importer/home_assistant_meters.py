@@ -125,6 +125,8 @@ def _correct(
         added = connection.call(ADD_CORRECTION, request, is_repeatable=True).correction
     except RaftberryError as error:
         yield f"  warning: {what} needs a correction, which was not added: {error}"
-        yield "    " + shell_command("sudo raftberry correction new-meter", sensor, metric, options=["--at", format_time(at)])
+        yield "    " + shell_command(
+            "sudo raftberry correction new-meter", sensor, metric, options=["--at", format_time(at)]
+        )
     else:
         yield f"  {what} counts 0; to undo that: raftberry correction delete {added.id}"
