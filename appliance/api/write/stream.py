@@ -1,14 +1,15 @@
 """StreamWrite: many requests in flight on one stream, with one response each, in order.
 
 Invariant: at most STREAM_IN_FLIGHT_MAX requests and STREAM_IN_FLIGHT_BYTES_MAX bytes of one stream wait for their
-outcome. Beyond that nothing is read, so the client's own flow control holds it back. The response to a refused
-request has its status, and the stream goes on. When the client leaves, the requests in flight are still carried out,
-and their outcomes are dropped. There is no task: the next step begins when a request arrives, an outcome is known, or
-a response has been sent. Loop thread.
+outcome. Beyond that, or above the token's rate, nothing is read, so the client's own flow control holds it back. The
+response to a refused request has its status, and the stream goes on. When the client leaves, the requests in flight
+are still carried out, and their outcomes are dropped. There is no task: the next step begins when a request arrives,
+an outcome is known, or a response has been sent. Loop thread.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -23,7 +24,7 @@ from appliance.api.calls import Context, log
 from appliance.api.write.arrivals import note_refusal, note_write, sender_of
 from appliance.api.write.conversions import Conversions
 from appliance.api.write.elements import sequence_of
-from appliance.errors import Fatal, NotApplied, OutcomeUnknown
+from appliance.errors import Fatal, NotApplied, OutcomeUnknown, RateLimited
 from appliance.node.standby import AnyNode
 from appliance.rpc import EOF
 from appliance.state import OperationResult
@@ -57,7 +58,7 @@ class StreamWriter:
         self._in_flight: deque[_PendingWrite] = deque()
         self._in_flight_bytes = 0
         self._is_reading = False
-        """True from asking for a request until it is submitted, so also during its conversion."""
+        """True from asking for a request until it is submitted, so also while it waits or is converted."""
         self._is_sending = False
         self._is_input_over = False
         """True once the client has half-closed the stream, or has left."""
@@ -86,9 +87,17 @@ class StreamWriter:
             if converted is None:
                 self._conversions.convert_later(raw, self._caller, partial(self._converted, raw))
                 return
+        except RateLimited as error:
+            # A refusal would let later requests overtake this one, until its retry is too old for the producer.
+            asyncio.get_running_loop().call_later(error.retry_ms / 1_000, self._resume, raw)
+            return
         except Exception as error:  # noqa: BLE001 the top of a call
             converted = error
         self._converted(raw, converted)
+
+    def _resume(self, raw: bytes) -> None:
+        if not self._has_left:
+            self._received(raw)
 
     def _converted(self, raw: bytes, converted: command_pb2.Operation | Exception) -> None:
         """Submit a converted request, or queue its refusal. Only then read the next, so that they keep their order."""

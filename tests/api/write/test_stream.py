@@ -10,16 +10,21 @@ from collections.abc import Callable
 import pytest
 
 from appliance import limits
+from appliance.api.access import calling_as
 from appliance.api.write import conversions
 from appliance.api.write.conversions import Conversions
 from appliance.api.write.stream import STREAM_IN_FLIGHT_BYTES_MAX, StreamWriter
 from appliance.errors import Fatal, OutcomeUnknown
 from appliance.model import Verdict
+from appliance.node.access.access import Access
+from appliance.node.access.tokens import hash_token
 from appliance.node.writes.outcome import Done
 from appliance.state import OperationResult
 from appliance.tsdb.encoding.batch_codec import decode_batch
+from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
 from tests.memory_node import MemoryNode, until
+from tests.node.harness import FakeClock
 
 
 class Client:
@@ -102,6 +107,22 @@ async def test_reading_pauses_at_the_limit_of_bytes_in_flight(node: MemoryNode, 
     client.start(node)
     await settle(client)
     assert client.read_count == -(-STREAM_IN_FLIGHT_BYTES_MAX // len(client.raw))
+
+
+async def test_reading_pauses_at_the_rate_of_the_token_and_nothing_is_refused(node: MemoryNode) -> None:
+    token = command_pb2.CreateToken(name="t", hash=hash_token("t"), write=["*"], requests_per_second=50)
+    await node.commit(command_pb2.Operation(create_token=token))
+    clock, client = FakeClock(), Client()
+    # Opening the stream is the first of the 50 requests.
+    with calling_as(Access(lambda: node.state.access, clock, is_token_required=True).authorize("Bearer t")):
+        client.start(node)
+    await until(lambda: len(client.responses) >= 49)
+    assert client.read_count == 50
+    clock.now_ns += 200_000_000
+    await until(lambda: len(client.responses) >= 59)
+    assert client.read_count == 60
+    assert not any(response.status.code for response in client.responses)
+    client.on_abandon()
 
 
 async def test_responses_keep_the_order_of_requests(node: MemoryNode, pending: list[Done]) -> None:
