@@ -11,6 +11,7 @@ import asyncio
 import logging
 import os
 import re
+import shutil
 import time
 from collections.abc import AsyncIterable, Callable, Generator, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -22,13 +23,15 @@ from typing import Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from appliance.errors import CorruptData
+from appliance.errors import CorruptData, StorageFailed
 from appliance.host import container
+from appliance.host.filesystem import missing_mount
 from appliance.host.whole_file import partial_files, whole_file
 from appliance.limits import MIB
 from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.last_backup import is_of_the_future
+from appliance.storage.files import write_file
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import backups_pb2
 
@@ -53,6 +56,12 @@ SERVICE_ROOTS: Final = ("/media", "/mnt", "/srv")
 """The systemd unit's ReadWritePaths. It can also write to /tmp, /dev/shm and /run, but files there do not last."""
 
 SYSTEM_ROOT: Final = Path("/")
+
+MOUNTED_FILE: Final = "backup-mount"
+"""The file in the data directory that names the last backup folder which was seen on a disk of its own."""
+
+GROWTH_MARGIN: Final = 1.02
+"""Space is made for a slightly larger backup: the data grows meanwhile, and the file system has its overhead."""
 
 Result = TypeVar("Result")
 
@@ -84,14 +93,30 @@ def folder_trouble(folder: Path, data: Path) -> str:
         return f"{folder}: {(error.strerror or str(error)).lower()}"
     if device == data_device:
         return f"{folder} is on the disk of the readings: is the other disk mounted?"
-    if device == SYSTEM_ROOT.stat().st_dev:
-        return container.advice(
-            installed=f"{folder} is on the system's disk: is the other disk mounted?",
-            in_container=f"{folder} ends with this container: mount a folder of its host there",
-        )
+    if device == SYSTEM_ROOT.stat().st_dev and (trouble := _system_disk_trouble(folder, data)):
+        return trouble
     if is_read_only:
         return f"{folder} is mounted read-only"
     return "" if os.access(folder, os.W_OK) else not_allowed
+
+
+def _system_disk_trouble(folder: Path, data: Path) -> str:
+    """Return the evidence that a folder on the system's disk is not meant to be there, or an empty string."""
+    if container.volume():
+        return f"{folder} ends with this container: mount a folder of its host there"
+    if point := missing_mount(folder, SYSTEM_ROOT):
+        return f"{folder} is on the system's disk, because {point} of /etc/fstab is not mounted"
+    if _was_mounted(folder, data):
+        return (
+            f"{folder} is on the system's disk, unlike before: mount the other disk, or name another folder"
+        )
+    return ""
+
+
+def _was_mounted(folder: Path, data: Path) -> bool:
+    with suppress(OSError):
+        return (data / MOUNTED_FILE).read_bytes() == bytes(folder)
+    return False
 
 
 class BackupFile(Struct):
@@ -134,6 +159,7 @@ class BackupFolder:
         """
         if trouble := await self._in_thread(partial(folder_trouble, self._folder, self._data)):
             raise OSError(trouble)
+        await self._in_thread(self._note_disk)
         known = {one.cluster_id for one in self.others()}
         self._files = await self._in_thread(self._list)
         self._cluster_id = cluster_id
@@ -219,31 +245,56 @@ class BackupFolder:
         file.is_complete = True
         return file.time_unix_nano
 
-    async def keep(self, count: int, now_unix_nano: int, *, index: int, reads_again: bool = False) -> bool:
-        """Delete this node's backups except for the newest `count` complete ones. Return whether any was deleted.
+    async def keep(self, count: int, now_unix_nano: int, *, index: int) -> int:
+        """Delete this node's backups except for the newest `count` complete ones. Return how many are left.
 
         index: the last log entry that the node holds. A backup with a later one stays.
-        reads_again: verify the remaining backups again, because no new backup replaces the deleted ones.
         """
+        for file in await self._surplus(count, now_unix_nano, index):
+            await self._delete(file)
+        return len(self._in_rotation())
+
+    async def make_space(self, size_bytes: int, now_unix_nano: int, *, index: int) -> bool:
+        """Delete the oldest backups until one of this size fits, or none if it cannot. Return whether any went.
+
+        The newest complete one stays. It is read again first, because no new backup replaces the others yet.
+        """
+        free_bytes = (await self._in_thread(partial(shutil.disk_usage, self._folder))).free
+        wanted_bytes = size_bytes * GROWTH_MARGIN
+        if free_bytes >= wanted_bytes:
+            # The write has failed all the same, so a quota hides how little is left.
+            free_bytes = 0
+        for file in self._files.values():
+            if file.is_complete:
+                file.is_complete = None
+        surplus = await self._surplus(1, now_unix_nano, index)
+        if not surplus or free_bytes + sum(file.size_bytes for file in surplus) < size_bytes:
+            return False
+        for file in sorted(surplus, key=lambda one: (one.is_complete is not False, one.time_unix_nano)):
+            if free_bytes < wanted_bytes:
+                log.warning("the disk for backups is full, so an old one makes space file=%s", file.path)
+                await self._delete(file)
+                free_bytes += file.size_bytes
+        return True
+
+    async def _surplus(self, count: int, now_unix_nano: int, index: int) -> list[BackupFile]:
+        """Return the damaged backups, and those older than `count` complete ones. Empty if none is complete."""
         past = [file for file in self._past(now_unix_nano) if file.index <= index]
         if len(past) <= count:
-            return False
+            return []
         kept_count = 0
         surplus = []
         for file in past:
-            if reads_again and file.is_complete:
-                file.is_complete = None
             if kept_count < count and await self._is_complete(file):
                 kept_count += 1
             elif kept_count == count or file.is_complete is False:
-                surplus.append(file.path)
-        if not kept_count:
-            return False
-        for path in surplus:
-            await self._in_thread(path.unlink)
-            del self._files[path]
-            log.info("deleted a backup file=%s", path)
-        return bool(surplus)
+                surplus.append(file)
+        return surplus if kept_count else []
+
+    async def _delete(self, file: BackupFile) -> None:
+        await self._in_thread(file.path.unlink)
+        del self._files[file.path]
+        log.info("deleted a backup file=%s", file.path)
 
     def _newest_first(self) -> list[BackupFile]:
         return sorted(self._files.values(), key=lambda file: file.time_unix_nano, reverse=True)
@@ -300,6 +351,16 @@ class BackupFolder:
                 pass
         finally:
             self._thread.submit(steps.close)
+
+    def _note_disk(self) -> None:
+        """Remember that the folder is on a disk of its own, or warn at the first scan that it is not. Blocks."""
+        if self._folder.stat().st_dev == SYSTEM_ROOT.stat().st_dev:
+            if not self._cluster_id:
+                log.warning("backups on the system's disk are lost with this machine folder=%s", self._folder)
+        elif not _was_mounted(self._folder, self._data):
+            # A full or failing data disk is when backups matter most.
+            with suppress(StorageFailed):
+                write_file(self._data / MOUNTED_FILE, bytes(self._folder))
 
     def _list(self) -> dict[Path, BackupFile]:
         """Return every backup file in the folder, of any node or cluster. Blocks."""

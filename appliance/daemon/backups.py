@@ -45,6 +45,13 @@ class Backups:
         self._failure = ""
         """Why the last poll failed. That is no problem while the last backup is fresh: a NAS may sleep."""
 
+        self._has_made_space = False
+        """Whether backups were deleted for one that is not written yet. No more go then: a NAS's snapshots may hold
+        their space."""
+
+        self._reduced_count = 0
+        """The number of backups that a full disk has left at the last one, if that is less than `keep`. Else 0."""
+
     async def run(self) -> None:
         """Poll until cancelled, taking a backup whenever one is due."""
         while True:
@@ -71,7 +78,7 @@ class Backups:
             self._recorded_ns = newest_ns
 
     def problem(self) -> str:
-        """Return the status text for an overdue backup, or for one that is ahead or dated in the future, or ""."""
+        """Return the status text for a backup that is overdue, ahead, dated in the future or deleted early, or ""."""
         # The record knows manual backups, and this node's last one before its start. Another node's backups would
         # hide for ever that this one writes none.
         last = last_backup(self._node)
@@ -85,6 +92,11 @@ class Backups:
             )
         if future := self.folder.future(self._clock.wall_ns()):
             return f"a backup has a date of the future: {_listed(future)}; check the clock, or move it away"
+        if self._reduced_count:
+            return (
+                f"the oldest backups were deleted for a new one, and {self._reduced_count} of {self._schedule.keep} "
+                f"are left: {self._describe_full()}"
+            )
         return ""
 
     def _is_fresh(self, made_ns: int) -> bool:
@@ -99,8 +111,7 @@ class Backups:
             await self._mark_lost_history()
             self._newest_ns = await self.folder.newest_ns(self._clock.wall_ns())
             if not self._is_fresh(self._newest_ns):
-                await self._take_making_space()
-                await self._rotate(self._schedule.keep)
+                await self._take_and_rotate()
         except TimeoutError:
             return f"{self._schedule.folder} does not answer for {STALL_S_MAX:g} s"
         except OSError as error:
@@ -122,23 +133,28 @@ class Backups:
                 )
                 await self.folder.mark_ahead(self.folder.beyond(position.index))
 
-    async def _rotate(self, count: int, *, reads_again: bool = False) -> bool:
-        """Delete all but the newest `count` complete backups. Return whether any was deleted."""
-        index = self._node.state.position.index
-        return await self.folder.keep(count, self._clock.wall_ns(), index=index, reads_again=reads_again)
-
-    async def _take_making_space(self) -> None:
-        """Take a backup. If the disk is full, delete the backup that rotation would remove, and try once more.
-
-        The only backup is never deleted, nor are more: whatever else fills the disk is for the owner to decide.
-        """
+    async def _take_and_rotate(self) -> None:
+        """Take a backup and delete the surplus ones. If the disk is full, make space, and try once more."""
         try:
             await self._take()
         except OSError as error:
-            count = max(self._schedule.keep - 1, 1)
-            if error.errno not in _FULL or not await self._rotate(count, reads_again=True):
+            if error.errno not in _FULL or self._has_made_space or not await self._make_space():
                 raise
+            self._has_made_space = True
             await self._take()
+        keep = self._schedule.keep
+        count = await self.folder.keep(keep, self._clock.wall_ns(), index=self._node.state.position.index)
+        self._reduced_count = count if self._has_made_space and count < keep else 0
+        self._has_made_space = False
+
+    async def _make_space(self) -> bool:
+        """Measure a backup without writing it, and delete old ones for it. Return whether any was deleted."""
+        async with aclosing(
+            await self._node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+        ) as backup:
+            size_bytes = sum([len(chunk) async for chunks in backup for chunk in chunks])
+        index = self._node.state.position.index
+        return await self.folder.make_space(size_bytes, self._clock.wall_ns(), index=index)
 
     async def _take(self) -> None:
         """Write a backup of all acknowledged data, or of this node's data if there is no majority."""

@@ -46,6 +46,25 @@ def mount_of(path: Path, root: Path = ROOT) -> Mount | None:
     return found
 
 
+def missing_mount(path: Path, root: Path = ROOT) -> Path | None:
+    """Return a mount point of /etc/fstab at or above `path` on which nothing is mounted, or None.
+
+    The list of mounts cannot tell: systemd's ReadWritePaths makes a mount of /mnt, too.
+    """
+    with suppress(OSError):
+        for line in (root / "etc/fstab").read_text(errors="surrogateescape").splitlines():
+            source, target, *_ = *map(_unescaped, line.split()), "", ""
+            point = Path(os.path.normpath(target))
+            if source.startswith("#") or point == point.parent or not point.is_absolute():
+                continue
+            # Other mount points are not touched, as one may be a share that hangs.
+            if path.is_relative_to(point) or path.resolve().is_relative_to(point):
+                is_bound = os.path.isdir(source) and point.samefile(source)
+                if not is_bound and not os.path.ismount(point.resolve()):
+                    return point
+    return None
+
+
 def _unescaped(field: str) -> str:
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), field)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
@@ -92,6 +93,10 @@ class Home:
             if len(self.files) > self.capacity:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
+    def disk_usage(self, _: Path) -> Mock:
+        """Report the space of a full disk: half a backup, unless it is overfull."""
+        return Mock(free=self.files[-1].stat().st_size // 2 if 0 < len(self.files) <= self.capacity else 0)
+
     @contextmanager
     def asleep(self) -> Iterator[None]:
         away = self.disk.rename(self.disk.with_name("away"))
@@ -106,6 +111,7 @@ async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
         async with memory_node() as node:
             made = Home(node, tmp_path, Path(disk, "backups"))
             monkeypatch.setattr(backup_folder, "whole_file", made.whole_file)
+            monkeypatch.setattr(shutil, "disk_usage", made.disk_usage)
             yield made
             made.backups.folder.close()
 
@@ -293,16 +299,42 @@ async def test_a_stick_that_holds_exactly_the_kept_backups_gets_new_ones(home: H
     assert home.days == [3, 4, 5][-keep:]
 
 
-@pytest.mark.parametrize(("keep", "left"), [(1, [-1]), (2, [-1]), (3, [-2, -1])])
-async def test_a_disk_that_stays_full_costs_one_backup_at_most_and_never_the_last(
-    home: Home, keep: int, left: list[int]
-) -> None:
-    home.restart(keep=keep)
-    for day in range(-keep, 0):
-        home.put(day)
+async def test_a_full_disk_gets_new_backups_for_its_oldest_and_the_owner_is_told(home: Home) -> None:
+    home.restart(keep=7)
+    home.capacity = 3
+    problems = [await home.later(DAY_NS) for _ in range(5)]
+    assert (home.days, problems[:3]) == ([3, 4, 5], ["", "", ""])
+    assert all("were deleted for a new one, and 3 of 7 are left" in one for one in problems[3:])
+    home.capacity = 7
+    assert await home.later(DAY_NS) == ""
+
+
+@pytest.mark.parametrize(
+    ("free", "needed", "left"),
+    [
+        (0.5, 1, [-3, -2, -1]),
+        (0.5, 2, [-2, -1]),
+        (0, 3, [-1]),
+        (0, 3.1, [-4, -3, -2, -1]),
+        (99, 1.5, [-2, -1]),
+    ],
+)
+async def test_just_enough_backups_make_space_or_none(home, monkeypatch, free, needed, left):
+    (size_bytes,) = {home.put(day).stat().st_size for day in range(-4, 0)}
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=free * size_bytes))
+    await home.backups.folder.scan(CLUSTER_ID)
+    assert await home.backups.folder.make_space(needed * size_bytes, NOW_NS, index=0) == (len(left) < 4)
+    assert home.days == left
+
+
+@pytest.mark.parametrize(("count", "left"), [(1, [1]), (6, [3, 4, 5, 6])])
+async def test_a_disk_that_stays_full_costs_backups_only_once_and_never_the_last(home, count, left):
+    home.restart(keep=7)
+    for _ in range(count):
+        await home.later(DAY_NS)
     home.capacity = 0
     for _ in range(3):
-        assert f"no fresh backup: {home.disk} is full" in await home.later(MINUTE_NS)
+        assert f"no fresh backup: {home.disk} is full" in await home.later(DAY_NS)
     assert home.days == left
 
 
@@ -331,11 +363,42 @@ async def test_nothing_is_written_below_the_mount_point_of_a_missing_disk(home: 
     assert home.files == []
 
 
-def test_a_folder_on_the_systems_disk_is_refused_if_the_data_is_on_another(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize(
+    ("line", "is_refused"),
+    [
+        ("", False),
+        ("/dev/sda2 / ext4 defaults 0 1\n\n/swap none swap sw", False),
+        (r"LABEL=B {0}/my\040usb/ vfat nofail", True),
+        (r"nas:/b {0}/my\040usb/backups nfs", True),
+        (r"  #LABEL=B {0}/my\040usb vfat", False),
+        ("LABEL=B {0}/my vfat", False),
+        (r"{0}/etc {0}/my\040usb none bind", True),
+        (r"{0}/my\040usb {0}/my\040usb none bind", False),
+    ],
+)
+def test_a_folder_on_the_systems_disk_is_refused_if_fstab_misses_a_mount(
+    tmp_path, monkeypatch, line, is_refused
+):
     monkeypatch.setattr(backup_folder, "SYSTEM_ROOT", tmp_path)
-    assert "is on the system's disk" in folder_trouble(tmp_path, Path("/dev/shm"))
+    for folder in ("etc", "my usb/backups"):
+        (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / "etc/fstab").write_text(line.format(tmp_path))
+    trouble = folder_trouble(tmp_path / "my usb/backups", Path("/dev/shm"))
+    assert trouble.endswith("of /etc/fstab is not mounted") if is_refused else trouble == ""
+
+
+async def test_the_systems_disk_gets_backups_with_a_warning_until_the_folder_was_on_another(
+    home, monkeypatch, caplog
+):
+    with monkeypatch.context() as patch:
+        patch.setattr(backup_folder, "SYSTEM_ROOT", home.disk)
+        assert [await home.later(), await home.later()] == ["", ""]
+    assert (home.days, caplog.text.count("on the system's disk")) == ([0], 1)
+    await home.later()
+    monkeypatch.setattr(backup_folder, "SYSTEM_ROOT", home.disk)
+    home.restart()
+    assert "is on the system's disk, unlike before" in await home.later(DAY_NS)
+    assert home.days == [0]
 
 
 @pytest.mark.parametrize(

@@ -80,8 +80,8 @@ def auto_backup(connection: Connection, output: str) -> None:
 def on(connection: Connection, folder: Path, every_nano: Duration, keep: int) -> None:
     """Make FOLDER, and have this machine's node write backups there from now on.
 
-    FOLDER must be on another disk than the readings and the system, below /media, /mnt or /srv. One node of a cluster
-    writes these backups: the one on which this command was typed last.
+    FOLDER must be on another disk than the readings, below /media, /mnt or /srv. One node of a cluster writes these
+    backups: the one on which this command was typed last.
 
     \b
     Example: sudo raftberry auto-backup on /media/usb/raftberry
@@ -94,6 +94,11 @@ def on(connection: Connection, folder: Path, every_nano: Duration, keep: int) ->
         with _folder_owned_like(folder, Path(endpoint.removeprefix(UNIX_PREFIX)).stat()):
             response = own_node.call(START_BACKUPS, request)
     note(f"this node writes a backup to {folder} every {format_duration(every_nano)}, and keeps {keep}")
+    if folder.stat().st_dev == Path("/").stat().st_dev:
+        note(
+            f"warning: {folder} is on the system's disk, so these backups are lost with this machine. If you meant "
+            "another disk, mount it, and type this command again"
+        )
     warn_of_resets(
         {"--every": duration_option(earlier.every_nano), "--keep": str(earlier.keep or "")},
         {"--every": duration_option(every_nano), "--keep": str(keep)},
