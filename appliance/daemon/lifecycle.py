@@ -42,6 +42,7 @@ from appliance.node.membership.hints import Hints
 from appliance.node.recovery.moved_card import adopt_if_alone
 from appliance.node.status.report import REUSE
 from appliance.node.status.status import Problem
+from appliance.security.kept import restore_advice
 from appliance.security.keyring import Keyring
 from appliance.security.proof import invite_public_key, make_request
 from appliance.state import StateMachine
@@ -220,8 +221,8 @@ class Lifecycle:
         salvage = salvage_advice(self.config.data)
         if serving is None or len(serving.directory.identity.members) < 2:
             return (
-                f"nobody else has this data: {salvage}. `sudo raftberry restore FILE --replace` then goes on with "
-                "that, and keeps the present data directory beside the new one"
+                f"nobody else has this data: {salvage}. {restore_advice(self.config.data)} then goes on with "
+                "that, and sets the present data aside"
             )
         return f"{self._rejoin_advice(serving.directory.identity)}. If no other node is sound, {salvage}"
 
@@ -516,10 +517,10 @@ class Lifecycle:
 
 
 def _set_aside_text(folder: Path) -> str:
-    """Return the text that tells the owner where a join has set the old data aside."""
+    """Return the text that tells the owner where a join or a restore has set the old data aside."""
     return (
-        f"the data that this node had before its join stays in {folder}. If the cluster may lack some of those "
-        f"readings, type {save_advice(option=data_option(folder))}. Then delete that folder, to free its space"
+        f"the data that this node had before its join or restore stays in {folder}. If the cluster may lack some of "
+        f"those readings, type {save_advice(option=data_option(folder))}. Then delete that folder, to free its space"
     )
 
 

@@ -28,6 +28,7 @@ from appliance.node.status.status import CONFIRM
 from appliance.notify.sender import are_on_one_machine
 from appliance.peers.roll_call import call_members
 from appliance.problems import TELL_AFTER_NS
+from appliance.security.kept import restore_advice
 from appliance.state import StateMachine
 from appliance.times.clock import Clock, system_clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -48,7 +49,7 @@ _ADVICE: Final = {
     Step.ORIGINAL_CONNECTED: "its original is still connected to the others; if that runs, this card stays out",
     Step.DAMAGED: (
         "the card's data is in doubt, so it waits until the others have a majority and rebuild it. If no other node "
-        "is left, {salvage}, for `sudo raftberry restore FILE`"
+        "is left, {salvage}, for {restore}"
     ),
     Step.OUTDATED: (
         "it is an old clone: another node knows that this member has stored more. Put in the card that ran last, or "
@@ -242,7 +243,9 @@ class MovedBoard:
                 )
             case Step.REBUILD:
                 return self.advice
-        return _ADVICE[verdict.step].format(names=names, salvage=salvage_advice(config.data))
+        return _ADVICE[verdict.step].format(
+            names=names, salvage=salvage_advice(config.data), restore=restore_advice(config.data)
+        )
 
     def _set_advice(self, advice: str) -> None:
         """Set the advice that the status shows, and log it if it has changed."""

@@ -79,7 +79,7 @@ from appliance.peers.founding import Founder, FoundingDesk, decide_founding
 from appliance.peers.founding_exchange import found_cluster
 from appliance.peers.server import PeerServer
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import DataDirectory
+from appliance.storage.directory import DataDirectory, finish_restore
 from appliance.times.clock import system_clock, system_random
 from appliance.web.devices_port import open_devices
 from appliance.web.process_info import ProcessInfo
@@ -106,6 +106,8 @@ async def serve(
     faulthandler.enable()
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     bound_memory()
+    # The keys and a pending join are read before the directory is opened.
+    finish_restore(config.data)
     lifecycle = Lifecycle(
         config, system_random(), notifier_from_environment(), read_again or (lambda: config)
     )

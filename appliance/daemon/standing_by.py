@@ -42,6 +42,7 @@ from appliance.node.membership.search import PeerSearch
 from appliance.node.standby import StandbyNode
 from appliance.node.status.report import REJOIN
 from appliance.node.status.status import NodeStatus, Problem, with_problems
+from appliance.security.kept import restore_advice
 from appliance.state import StateMachine
 from appliance.times.clock import system_clock
 from appliance.web.process_info import ProcessInfo
@@ -154,7 +155,7 @@ async def stand_by_in_doubt(lifecycle: Lifecycle, doubt: str) -> None:
     """
     reason = (
         f"quarantined: {doubt}. If no other node has its readings, {salvage_advice(lifecycle.config.data)}, "
-        f"and `sudo raftberry restore FILE --replace` goes on with that. Otherwise, {REJOIN}"
+        f"and {restore_advice(lifecycle.config.data)} goes on with that. Otherwise, {REJOIN}"
     )
     log.critical("%s", reason)
     lifecycle.notify_quarantine(reason)

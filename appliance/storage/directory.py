@@ -11,7 +11,8 @@
     REMOVED    present once this node was removed from its cluster, or the cluster was superseded; holds the reason
     CREATING   present until the first start is finished; what an unfinished one left is deleted, unless the file
                names a folder for it
-    discarded.ID/  the data directory as it was before a join with --discard-data, until the owner deletes it
+    discarded.ID/  the data directory as it was before a restore or a join with --discard-data, until it is deleted
+    restore.STAGE/ the new content during a restore (replacement.py)
 
 Invariant: a directory is used only if it is complete and belongs to this node. A member id is
 handed out only after everything it needs is durable, so an unfinished first start can be redone.
@@ -34,15 +35,21 @@ from msgspec.structs import replace
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, OnOtherMachine
 from appliance.limits import SUPERSEDED_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId, Position, ReturnedMember, hex_id
-from appliance.storage.files import file_errors, make_directory, remove, sync_directory, write_file
+from appliance.storage.files import make_directory, remove, write_file
 from appliance.storage.identity import RING_FORMAT, Identity, decode_identity, encode_identity
 from appliance.storage.lmdb_files import DATA_FILE, page_bytes_of_file
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES, LmdbJournal
 from appliance.storage.lmdb_store import CURRENT_FILE, STORE_MAP_BYTES, LmdbStore
+from appliance.storage.replacement import (
+    LOCK_FILE,
+    NO_CONTENT,
+    finish_replacement,
+    move_entries,
+    pending_replacement,
+)
 from appliance.storage.ring_file import open_journal
 from appliance.storage.ring_journal import RingJournal
 
-LOCK_FILE: Final = "LOCK"
 IDENTITY_FILE: Final = "identity"
 JOURNAL_DIRECTORY: Final = "journal"
 CREATING_FILE: Final = "CREATING"
@@ -99,6 +106,7 @@ class DataDirectory:
         """
         directory = Path(path)
         _ensure_directory(directory)
+        finish_restore(directory)
         lock = _take_lock(directory)
         try:
             expected = Identity(
@@ -127,6 +135,7 @@ class DataDirectory:
         No node may run on it. name: the expected node, or empty for any. Raises DataDirectoryRefused, also if the
         directory holds no node.
         """
+        finish_restore(path)
         check_holds_node(path)
         _ensure_directory(path)
         lock = _take_lock(path)
@@ -338,9 +347,19 @@ def discard(path: str | os.PathLike[str], *, keep_in: str = "") -> None:
             write_file(directory / CREATING_FILE, keep_in.encode())
 
 
-def discarded_name(successor: MemberId) -> str:
-    """Return the name of the folder that keeps a node's old data when it rejoins as the member `successor`."""
-    return f"{DISCARDED_PREFIX}{hex_id(successor)}"
+def finish_restore(path: Path) -> None:
+    """Finish a restore that was interrupted while it put its data in place. Raises DataDirectoryRefused."""
+    if pending_replacement(path):
+        with kept_from_others(path):
+            finish_replacement(path)
+
+
+def discarded_name(successor: MemberId, *, is_empty: bool = False) -> str:
+    """Return the name of the folder that keeps a node's old data when it becomes the member `successor`.
+
+    is_empty: the node had no readings or keys, so `discarded_folders` does not bother the owner with it.
+    """
+    return f"{'discarded-empty.' if is_empty else DISCARDED_PREFIX}{hex_id(successor)}"
 
 
 def discarded_folders(path: Path) -> list[Path]:
@@ -355,15 +374,22 @@ def mark_diverged(path: Path, reason: str) -> None:
     write_file(path / DIVERGED_FILE, f"{reason}\n".encode())
 
 
-def stored_name(path: Path) -> str:
-    """Return the node name in a data directory's identity, or "" if it has none, was discarded, or cannot be read."""
+def stored_identity(path: Path) -> Identity | None:
+    """Return a data directory's identity, or None if it has none, was discarded, or cannot be read."""
     try:
+        if (restored := pending_replacement(path)) and (restored / IDENTITY_FILE).exists():
+            path = restored
         if (path / CREATING_FILE).exists():
-            return ""
-        return decode_identity((path / IDENTITY_FILE).read_bytes()).name
+            return None
+        return decode_identity((path / IDENTITY_FILE).read_bytes())
     except (OSError, CorruptData, DataDirectoryRefused):
         # `open` says what is wrong with it.
-        return ""
+        return None
+
+
+def stored_name(path: Path) -> str:
+    """Return the node name of `stored_identity`, or ""."""
+    return identity.name if (identity := stored_identity(path)) else ""
 
 
 def page_sizes(path: Path) -> dict[str, int]:
@@ -453,7 +479,7 @@ def _take_lock(path: Path) -> int:
 def _is_new(path: Path) -> bool:
     if (path / CREATING_FILE).exists():
         return True
-    ignored = (LOCK_FILE, f"{CREATING_FILE}.tmp", "lost+found")
+    ignored = (*NO_CONTENT, f"{CREATING_FILE}.tmp")
     found = sorted(entry.name for entry in path.iterdir() if entry.name not in ignored)
     if not found:
         return True
@@ -493,15 +519,8 @@ def _set_aside(path: Path) -> None:
     """Move discarded data into the folder that the file CREATING names, if any. Safe to repeat after a crash."""
     marker = path / CREATING_FILE
     name = marker.read_text(errors="replace") if marker.exists() else ""
-    if not name.startswith(DISCARDED_PREFIX):
-        return
-    folder = path / Path(name).name
-    with file_errors(f"moving the old data to {folder}"):
-        folder.mkdir(mode=0o700, exist_ok=True)
-        for entry in _data_entries(path):
-            entry.rename(folder / entry.name)
-    sync_directory(folder)
-    sync_directory(path)
+    if name.startswith(DISCARDED_PREFIX):
+        move_entries(_data_entries(path), path, path / Path(name).name)
 
 
 def _read_identity(path: Path) -> Identity:

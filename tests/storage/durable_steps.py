@@ -115,8 +115,8 @@ def backups(root: Path) -> Iterator[str]:
     with whole_file(root / "backup") as file:
         file.write(content)
     yield "a backup or an export"
-    node = NewNode("b", "m", "b:7441", lambda: 9, ClusterId, lambda _: "")
-    restore(BackupReader(io.BytesIO(content)), root / "data", node, set_aside=root / "old")
+    node = NewNode("b", "m", "b:7441", lambda: 9, ClusterId, lambda *_: "")
+    restore(BackupReader(io.BytesIO(content)), root / "data", node, set_aside=discarded_name(MemberId(9)))
     yield "a restore"
 
 

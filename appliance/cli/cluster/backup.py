@@ -24,23 +24,26 @@ from appliance.cli.output import emit_one
 from appliance.cli.questions import confirm, is_at_terminal
 from appliance.client.connection import Connection
 from appliance.config.load import Config, load
-from appliance.errors import RaftberryError
+from appliance.errors import DataDirectoryRefused, RaftberryError
 from appliance.host import container
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, machine_id
 from appliance.host.whole_file import whole_file
-from appliance.model import hex_id
+from appliance.model import MemberId, hex_id
 from appliance.node.recovery.backup_file import BLOCK_BYTES_MAX, BackupReader
-from appliance.node.recovery.restoring import NewNode, Restored, is_occupied, opened_for_its_owner, restore
+from appliance.node.recovery.restoring import NewNode, Restored, opened_for_its_owner, restore
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP, RECORD_BACKUP
-from appliance.security.keyring import Keyring
+from appliance.security.kept import readable_authority
+from appliance.security.keyring import AUTHORITY_FILE, SECURITY_DIRECTORY, Authority, Keyring
 from appliance.state.alarms.urls import shown
+from appliance.storage.directory import discarded_name, finish_restore, stored_identity
+from appliance.storage.replacement import content_of
 from appliance.storage.spool_file import SPOOL_FILE
 from appliance.times.clock import system_random
 from appliance.times.text import Instant
 from appliance.util.addresses import is_loopback, split_address
-from raftberry.v1 import login_pb2, maintenance_pb2, reading_pb2
+from raftberry.v1 import cluster_pb2, login_pb2, maintenance_pb2, reading_pb2
 
 
 class _TeeReader:
@@ -187,20 +190,30 @@ def _chunks_from_directory(data: Path) -> Generator[bytes, None, None]:
     "--name", help="Name of the new cluster's only node.  [default: as configured, or the host name]"
 )
 @click.option("--data", metavar="DIR", help="Its data directory.  [default: as configured]")
-@click.option("--replace", is_flag=True, help="If the data directory exists, keep it under another name.")
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="If the data directory is not empty, move its content into a folder there.",
+)
+@click.option(
+    "--keep-ca",
+    is_flag=True,
+    help="Keep the data directory's CA, so that clients and their tokens go on unchanged.",
+)
 @click.option("--check", is_flag=True, help="Only check FILE and say what it holds.")
 @output_option
 def restore_command(
-    file: Path, name: str | None, data: str | None, replace: bool, check: bool, output: str
+    file: Path, name: str | None, data: str | None, replace: bool, keep_ca: bool, check: bool, output: str
 ) -> None:
     """Make a new cluster of one from the backup FILE.
 
     At a terminal the command asks before it replaces a node, stops and starts the service itself, and prints a login.
     The node is then open to the network if the old cluster was. In a script, stop the node first, and give --replace.
-    The node then stays on loopback until `raftberry login` opens it.
+    The node then stays on loopback until `raftberry login` opens it, unless you give --keep-ca.
 
-    The command checks the restored data before it puts the data directory in place. The cluster gets a new id, so old
-    nodes cannot join it by accident. Add nodes with `raftberry invite`.
+    The command checks the restored data before it puts it in place. The cluster gets a new id, so old nodes cannot join
+    it by accident. Add nodes with `raftberry invite`. Without --keep-ca it gets a new CA too, as it should after a
+    theft.
 
     \b
     Example: raftberry restore raftberry.backup
@@ -213,15 +226,22 @@ def restore_command(
             return
         config = load(path=None, environment=os.environ, flags={"node.name": name, "storage.data": data})
         service = OwnService(config)
+        finish_restore(config.data)
+        authority = _authority_to_keep(config.data, reader) if keep_ca else None
+        status = service.status()
         if is_at_terminal():
-            _confirm_restore(config, service, reader, replace=replace)
+            _confirm_restore(config, service, status, reader, replace=replace)
             replace = True
-        aside = config.data.with_name(f"{config.data.name}.replaced-{int(time.time())}") if replace else None
+        member_id = MemberId(system_random().getrandbits(64) or 1)
+        aside = discarded_name(
+            member_id, is_empty=status is not None and not (status.reading_count or status.key_count)
+        )
         with service.stopped():
+            node = _new_node(config, member_id, authority)
+            restored = restore(reader, config.data, node, set_aside=aside if replace else None)
             # The report comes before the start, which may fail.
-            _print_restored(
-                restore(reader, config.data, _new_node(config), set_aside=aside), config, aside, output
-            )
+            _print_restored(restored, config, config.data / aside, output)
+            _note_access(restored, keeps_ca=keep_ca)
             _note_spooled(reader)
     if service.is_managed:
         _print_login(service)
@@ -229,9 +249,9 @@ def restore_command(
         note("start the node now; `sudo raftberry login` then logs a phone in")
 
 
-def _print_restored(restored: Restored, config: Config, aside: Path | None, output: str) -> None:
-    if aside is not None and aside.exists():
-        note(f"the directory that was there is now {aside}; remove it when nothing in it is missed")
+def _print_restored(restored: Restored, config: Config, aside: Path, output: str) -> None:
+    if aside.exists():
+        note(f"the data that was there is now in {aside}; delete it when nothing in it is missed")
         if (spool := aside / SPOOL_FILE).exists():
             note(
                 f"{spool} has unstored messages; if the backup lacks them, move it into {config.data} while the node "
@@ -250,22 +270,64 @@ def _print_restored(restored: Restored, config: Config, aside: Path | None, outp
     )
     for target in restored.alarm_targets:
         note(f"the new cluster sends messages about alarms to {target.name} ({shown(target.url)})")
+
+
+def _note_access(restored: Restored, *, keeps_ca: bool) -> None:
+    """Say who can use the restored cluster. The backup cannot know what was revoked after it."""
     if restored.is_opened:
+        note("the node listens for other machines, encrypted, as the old cluster did")
+    if keeps_ca:
+        note("the CA is kept: programs go on with their certificate and their tokens")
+    elif restored.is_opened:
         note(
-            "the node listens for other machines, encrypted, as the old cluster did. Its CA is new: programs need "
-            "its certificate, or a new token if they find the CA by their token. The backup's tokens stay valid"
+            "its CA is new: programs need its certificate, or a new token if they find the CA by their token"
+        )
+    if restored.token_names:
+        note(
+            f"these tokens are valid, also if you revoked them after the backup: {', '.join(restored.token_names)}. "
+            "`sudo raftberry token revoke NAME` ends one"
+        )
+    if restored.mqtt_user_names:
+        note(
+            "these MQTT users are valid with the passwords that they had, also if you deleted them after the backup: "
+            f"{', '.join(restored.mqtt_user_names)}. `sudo raftberry mqtt user delete NAME` ends one"
         )
 
 
-def _confirm_restore(config: Config, service: OwnService, backup: BackupReader, *, replace: bool) -> None:
+def _authority_to_keep(data: Path, backup: BackupReader) -> Authority:
+    """Return the data directory's CA, and warn if it cannot be the backup's. Raises DataDirectoryRefused."""
+    file = data / SECURITY_DIRECTORY / AUTHORITY_FILE
+    remedy = "copy that file there from the old SD card or from another member"
+    authority = readable_authority(data)
+    if authority is None:
+        raise DataDirectoryRefused(
+            f"no CA with its key can be read in {file}: nothing was changed; {remedy}, or leave out --keep-ca"
+        )
+    # A fresh installation has made a CA of its own.
+    own = stored_identity(data)
+    if own and own.cluster_id != backup.header.cluster_id and authority.is_of(own.cluster_id):
+        note(
+            f"warning: {file} is the CA of another cluster than the backup's, whose programs do not know it. For "
+            f"them, {remedy}, and restore then"
+        )
+    return authority
+
+
+def _confirm_restore(
+    config: Config,
+    service: OwnService,
+    status: cluster_pb2.GetStatusResponse | None,
+    backup: BackupReader,
+    *,
+    replace: bool,
+) -> None:
     """Ask for confirmation if the restore would replace a node, or run beside a live cluster. Raises Abort on no."""
-    status = service.status()
     other = other_cluster(
         "The restored node may take that name from it",
         # A cluster of one ends with the restore. A larger one goes on.
         own_cluster_id=status.cluster_id if status and len(status.peers) == 1 else "",
     )
-    has_content = is_occupied(config.data)
+    has_content = bool(content_of(config.data))
     if not (other or service.is_managed or (has_content and not replace)):
         return
     made = Instant(backup.header.time_unix_nano)
@@ -273,31 +335,39 @@ def _confirm_restore(config: Config, service: OwnService, backup: BackupReader, 
     if status:
         note(f"this node has {status.reading_count:,} readings now, in a cluster of {len(status.peers)}")
     beside = f", beside the cluster at {other}" if other else ""
-    kept = f" What is in {config.data} is kept under another name." if has_content else ""
+    kept = f" What is in {config.data} is kept in a folder there." if has_content else ""
     confirm(f"Make a new cluster of one from the backup{beside}?{kept}")
 
 
-def _new_node(config: Config) -> NewNode:
-    rng = system_random()
+def _new_node(config: Config, member_id: MemberId, authority: Authority | None) -> NewNode:
     return NewNode(
         name=config.node.name,
         machine_id=machine_id(),
         peer_address=config.listening("").peer.address,
-        draw_member_id=lambda: rng.getrandbits(64) or 1,
+        draw_member_id=lambda: member_id,
         cluster_id_of=lambda member: derive_cluster_id({config.node.name: member}),
-        open_to_network=partial(_open_to_network, config),
+        write_keyring=partial(_write_keyring, config, authority),
     )
 
 
-def _open_to_network(config: Config, data: Path) -> str:
-    """Make the restored node listen on the network with TLS, and return its peer address.
+def _write_keyring(config: Config, authority: Authority | None, data: Path, was_reachable: bool) -> str:
+    """Store the kept CA, if any, and open the node to the network as the old cluster was. Return its peer address then.
 
-    Do nothing and return "" without a terminal, or if the configuration rules it out. A script may only be trying out
-    the backup, beside the live cluster and without tokens.
+    Return "" if it stays closed: if the configuration says so, or in a script that keeps no CA. That may only be trying
+    out the backup, beside the live cluster and without tokens.
     """
+    if authority:
+        Keyring(data).set_authority(authority)
+        with suppress(DataDirectoryRefused):
+            old = Keyring(config.data)
+            # Clients may check the certificate for a host that the owner has chosen.
+            if old.advertised_host:
+                Keyring(data).open_to_network(old.advertised_host)
+                return config.listening(old.advertised_host).advertised_peer_address
     opened = config.listening("anywhere")
     hosts = [split_address(one.address, what="address")[0] for one in (opened.client, opened.peer)]
-    if not is_at_terminal() or config.security.insecure or any(map(is_loopback, hosts)):
+    is_wanted = was_reachable and (authority is not None or is_at_terminal())
+    if not is_wanted or config.security.insecure or any(map(is_loopback, hosts)):
         return ""
     # A machine that has no address yet will answer to its name.
     host = advertised_host() or f"{host_name()}{MDNS_DOMAIN}"

@@ -1,9 +1,8 @@
 """Restoring a backup to the data directory of a new cluster with one member.
 
-Invariant: the directory appears under its name only when all of it is durable and was read back. A run that fails
-leaves nothing. A run whose power was cut leaves only a directory beside it, which the next run deletes. No node runs
-in a directory that is set aside: its lock is held from before the building to after the renaming. The cluster and its
-member get new ids, so no node of the old cluster will ever talk to it. Runs before any thread exists.
+Invariant: the new data counts only when all of it is durable and was read back (storage/replacement.py). A run that
+fails before that changes nothing. The directory's lock is held throughout. The cluster and its member get new ids, so
+no node of the old cluster will ever talk to it. Runs before any thread exists.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ import os
 import shutil
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
 
@@ -31,8 +30,15 @@ from appliance.state.configuration import CONFIGURATION_KEY, encode_record, foun
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
 from appliance.state.settings.table import LAST_BACKUP_KEY
-from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others
-from appliance.storage.files import file_errors, remove, sync_directory
+from appliance.storage.directory import DataDirectory, kept_from_others
+from appliance.storage.files import file_errors, make_directory, remove
+from appliance.storage.replacement import (
+    BUILDING,
+    LOCK_FILE,
+    commit_replacement,
+    content_of,
+    finish_replacement,
+)
 from appliance.storage.store import Record
 from appliance.tsdb.format.ids import encode_id
 from appliance.util.addresses import is_loopback
@@ -44,8 +50,8 @@ _OWN_KEY = ("meta", CONFIGURATION_KEY)
 class NewNode(Struct, frozen=True):
     """The only member of the new cluster. cluster_id_of: returns the cluster's id for a member's id.
 
-    open_to_network: is called with the new directory if other machines could reach the old cluster. It returns the
-    peer address that the node then has, or an empty text if the node stays as it is.
+    write_keyring: is called with the new directory, and with whether other machines could reach the old cluster. It
+    returns the node's peer address if it has opened the node to them, or else an empty text.
     """
 
     name: str
@@ -53,7 +59,7 @@ class NewNode(Struct, frozen=True):
     peer_address: str
     draw_member_id: Callable[[], int]
     cluster_id_of: Callable[[MemberId], ClusterId]
-    open_to_network: Callable[[Path], str]
+    write_keyring: Callable[[Path, bool], str]
 
 
 class Restored(Struct, frozen=True):
@@ -67,46 +73,42 @@ class Restored(Struct, frozen=True):
     alarm_targets: tuple[Target, ...]
     """The targets to which the new cluster sends messages about alarms."""
 
+    token_names: tuple[str, ...]
+    mqtt_user_names: tuple[str, ...]
     is_opened: bool
 
 
-def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: Path | None) -> Restored:
+def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: str | None) -> Restored:
     """Make the data directory at path from a backup.
 
-    set_aside: the new path of a directory that is there already. None: refuse it. Raises CorruptData (the backup),
-    DataDirectoryRefused (the directory), StorageFailed.
+    set_aside: the folder in it for what is there already, from `discarded_name`. None: refuse a directory with content.
+    Raises CorruptData (the backup), DataDirectoryRefused (the directory), StorageFailed.
     """
-    owner = owner_of(path)
-    has_content = is_occupied(path)
-    if has_content and set_aside is None:
+    if content_of(path) and set_aside is None:
         raise DataDirectoryRefused(
             f"{path} is not empty: nothing was changed; name another directory with --data, or give --replace to "
             "keep what is there aside"
         )
-    building = path.with_name(f"{path.name}.restoring")
-    # A node that runs in the directory would go on acknowledging under its new name.
-    with kept_from_others(path) if path.exists() else nullcontext():
+    owner = owner_of(path)
+    building = path / BUILDING
+    with file_errors(f"creating {path}"):
+        make_directory(path)
+    with kept_from_others(path):
+        give(path / LOCK_FILE, owner)
+        finish_replacement(path)
         remove(building)
         try:
             restored = _build(backup, building, node)
+            if set_aside and content_of(path):
+                make_directory(building / set_aside)
             give(building, owner)
+            commit_replacement(path)
         except BaseException:
             # Half a data directory is useless, and may fill the disk. An error here must not hide the first one.
-            shutil.rmtree(building, ignore_errors=True)
+            shutil.rmtree(building if owner else path, ignore_errors=True)
             raise
-        with file_errors(f"putting {building} in the place of {path}"):
-            if has_content and set_aside is not None:
-                os.rename(path, set_aside)
-            elif path.exists():
-                (path / LOCK_FILE).unlink(missing_ok=True)
-            os.rename(building, path)
-        sync_directory(path.parent)
+        finish_replacement(path)
     return restored
-
-
-def is_occupied(path: Path) -> bool:
-    """Return whether a restore would have to set this directory aside."""
-    return path.exists() and any(entry.name != LOCK_FILE for entry in path.iterdir())
 
 
 def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
@@ -135,7 +137,7 @@ def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
             )
         )
         spool.flush()
-        opened_address = node.open_to_network(building) if any(map(_is_reachable, old_members)) else ""
+        opened_address = node.write_keyring(building, any(map(_is_reachable, old_members)))
         members = (Member(member_id, node.name, 1, opened_address or node.peer_address),)
         installer.add(_membership_records(members))
         replaced = directory.store
@@ -166,6 +168,8 @@ def _read_back(
         reading_count=state.reading_count,
         key_count=state.key_count,
         alarm_targets=tuple(target for _, target in sorted(state.alarms.targets.items())),
+        token_names=tuple(sorted(state.access.tokens)),
+        mqtt_user_names=tuple(sorted(state.settings.users)),
         is_opened=is_opened,
     )
 
@@ -257,6 +261,8 @@ def give(path: Path, owner: tuple[int, int] | None) -> None:
     if owner is None or owner == (os.geteuid(), os.getegid()):
         return
     with file_errors(f"giving {path} to user {owner[0]}"):
+        if path.is_file():
+            os.chown(path, *owner, follow_symlinks=False)
         for folder, _, files in os.walk(path.resolve()):
             os.chown(folder, *owner, follow_symlinks=False)
             for file in files:

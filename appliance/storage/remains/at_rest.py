@@ -14,6 +14,7 @@ from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.storage.directory import JOURNAL_DIRECTORY
 from appliance.storage.lmdb_files import DATA_FILE
 from appliance.storage.lmdb_store import stores_in
+from appliance.storage.replacement import pending_replacement
 from appliance.storage.ring_file import RING_FILE
 
 
@@ -23,6 +24,10 @@ def at_rest(path: Path) -> Iterator[None]:
 
     It also raises if the directory holds no node.
     """
+    if pending_replacement(path):
+        raise DataDirectoryRefused(
+            f"a restore in {path} was interrupted: start its node, or leave out --salvage. Either finishes it"
+        )
     before = _versions(path)
     if not before:
         raise DataDirectoryRefused(f"{path} holds no node: name the node's data directory with --data")

@@ -105,7 +105,7 @@ def test_restore_asks_even_with_replace_and_ends_with_a_login(machine: Machine) 
     assert machine.type("restore", str(machine.file), "--replace", answer="n\n") == EXIT_INTERRUPTED
     assert machine.type("restore", str(machine.file), answer="y\n") == 0
     assert machine.events == ["stop old", "start new", "login"]
-    assert len(list(machine.data.parent.glob("data.replaced-*"))) == 1
+    assert len(list(machine.data.glob("discarded*"))) == 1
 
 
 def test_the_old_node_runs_again_after_a_damaged_backup(machine: Machine) -> None:
@@ -161,7 +161,7 @@ def test_a_failed_start_does_not_hide_the_restore(
     assert machine.type("restore", str(machine.file), answer="y\n") == 1
     printed = capsys.readouterr()
     assert "cluster_id" in printed.out
-    assert "data.replaced-" in printed.err
+    assert "data/discarded" in printed.err
     assert "systemctl start" in printed.err
 
 

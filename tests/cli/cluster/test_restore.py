@@ -10,8 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.cli.cluster import backup
+from appliance.model import ClusterId
 from appliance.node.recovery.restoring import give
+from appliance.security.kept import restore_advice
 from appliance.security.keyring import Keyring
+from appliance.storage.directory import stored_identity
 from tests.cli.conftest import Raftberry
 from tests.node.recovery import test_backup_file
 from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
@@ -81,7 +84,7 @@ def test_restore_names_the_spool_that_it_sets_aside(
     (data / name).write_bytes(b"waiting")
     done = without_node("restore", str(file), "--data", str(data), "--name", "new", "--replace")
     assert done.status == 0, done.err
-    (kept,) = tmp_path.glob(f"data.replaced-*/{name}")
+    (kept,) = data.glob(f"discarded.*/{name}")
     assert kept.read_bytes() == b"waiting"
     assert ("has unstored messages" in done.err, str(kept) in done.err) == (has_spool, has_spool)
 
@@ -113,3 +116,50 @@ def test_giving_a_card_to_its_owner_follows_no_link(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(os, "chown", chown)
     give(card, (os.geteuid() + 1, 0))
     assert given == {(card / name).lstat().st_ino for name in (".", "file", "link", "dangling")}
+
+
+@pytest.fixture
+def restore_over(without_node, tmp_path):
+    """Make a node with a CA in `data`, and return a function that restores a backup over it."""
+    make_founder(tmp_path)
+    Keyring(tmp_path / "data").found(ClusterId(123))
+    file = tmp_path / "home.backup"
+    file.write_bytes(a_backup(an_alarmed_state()))
+    return lambda *more: without_node(
+        "restore", str(file), "--data", str(tmp_path / "data"), "--replace", *more
+    )
+
+
+@pytest.mark.parametrize(("damaged", "host"), [("", "chosen.example"), ("node.pem", "pi-9.local")])
+def test_only_keep_ca_keeps_the_ca_and_the_node_open(restore_over, tmp_path, damaged, host):
+    data = tmp_path / "data"
+    old = Keyring(data)
+    old.open_to_network("chosen.example")
+    if damaged:
+        (old.path / damaged).write_bytes(bytes(99))
+    assert "--keep-ca" in restore_advice(data)
+    done = restore_over("--keep-ca")
+    assert (done.status, "warning" in done.err) == (0, False)
+    assert (Keyring(data).authority.full_pem, Keyring(data).advertised_host) == (old.authority.full_pem, host)
+    assert restore_over().status == 0
+    assert (Keyring(data).authority, len(list(data.glob("discarded.*")))) == (None, 2)
+
+
+@pytest.mark.parametrize("harm", ["missing", "zeroed", "without its key"])
+def test_keep_ca_changes_nothing_if_no_ca_is_readable(restore_over, tmp_path, harm):
+    data = tmp_path / "data"
+    file = data / "security/authority.pem"
+    file.write_bytes(bytes(99) if harm == "zeroed" else Keyring(data).authority.pem)
+    if harm == "missing":
+        file.unlink()
+    before = sorted(data.rglob("*")), stored_identity(data)
+    done = restore_over("--keep-ca")
+    assert (done.status, f"{file}: nothing was changed" in done.err) == (1, True)
+    assert (sorted(data.rglob("*")), stored_identity(data)) == before
+    assert "--keep-ca" not in restore_advice(data)
+
+
+def test_keep_ca_warns_of_the_ca_that_a_fresh_installation_has_made(restore_over, tmp_path):
+    restore_over()
+    Keyring(tmp_path / "data").found(stored_identity(tmp_path / "data").cluster_id)
+    assert "is the CA of another cluster than the backup's" in restore_over("--keep-ca").err

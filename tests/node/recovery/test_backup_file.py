@@ -86,7 +86,9 @@ def read(data: bytes) -> list[Record]:
 
 
 def a_node(name: str = "new") -> NewNode:
-    return NewNode(name, "machine", "new:7441", lambda: 9, lambda member: ClusterId(member + 1), lambda _: "")
+    return NewNode(
+        name, "machine", "new:7441", lambda: 9, lambda member: ClusterId(member + 1), lambda *_: ""
+    )
 
 
 def test_a_backup_is_read_back_unchanged() -> None:
@@ -216,8 +218,8 @@ def test_a_directory_in_use_is_left_alone_unless_it_may_be_set_aside(tmp_path: P
     with pytest.raises(DataDirectoryRefused, match="nothing was changed"):
         restore(BackupReader(io.BytesIO(data)), occupied, a_node(), set_aside=None)
     assert [entry.name for entry in tmp_path.iterdir()] == ["data"]
-    restore(BackupReader(io.BytesIO(data)), occupied, a_node(), set_aside=tmp_path / "aside")
-    assert (tmp_path / "aside" / "precious").read_bytes() == b"1"
+    restore(BackupReader(io.BytesIO(data)), occupied, a_node(), set_aside="discarded.1")
+    assert (tmp_path / "data/discarded.1" / "precious").read_bytes() == b"1"
     assert (occupied / "identity").exists()
 
 
@@ -230,10 +232,10 @@ def test_the_directory_of_a_running_node_is_not_set_aside(tmp_path: Path) -> Non
         running,
         pytest.raises(DataDirectoryRefused, match=r"is in use by process \d+; stop that node first"),
     ):
-        restore(BackupReader(io.BytesIO(data)), place, a_node(), set_aside=tmp_path / "aside")
+        restore(BackupReader(io.BytesIO(data)), place, a_node(), set_aside="discarded.1")
     assert [entry.name for entry in tmp_path.iterdir()] == ["data"]
-    restore(BackupReader(io.BytesIO(data)), place, a_node(), set_aside=tmp_path / "aside")
-    assert (tmp_path / "aside" / "identity").exists()
+    restore(BackupReader(io.BytesIO(data)), place, a_node(), set_aside="discarded.1")
+    assert (tmp_path / "data/discarded.1" / "identity").exists()
 
 
 def test_no_node_starts_in_a_directory_that_is_about_to_be_set_aside(tmp_path: Path) -> None:
@@ -248,7 +250,7 @@ def test_no_node_starts_in_a_directory_that_is_about_to_be_set_aside(tmp_path: P
         return 9
 
     node = replace(a_node(), draw_member_id=draw_member_id)
-    restore(BackupReader(io.BytesIO(a_backup(a_state()[1]))), place, node, set_aside=tmp_path / "aside")
+    restore(BackupReader(io.BytesIO(a_backup(a_state()[1]))), place, node, set_aside="discarded.1")
     assert "is in use by process" in refusals[0]
 
 

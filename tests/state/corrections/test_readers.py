@@ -281,7 +281,7 @@ def check_snapshot_and_backup(store: Store, model: Model, folder: Path) -> None:
     restore(
         backup,
         folder,
-        NewNode("new", "machine", "127.0.0.1:1", lambda: 7, ClusterId, lambda _: ""),
+        NewNode("new", "machine", "127.0.0.1:1", lambda: 7, ClusterId, lambda *_: ""),
         set_aside=None,
     )
     with DataDirectory.open_as_found(folder) as directory:

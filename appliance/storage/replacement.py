@@ -1,0 +1,82 @@
+"""Replaces the content of a data directory from within, since the directory may be a mount point or a link.
+
+The new content lies in a folder whose name is the stage:
+
+    restore.building  incomplete. The old content counts, and the next restore deletes this
+    restore.ready     complete and durable, so it counts. The old content moves into its subfolder `discarded…`
+    restore.moving    the old content is out of the way. The new one moves up, with that subfolder
+
+Invariant: after a power cut, `finish_replacement` leaves all of the old content in place, or all of the new. The caller
+holds the directory's lock.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from appliance.errors import DataDirectoryRefused
+from appliance.storage.files import file_errors, remove, sync_directory
+
+LOCK_FILE: Final = "LOCK"
+BUILDING: Final = "restore.building"
+NO_CONTENT: Final = (LOCK_FILE, BUILDING, "lost+found")
+"""A directory with only these is empty."""
+
+_READY: Final = "restore.ready"
+_MOVING: Final = "restore.moving"
+_SET_ASIDE: Final = "discarded*"
+
+
+def content_of(path: Path) -> list[Path]:
+    """Return the entries that a replacement would set aside. Mount points and data that is set aside already stay."""
+    return [
+        one
+        for one in sorted(path.glob("*"))
+        if not (one.name in NO_CONTENT or one.match(_SET_ASIDE) or os.path.ismount(one))
+    ]
+
+
+def pending_replacement(path: Path) -> Path | None:
+    """Return the folder with new content that counts but is not in place yet, or None."""
+    return next((path / stage for stage in (_READY, _MOVING) if os.path.exists(path / stage)), None)
+
+
+def commit_replacement(path: Path) -> None:
+    """Make the content of BUILDING count. Raises DataDirectoryRefused if it could not be put in place."""
+    building = path / BUILDING
+    remove(building / LOCK_FILE)
+    for name in os.listdir(building):
+        if os.path.ismount(path / name):
+            raise DataDirectoryRefused(f"{path / name} is a mount point: nothing was changed; unmount it")
+    _rename(building, _READY if any(building.glob(_SET_ASIDE)) else _MOVING)
+
+
+def finish_replacement(path: Path) -> None:
+    """Put the content of a committed replacement in place, if there is one. Safe to repeat after a crash."""
+    ready, moving = path / _READY, path / _MOVING
+    if ready.exists():
+        (aside,) = ready.glob(_SET_ASIDE)
+        move_entries([one for one in content_of(path) if one != ready], path, aside)
+        _rename(ready, _MOVING)
+    if moving.exists():
+        move_entries(sorted(moving.iterdir()), moving, path)
+        remove(moving)
+
+
+def move_entries(entries: Iterable[Path], source: Path, folder: Path) -> None:
+    """Move entries of `source` into `folder`, durably. That needs no space, and works with damaged files too."""
+    with file_errors(f"moving data to {folder}"):
+        folder.mkdir(mode=0o700, exist_ok=True)
+        for entry in entries:
+            entry.rename(folder / entry.name)
+    sync_directory(folder)
+    sync_directory(source)
+
+
+def _rename(folder: Path, stage: str) -> None:
+    with file_errors(f"renaming {folder}"):
+        folder.rename(folder.with_name(stage))
+    sync_directory(folder.parent)
