@@ -140,6 +140,18 @@ class CorruptData(Fatal):
         self.where = where
 
 
+class ApplyFailed(Fatal):
+    """A bug has broken off a committed entry, which leaves the state half changed. Every replay will fail there."""
+
+    def __init__(self, index: int, error: Exception) -> None:
+        super().__init__(
+            f"log entry {index} cannot be applied ({type(error).__name__}: {error}). This is a bug, and the data on "
+            "disk is intact. Install a version that mends it, or save all but that entry with "
+            "`sudo raftberry backup --data DIRECTORY --salvage FILE`"
+        )
+        self.index = index
+
+
 class Diverged(Fatal):
     """The leader's history contradicts an entry that is committed here. This node's data may be the only copy."""
 

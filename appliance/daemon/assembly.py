@@ -160,6 +160,7 @@ def assemble(
             AlarmPublisher(source, lambda: parts.core.state, lambda: relay),
         ),
         address_setter=UnitSetter(config),
+        on_job_failed=lambda job, error: log.error("the job for %s has failed", job, exc_info=error),
         on_store_replaced=replaced,
         on_quarantined=quarantined,
         on_diverged=diverged,
@@ -375,6 +376,10 @@ def end_process(error: BaseException) -> None:
 
     After a failed commit or a bug, nothing more may be sent or acknowledged.
     """
-    log.critical("this node ends now: %s", error, exc_info=not isinstance(error, RaftberryError))
+    log.critical(
+        "this node ends now: %s",
+        error,
+        exc_info=error.__cause__ if isinstance(error, RaftberryError) else error,
+    )
     logging.shutdown()
     os._exit(1)

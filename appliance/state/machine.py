@@ -18,7 +18,7 @@ from typing import Final
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from appliance import features, limits
-from appliance.errors import ConditionFailed, Fatal, InvalidArgument, NotApplied, WrittenByNewer
+from appliance.errors import ApplyFailed, ConditionFailed, Fatal, InvalidArgument, NotApplied, WrittenByNewer
 from appliance.model import CONFIGURATION, Configuration, Position, Verdict
 from appliance.state import legacy_writes
 from appliance.state.access import ACCESS_KINDS
@@ -180,10 +180,15 @@ class StateMachine(StateReads):
         )
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Applied:
-        """Apply a raw log entry of any type: a command, a configuration or a NO_OP."""
-        if entry.startswith(CONFIGURATION):
-            return self.apply_configuration(index, term, decode_configuration(index, entry))
-        return self.apply(index, term, command_of(index, entry))
+        """Apply a raw log entry of any type: a command, a configuration or a NO_OP. A bug raises ApplyFailed."""
+        try:
+            if entry.startswith(CONFIGURATION):
+                return self.apply_configuration(index, term, decode_configuration(index, entry))
+            return self.apply(index, term, command_of(index, entry))
+        except (Fatal, MemoryError):
+            raise
+        except Exception as error:
+            raise ApplyFailed(index, error) from error
 
     def apply_configuration(self, index: int, term: int, configuration: Configuration) -> Applied:
         """Apply an entry that is a configuration. From here on, it is the state's configuration."""

@@ -56,6 +56,8 @@ def describe_losses(losses: Losses) -> Iterator[str]:
 
 
 def _missing(losses: Losses) -> Iterator[str]:
+    for index, error in losses.failed_entries.items():
+        yield f"log entry {index} was left out, because it cannot be applied: {error}"
     for gap in losses.gaps:
         yield f"may be missing: what was written {_gap_span(gap)}"
     for loss in losses.series[:SERIES_LISTED_MAX]:

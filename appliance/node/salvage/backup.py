@@ -21,7 +21,6 @@ from appliance.node.recovery.stored_backup import backup_of_state
 from appliance.node.salvage.logged import logged_batches
 from appliance.node.salvage.replay import Gap, Replay
 from appliance.node.salvage.tables import SETTINGS, other_records
-from appliance.state import StateMachine
 from appliance.storage.batch import LOG_START
 from appliance.storage.directory import IDENTITY_FILE, JOURNAL_DIRECTORY
 from appliance.storage.files import file_errors
@@ -41,6 +40,9 @@ class Losses(Struct):
     """The readings and settings that a salvaged backup may lack."""
 
     gaps: list[Gap] = field(default_factory=list)
+    failed_entries: dict[int, str] = field(default_factory=dict)
+    """The error of each entry that cannot be applied, by its index. Each lies in a gap."""
+
     series: list[SeriesLoss] = field(default_factory=list)
     settings: list[str] = field(default_factory=list)
     has_lost_series: bool = False
@@ -74,13 +76,14 @@ def salvage_directory(
         # A log that has every entry since the cluster began needs no store.
         is_log_whole = journal.has_all_after(LOG_START.index) and journal.last_index >= store.position.index
         if store.lost and not (is_log_whole and journal.last_index > LOG_START.index):
-            checkpoint, state = stack.enter_context(_rewritten(store, journal, losses, scratch))
+            checkpoint, replay = stack.enter_context(_rewritten(store, journal, losses, scratch))
         else:
             checkpoint = Overlay.empty() if store.lost else store
-            state = StateMachine.restore(checkpoint)
-            replay = Replay(state, checkpoint, None)
+            replay = Replay(checkpoint, None)
             replay.run(journal)
-            losses.gaps = replay.gaps
+        state = replay.state
+        losses.gaps = replay.gaps
+        losses.failed_entries = replay.failed
         if state.position == LOG_START:
             raise DataDirectoryRefused(f"nothing in {data} can be read: no backup was written")
         losses.has_dropped_records = bool(store.lost) or journal.has_dropped_records
@@ -107,8 +110,8 @@ def _header(data: Path, wall_ns: int) -> backup_pb2.BackupHeader:
 @contextmanager
 def _rewritten(
     store: StoreRemains, journal: JournalRemains, losses: Losses, scratch: Path | None
-) -> Iterator[tuple[StoreReader, StateMachine]]:
-    """Yield a sound store of what is left of a damaged one, and its state with the log applied."""
+) -> Iterator[tuple[StoreReader, Replay]]:
+    """Yield a sound store of what is left of a damaged one, and the finished replay of the log onto it."""
     series = SeriesRewrite(store, logged_batches(journal, store))
     others, incomplete = other_records(store, series.next_ref)
     with ExitStack() as stack:
@@ -117,8 +120,7 @@ def _rewritten(
         installer = stack.enter_context(closing(LmdbStore.create(Path(folder)))).begin_install(store.position)
         installer.add(chain(others, series.records()))
         checkpoint = stack.enter_context(stack.enter_context(closing(installer.finish())).snapshot())
-        state = StateMachine.restore(checkpoint)
-        replay = Replay(state, checkpoint, series.emptied)
+        replay = Replay(checkpoint, series.emptied)
         losses.has_lost_series = bool(store.lost_in("series") and store.lost_in("facts"))
         # The log is applied as it is only where each of its writes has the effect that it had in the cluster.
         is_each_series_kept = series.has_all_names and not (series.emptied or losses.has_lost_series)
@@ -127,8 +129,7 @@ def _rewritten(
         replay.run(journal)
         # The records may be of a later checkpoint than the position, if that is lost. Indexes must not repeat.
         replay.skip_to(series.highest_index)
-        losses.gaps = replay.gaps
         losses.series = series.losses
         losses.settings = [SETTINGS[table] for table in incomplete]
         losses.has_stale_readings = store.has_stale or series.has_logged or bool(store.lost_in("facts"))
-        yield checkpoint, state
+        yield checkpoint, replay

@@ -12,7 +12,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from appliance import features
-from appliance.errors import NotApplied
+from appliance.errors import ApplyFailed, CorruptData, NotApplied
+from appliance.model import REGULAR
 from appliance.state import StateMachine
 from appliance.state.entry import command_of
 from appliance.state.operations import decode_command, encode_command, raise_feature_level
@@ -34,14 +35,12 @@ class Gap(NamedTuple):
 class Replay:
     """Applies a damaged journal to a state, and records its gaps."""
 
-    def __init__(
-        self, state: StateMachine, checkpoint: StoreReader, emptied: Mapping[int, SeriesKey] | None
-    ) -> None:
-        """Prepare a replay onto `state`, which was loaded from `checkpoint`.
+    def __init__(self, checkpoint: StoreReader, emptied: Mapping[int, SeriesKey] | None) -> None:
+        """Prepare a replay onto the state of `checkpoint`.
 
         emptied: the series that the checkpoint's rewrite has left out, by ref. None without a rewrite.
         """
-        self._state = state
+        self.state = StateMachine.restore(checkpoint)
         self._checkpoint = checkpoint
         self._is_rewritten = emptied is not None
         self._emptied = emptied or {}
@@ -49,34 +48,48 @@ class Replay:
         """The first ref that is in doubt. None while the replay is known to assign the same refs as the cluster did."""
 
         self.gaps: list[Gap] = []
+        self.failed: dict[int, str] = {}
+        """The entries that were skipped because applying them raises, with the error."""
 
     def doubt_refs(self) -> None:
         """Distrust the series refs that the state assigns from now on. Readings under them get placeholder names."""
         if self._trusted_below is None:
-            _, self._trusted_below = self._state.series_version
+            _, self._trusted_below = self.state.series_version
 
     def run(self, journal: JournalRemains) -> None:
-        """Apply every readable entry after the state's position, skipping over lost ones and recording them in
-        `gaps`.
-        """
-        state = self._state
+        """Apply every entry after the state's position. Those that are lost or fail are recorded in `gaps`."""
+        trusted_below = self._trusted_below
+        while not self._try_entries(journal):
+            # The failed entry has left the state half changed.
+            self.state = StateMachine.restore(self._checkpoint)
+            self._trusted_below = trusted_below
+            self.gaps = []
+
+    def _try_entries(self, journal: JournalRemains) -> bool:
+        """Apply the entries that have not failed yet. Return False at the first that does."""
+        state = self.state
         for index in journal.indexes():
-            if index <= state.position.index:
+            if index <= state.position.index or index in self.failed:
                 continue
             if index > state.position.index + 1:
                 self._begin_gap()
                 self.skip_to(index - 1)
             if index in journal.unproven:
                 self.doubt_refs()
-            self._apply(*journal.entry(index))
+            try:
+                self._apply(*journal.entry(index))
+            except (ApplyFailed, CorruptData) as error:
+                self.failed[index] = repr(error.__cause__ or error)
+                return False
         if not journal.is_end_known or journal.last_index > state.position.index:
             self._begin_gap()
+        return True
 
     def skip_to(self, last_index: int) -> None:
         """Advance the state to `last_index` with filler entries. They raise the feature level, as a lost one may
         have done.
         """
-        state = self._state
+        state = self.state
         raising = encode_command(
             [raise_feature_level(features.LEVEL, state.retention.clock.time_ns)],
             time_unix_nano=state.times.last_ns,
@@ -88,10 +101,10 @@ class Replay:
     def _begin_gap(self) -> None:
         self.doubt_refs()
         if not self.gaps or self.gaps[-1].before_ns:
-            self.gaps.append(Gap(self._state.times.last_ns, 0))
+            self.gaps.append(Gap(self.state.times.last_ns, 0))
 
     def _apply(self, entry: bytes, index: int, term: int) -> None:
-        state = self._state
+        state = self.state
         term = max(term, state.position.term)
         encoded = command_of(index, entry)
         if not encoded:
@@ -109,7 +122,7 @@ class Replay:
             del command.operations[:]
             command.operations.extend(operations)
             encoded = command.SerializeToString()
-        state.apply(index, term, encoded)
+        state.apply_entry(index, term, REGULAR + encoded)
 
     def _without_refs(self, operation: command_pb2.Operation) -> Iterator[command_pb2.Operation]:
         """Yield the operation in a form that is safe once refs are in doubt: writes name their series in full.
@@ -143,5 +156,5 @@ class Replay:
         assert self._trusted_below is not None
         return [
             (ref < self._trusted_below and (key or self._emptied.get(ref))) or key_of(*placeholder(ref))
-            for ref, key in zip(refs, self._state.find_keys(refs, self._checkpoint), strict=True)
+            for ref, key in zip(refs, self.state.find_keys(refs, self._checkpoint), strict=True)
         ]

@@ -6,18 +6,20 @@ import errno
 import os
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from appliance import features
-from appliance.errors import DataDirectoryRefused
+from appliance.errors import ApplyFailed, DataDirectoryRefused
 from appliance.limits import PAGE_BYTES
+from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.node.salvage.backup import Losses, salvage_directory
 from appliance.node.salvage.replay import Replay
-from appliance.state import StateMachine
 from appliance.state.operations import encode_command
+from appliance.state.reading_writes import ReadingWrites
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import parse_meta
 from appliance.storage.remains.lmdb_pages import LmdbPages
@@ -124,9 +126,10 @@ def test_a_bad_page_after_the_last_one_may_have_held_a_write(original: House, da
 
 
 def test_the_stand_in_for_a_lost_entry_leaves_retention_its_time() -> None:
-    state = StateMachine()
+    replay = Replay(MemoryStore(MemoryDisk()).snapshot(), None)
+    state = replay.state
     state.apply(2, 1, encode_command([], time_unix_nano=START_NS, elapsed_nano=0))
-    Replay(state, MemoryStore(MemoryDisk()).snapshot(), None).skip_to(3)
+    replay.skip_to(3)
     assert (state.feature_level, state.retention.clock.time_ns) == (features.LEVEL, START_NS)
 
 
@@ -238,3 +241,28 @@ def test_a_directory_without_data_is_refused(data: Path, tmp_path: Path) -> None
         (data / name).write_bytes(bytes(4 * PAGE_BYTES))
     with pytest.raises(DataDirectoryRefused, match="can be read: no backup was written"):
         salvage(data)
+
+
+@pytest.mark.parametrize("is_store_damaged", [False, True])
+def test_only_a_salvage_skips_entries_whose_apply_raises(original, data, monkeypatch, is_store_damaged):
+    last = original.state.position.index
+    store = ReadingWrites.store
+
+    def store_and_fail(self, *arguments, **options):
+        store(self, *arguments, **options)
+        if self.tables.position.index in (last - 9, last):
+            raise KeyError("a bug")
+
+    monkeypatch.setattr(ReadingWrites, "store", store_and_fail)
+    monkeypatch.setattr(ReadingWrites, "_decode_if_small", lambda *_: None)
+    directory = DataDirectory.open(data, name="pi", machine_id="m", founders=["pi"], draw_member_id=lambda: 1)
+    with closing(directory), pytest.raises(ApplyFailed, match=f"entry {last - 9} .*KeyError.*--salvage"):
+        list(backup_of_directory(directory, wall_ns=1))
+    if is_store_damaged:
+        zero(data / STORE, pages_of(data, "keys")[20])
+    salvaged = salvage(data)
+    found, losses = salvaged.readings(), salvaged.losses
+    assert losses.failed_entries == dict.fromkeys((last - 9, last), "KeyError('a bug')")
+    assert len(losses.gaps) == 2
+    assert not unexplained(original, found, losses)
+    assert len(found) == len(original.readings) - 42 - 2
