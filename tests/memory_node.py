@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from functools import partial
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import numpy as np
 from msgspec import Struct, field
@@ -322,7 +322,9 @@ async def memory_cluster(
     nodes[0].core.engine._election.deadline_ns = 0
     try:
         for node in nodes:
-            node.start()
+            # A missed wake-up must show, and nothing may depend on the real time.
+            with patch("appliance.node.runtime.wake_all_jobs", AsyncMock()):
+                node.start()
         for node in nodes:
             await until(partial(_is_ready, node, level))
             node._notify_quorum_change()

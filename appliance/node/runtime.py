@@ -40,7 +40,7 @@ from appliance.node.recovery.stored_backup import (
     replay,
 )
 from appliance.node.retention.lag import lag_problem
-from appliance.node.scheduler import SLACK_NS
+from appliance.node.scheduler import SLACK_NS, Scheduler
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.arrival_reports import ArrivalReports
 from appliance.node.status.arrivals import Arrivals
@@ -89,6 +89,16 @@ hand-offs to a thread."""
 
 CHUNK_OVERHEAD = 256
 """Cost of a chunk, in readings. It limits a batch to 32 chunks."""
+
+WAKE_ALL_EVERY_S = 10
+"""The longest delay that a missed wake-up can cause. It costs an idle node about 0.01% of a core."""
+
+
+async def wake_all_jobs(scheduler: Scheduler) -> None:
+    """Run every job now and then, in case a bug has left one asleep that has work."""
+    while True:
+        await asyncio.sleep(aligned_delay_s(WAKE_ALL_EVERY_S))
+        scheduler.wake_all()
 
 
 class Node:
@@ -175,6 +185,7 @@ class Node:
     def start(self) -> None:
         self._tasks = [
             asyncio.create_task(self._poll_quorum_and_rate()),
+            asyncio.create_task(wake_all_jobs(self._scheduler)),
             asyncio.create_task(keep_index(lambda: self.state)),
         ]
         self.wake()

@@ -170,7 +170,7 @@ class Scheduler:
             waiting.clear()
 
     def wake_all(self) -> None:
-        """Wake every job, because something that all depend on was replaced: the state, or the options."""
+        """Wake every job, as after a change of something that all depend on: the state, or the options."""
         for job in self.jobs:
             job.wake()
 

@@ -414,3 +414,15 @@ async def test_the_lag_of_the_loop_is_measured(node: MemoryNode) -> None:
     await node.wait()
     node.clock.skipped_ns += node.core.consensus_options.heartbeat_ns + 2 * blocked_ns
     await until(lambda: node.loop_stalls.longest_ns()["lag"] >= blocked_ns)
+
+
+async def test_a_job_that_nothing_wakes_still_runs(monkeypatch):
+    monkeypatch.setattr(runtime, "WAKE_ALL_EVERY_S", 0)
+    async with memory_node() as node:
+        runs = []
+        node._scheduler.add(lambda: runs.append(None))
+        # The node in memory was started without this safety net.
+        for task in node._tasks:
+            task.cancel()
+        node.start()
+        await until(lambda: len(runs) > 3)

@@ -31,6 +31,7 @@ from appliance.daemon.assembly import end_process
 from appliance.daemon.serve import serve
 from appliance.host import filesystem, journald, kernel, machine_id, memory, resources
 from appliance.limits import GIB, MIB
+from appliance.node.runtime import wake_all_jobs
 from appliance.node.workers import ThreadWorkers
 from appliance.notify import sender
 from appliance.notify.http_post import Answer, HttpPost, Withheld
@@ -170,6 +171,8 @@ class Machine:
             time.monotonic_ns: lambda: clock.monotonic_ns,
             time.monotonic: lambda: clock.monotonic_ns / SECOND_NS,
             time.sleep: self.loop.sleep,
+            # A missed wake-up must show.
+            wake_all_jobs: lambda _scheduler: asyncio.sleep(0),
             ThreadWorkers: InlineWorkers,
             end_process: self._crashes.append,
             kernel.is_clock_synchronized: lambda: self.is_clock_synchronized,
