@@ -119,6 +119,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "quarantined": _public(OUTAGE, Notify(Route.STANDBY)),
     "diverged": _public(OUTAGE, Notify(Route.STANDBY)),
     "states_differ": _public(CRITICAL, Notify(LEADER, "it no longer reports nodes whose states differ")),
+    "job_failed": _public(CRITICAL, Notify(NODE, "none of its jobs has failed for an hour")),
     "two_clusters": _public(CRITICAL, Notify(LEADER, "it no longer meets a second cluster")),
     "readings_left_behind": _public(
         CRITICAL,

@@ -31,6 +31,7 @@ from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.integrity.scrub import Scrub
 from appliance.node.integrity.verification import Verification
+from appliance.node.isolated_jobs import IsolatedJobs
 from appliance.node.membership.changes import ChangeDone, Changes
 from appliance.node.membership.contacts import Contacts
 from appliance.node.membership.divergence import DivergenceCheck
@@ -101,6 +102,7 @@ class NodeCore:
         self.store = store
         self._hooks = hooks
         self.scheduler = Scheduler(clock, hooks.wake)
+        self.isolated_jobs = IsolatedJobs(self.scheduler, workers, hooks.on_job_failed)
         self._consensus_job = self.scheduler.add(
             self._tick, Priority.CONSENSUS, on=(Event.LINKS, Event.MEMBERS)
         )

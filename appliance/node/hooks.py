@@ -25,6 +25,10 @@ def _ignore(*_: object) -> None:
     pass
 
 
+def _reraise(_job: str, error: Exception) -> None:
+    raise error
+
+
 class NodeHooks(Struct, frozen=True, kw_only=True):
     """Callbacks of one node, called on the loop thread. A process leaves out those that it does not need."""
 
@@ -42,6 +46,9 @@ class NodeHooks(Struct, frozen=True, kw_only=True):
 
     is_clock_synchronized: Callable[[], bool | None] = lambda: True
     """Returns whether a time service keeps the node's clock right, or None if that is not known."""
+
+    on_job_failed: Callable[[str, Exception], None] = _reraise
+    """Called with the name and the error of a job that only reads the state. If it returns, the node goes on."""
 
     on_store_replaced: Callable[[Store], None] = _ignore
     """Called with the new store after a snapshot was installed."""

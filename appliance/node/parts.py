@@ -9,6 +9,7 @@ from appliance.consensus import ConsensusOptions, Engine, EventLog, LogImage
 from appliance.model import Member, MemberId
 from appliance.node.clocks.cluster_clock import ClusterClock
 from appliance.node.identity import Self
+from appliance.node.isolated_jobs import IsolatedJobs
 from appliance.node.membership.contacts import Contacts
 from appliance.node.options import NodeOptions
 from appliance.node.scheduler import Scheduler
@@ -33,6 +34,7 @@ class NodeParts(Protocol):
     consensus_options: ConsensusOptions
     workers: Workers
     scheduler: Scheduler
+    isolated_jobs: IsolatedJobs
     state: StateMachine
     store: Store
     log: LogImage

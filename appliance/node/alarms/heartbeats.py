@@ -48,7 +48,9 @@ class Heartbeats:
         self._failures: dict[Target, str] = {}
         """The reason why the last heartbeat to a target failed."""
 
-        self._job = node.scheduler.add(self._step, on=(Event.LEADERSHIP, Event.ADMINISTERED))
+        self._job = node.isolated_jobs.add(
+            "heartbeats", self._step, on=(Event.LEADERSHIP, Event.ADMINISTERED)
+        )
 
     def _step(self) -> None:
         node = self._node

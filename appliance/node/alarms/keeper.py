@@ -53,8 +53,10 @@ class AlarmKeeper:
         self._term = 0
         self._proposals = OwnProposals(node)
         self._search_ns = 0
-        self._search_job = node.scheduler.add(self._search, on=[Event.ADMINISTERED])
-        self._job = node.scheduler.add(self._step, on=(Event.LEADERSHIP, Event.ADMINISTERED))
+        self._search_job = node.isolated_jobs.add("alarm patterns", self._search, on=[Event.ADMINISTERED])
+        self._job = node.isolated_jobs.add(
+            "alarms", self._step, on=(Event.LEADERSHIP, Event.ADMINISTERED), reset=self._begin_term
+        )
 
     def _search(self) -> None:
         """Do a slice of the searches for the series that rules match or miss. Every node does, for its status."""

@@ -86,7 +86,7 @@ class NodeProblems:
         self.outage_causes: list[Callable[[], Iterable[Problem]]] = []
         """The sources of problems that explain a lost majority. Their advice replaces the general one."""
 
-        self.job = node.scheduler.add(self._step)
+        self.job = node.isolated_jobs.add("node problems", self._step)
 
     def _step(self) -> None:
         """Check for problems. This polls, because most problems are the absence of an event for some time."""

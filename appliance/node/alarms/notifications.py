@@ -93,7 +93,9 @@ class NotificationDelivery:
         self.counts: Counter[str] = Counter()
         """Number of requests by outcome: sent, failed, given_up."""
 
-        self._job = node.scheduler.add(self._step, on=(Event.LEADERSHIP, Event.ADMINISTERED))
+        self._job = node.isolated_jobs.add(
+            "notifications", self._step, on=(Event.LEADERSHIP, Event.ADMINISTERED)
+        )
 
     def _step(self) -> None:
         """Record finished messages in the log. On the leader, also claim and send the open ones."""

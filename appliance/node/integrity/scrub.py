@@ -61,7 +61,7 @@ class Scrub:
         self._due_ns = node.clock.monotonic_ns()
         self._is_reading = False
         self._read_bytes = 0
-        self._job = node.scheduler.add(self._step)
+        self._job = node.isolated_jobs.add("the scrub", self._step, reset=self._retry_slice)
         self.ended_wall_ns = 0
         """Time when the last complete scrub ended without damage. 0 if there was none yet."""
 
@@ -101,9 +101,16 @@ class Scrub:
         log = self._node.log
         anchor = log.anchor.index
         last = log.durable_index
-        self._node.workers.read(
-            lambda: read_slice(reader, journal, cursor, anchor, last), self._on_slice_read
+        self._node.isolated_jobs.read(
+            "the scrub",
+            lambda: read_slice(reader, journal, cursor, anchor, last),
+            self._on_slice_read,
+            self._retry_slice,
         )
+
+    def _retry_slice(self) -> None:
+        self._is_reading = False
+        self._job.wake()
 
     def _is_due(self, now_wall_ns: int) -> bool:
         ended_ns = self.ended_wall_ns

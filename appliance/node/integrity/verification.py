@@ -110,7 +110,9 @@ class Verification:
         run = self._current
         if run is not None and run.is_captured and not self._is_computing:
             self._is_computing = True
-            self._node.workers.read(run.compute, self._computed)
+            self._node.isolated_jobs.read(
+                "verification", run.compute, self._computed, lambda: self._computed(None)
+            )
         if run is not None and self._node.clock.monotonic_ns() - self._progress_sent_ns >= PROGRESS_EVERY_NS:
             self._progress_sent_ns = self._node.clock.monotonic_ns()
             self._send_progress(run)

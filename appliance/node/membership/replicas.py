@@ -34,7 +34,7 @@ class Replicas:
         self._due_index = 0
         """The commit index of the newest sample that is older."""
 
-        self._job = node.scheduler.add(self._sample, on=[Event.LEADERSHIP])
+        self._job = node.isolated_jobs.add("the lag of replicas", self._sample, on=[Event.LEADERSHIP])
 
     def _sample(self) -> None:
         engine = self._node.engine

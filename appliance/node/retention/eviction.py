@@ -71,10 +71,17 @@ class Eviction:
         asked_bytes = self._space.bytes_to_drop
         # Pages and indexes are freed in proportion to their content.
         share = asked_bytes / max(self._space.store_bytes, 1)
-        node.workers.read(
+        node.isolated_jobs.read(
+            "retention",
             lambda: choose_oldest(survey.results(), reader, share=share, other_bytes=key_bytes, now=now),
             lambda oldest: self._on_chosen(survey, asked_bytes, oldest),
+            self._end_round,
         )
+
+    def _end_round(self) -> None:
+        self.cancel()
+        self._wake()
+        self._node.scheduler.emit(Event.STORAGE)
 
     def _on_chosen(self, survey: Survey, asked_bytes: int, oldest: Oldest) -> None:
         """Keep the pool's drops for proposal, unless the round is outdated. If there are none, record why and back
@@ -83,9 +90,7 @@ class Eviction:
         node = self._node
         if survey is not self._survey:
             return
-        self.cancel()
-        self._wake()
-        node.scheduler.emit(Event.STORAGE)
+        self._end_round()
         if not 0 < asked_bytes <= self._space.bytes_to_drop:
             return  # space has returned meanwhile
         if not oldest.drops:

@@ -85,7 +85,9 @@ class RetentionKeeper:
         """Drops because of age."""
 
         self._space = space
-        self._job = node.scheduler.add(self._step, on=(Event.LEADERSHIP, Event.SPACE))
+        self._job = node.isolated_jobs.add(
+            "retention", self._step, on=(Event.LEADERSHIP, Event.SPACE), reset=self._forget
+        )
         self._eviction = Eviction(node, space, self._job.wake)
         self._to_roll_up: list[Name] = []
         self._postponed: list[Drop] = []
@@ -156,10 +158,14 @@ class RetentionKeeper:
         find = self._node.state.find_series
         self._meter_rules = {name: rules for name, rules in self._meter_rules.items() if find(*name)}
 
-    def _forget(self) -> None:
-        """Forget all work, because this node does not lead or transfers its leadership.
+    def _start_over(self) -> None:
+        self._forget()
+        self._job.wake()
 
-        The new leader searches again.
+    def _forget(self) -> None:
+        """Forget all work, because it has failed, or this node does not lead or transfers its leadership.
+
+        The next search finds it again.
         """
         if self.is_dropping:
             # The checkpoint that frees the space has waited for the remaining drops.
@@ -348,7 +354,7 @@ class RetentionKeeper:
                 job.phase = RollUpPhase.COMPARED
                 self._job.wake()
 
-        node.workers.read(lambda: compare(job, prepared), done)
+        node.isolated_jobs.read("retention", lambda: compare(job, prepared), done, self._start_over)
 
     def _mark(self, job: RollUpJob) -> None:
         """Propose the mark for the round's series, or end the round if it has none."""
@@ -383,7 +389,7 @@ class RetentionKeeper:
                 job.phase = RollUpPhase.WRITING
                 self._job.wake()
 
-        node.workers.read(lambda: compute(job, prepared), done)
+        node.isolated_jobs.read("retention", lambda: compute(job, prepared), done, self._start_over)
 
     # proposals -------------------------------------------------------------------------------------------
 

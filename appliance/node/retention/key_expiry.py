@@ -15,7 +15,7 @@ class KeyExpiry:
     def __init__(self, node: NodeParts) -> None:
         self._node = node
         self._proposals = OwnProposals(node)
-        self._job = node.scheduler.add(self._step, on=(Event.LEADERSHIP, Event.KEYS))
+        self._job = node.isolated_jobs.add("expiry of keys", self._step, on=(Event.LEADERSHIP, Event.KEYS))
 
     def _step(self) -> None:
         """Propose the deletion of expired keys.

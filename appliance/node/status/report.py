@@ -136,6 +136,7 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     for name, text in core.superseding.left_behind().items():
         yield Problem("readings_left_behind", text, subject=name)
     yield Problem("states_differ", core.verification.problem)
+    yield from core.isolated_jobs.problems()
     yield from core.notifications.problems()
     yield from core.alarms.problems()
     if len(core.members) == 1:

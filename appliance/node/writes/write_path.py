@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from appliance import features
 from appliance.consensus import Engine, LogImage
-from appliance.errors import NotApplied
+from appliance.errors import Fatal, NotApplied
 from appliance.model import MemberId, Position
 from appliance.node.hooks import SEND_RETRY_NS, Send
 from appliance.node.identity import Self
@@ -234,7 +234,13 @@ class WritePath:
         entry = NextEntry()
         for operation in operations:
             entry.add(operation.SerializeToString())
-        self._propose(entry)
+        try:
+            self._propose(entry)
+        except Fatal:
+            raise
+        except Exception as error:
+            # The calling job may be isolated, but the log is in doubt now.
+            raise Fatal(f"proposing an entry has failed: {error!r}") from error
 
     def fail_queued(self, error: NotApplied) -> None:
         self._proposals.fail_queued(error)

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from appliance.node.isolated_jobs import IsolatedJobs
 from appliance.node.retention import eviction
 from tests.node.harness import FakeClock, ManualWorkers
 
@@ -18,6 +19,7 @@ class Leader:
 
     def __init__(self, monkeypatch):
         self.node = Mock(clock=FakeClock(), workers=ManualWorkers())
+        self.node.isolated_jobs = IsolatedJobs(self.node.scheduler, self.node.workers, pytest.fail)
         self.node.state.begin_survey = lambda: Mock(capture_some=Mock(side_effect=[False, True]))
         self.space = SimpleNamespace(bytes_to_drop=1, store_bytes=4, obstacle="")
         self.wake = Mock()
