@@ -26,8 +26,8 @@ OPEN_FILES: Final = 65_536
 """As LimitNOFILE in raftberry.service. Each connection takes a descriptor."""
 
 
-RAFTBERRY: Final = (sys.executable, "-m", "appliance")
-FIRST_COMMANDS: Final = (sys.executable, "-m", "appliance.container.first_commands")
+RAFTBERRY: Final = (sys.executable, "-P", "-m", "appliance")
+FIRST_COMMANDS: Final = (sys.executable, "-P", "-m", "appliance.container.first_commands")
 
 
 def run(arguments: Sequence[str]) -> int:

@@ -77,7 +77,8 @@ def node_arguments(plan: NodePlan, founders: Sequence[NodePlan]) -> list[str]:
 
 def own_executable() -> list[str]:
     """Return the command that starts this program again: the frozen executable, or Python with our package."""
-    return [sys.executable] if getattr(sys, "frozen", False) else [sys.executable, "-m", "appliance"]
+    # Without -P, files of the current folder, such as a secrets.py, would be imported in place of modules.
+    return [sys.executable] if getattr(sys, "frozen", False) else [sys.executable, "-P", "-m", "appliance"]
 
 
 def die_with_parent_prefix() -> list[str]:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from appliance.tools import supervisor
-from appliance.tools.supervisor import Supervisor, describe_exit, node_arguments, plan_nodes
+from appliance.tools.supervisor import Supervisor, describe_exit, node_arguments, own_executable, plan_nodes
 
 SLEEPER = [sys.executable, "-c", "import time; print('up', flush=True); time.sleep(60)"]
 
@@ -146,3 +146,9 @@ def test_no_node_outlives_a_supervisor_that_is_killed() -> None:
             return
         subprocess.run(["sleep", "0.05"], check=True)
     pytest.fail(f"process {node} outlived its supervisor")
+
+
+@pytest.mark.slow
+def test_a_node_imports_no_file_of_the_current_folder(tmp_path: Path) -> None:
+    (tmp_path / "click.py").write_text("raise SystemExit(9)")
+    assert subprocess.run([*own_executable(), "version"], cwd=tmp_path, check=False).returncode == 0
