@@ -7,7 +7,7 @@ services check with `present_caller` which series and keys a caller may touch. L
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
@@ -16,8 +16,8 @@ import grpc
 
 from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.api.open_streams import OpenStreams
-from appliance.errors import RaftberryError
-from appliance.node.access.access import EVERYONE, Access, Caller, token_of
+from appliance.errors import RaftberryError, Unauthenticated
+from appliance.node.access.access import Access, Caller, Everyone, TokenCaller, token_of
 from appliance.rpc.methods import METHODS, Token
 from raftberry.internal.v1 import command_pb2
 
@@ -25,12 +25,29 @@ AUTHORIZATION_KEY: Final = "authorization"
 
 _TOKENS: Final = {method.path: method.token for method in METHODS}
 
-_CALLER: ContextVar[Caller] = ContextVar("caller", default=EVERYONE)
+_LOCAL: Final = Everyone("local")
+
+_CALLER: ContextVar[Caller] = ContextVar("caller")
 
 
 def present_caller() -> Caller:
-    """Return the authenticated caller of the current call. Without an access check, it is EVERYONE."""
-    return _CALLER.get()
+    """Return the authenticated caller of the current call. Raises Unauthenticated if no gate has set one."""
+    if (caller := _CALLER.get(None)) is None:
+        raise Unauthenticated("the caller of this request was not identified: nothing was done")
+    return caller
+
+
+def check_list(sensor: str, metric: str) -> Callable[[str, str], bool] | None:
+    """Check the present caller as `Caller.check_read` does, but for the names and settings of series.
+
+    An operator manages those of all series, whichever readings it may query.
+    """
+    caller = present_caller()
+    return (
+        None
+        if isinstance(caller, TokenCaller) and caller.record.operator
+        else caller.check_read(sensor, metric)
+    )
 
 
 @contextmanager
@@ -69,10 +86,10 @@ class GatedHandlers(grpc.GenericRpcHandler):
         method: Any = handler_call_details.method
         handler = self._handlers.get(method)
         token = _TOKENS.get(method, Token.OPERATOR)
-        if handler is None or self._access is None or token is Token.NONE:
+        if handler is None or token is Token.NONE:
             return handler
         try:
-            caller = self._access.authorize(_authorization(handler_call_details))
+            caller = self._access.authorize(_authorization(handler_call_details)) if self._access else _LOCAL
             if token is not Token.ANY:
                 caller.check_operator(method.removeprefix("/"))
         except RaftberryError as error:

@@ -58,14 +58,14 @@ class PageCalls:
     def __init__(self, handlers: Handlers) -> None:
         self._handlers = handlers
 
-    async def call(self, method: str, body: bytes, caller: Caller) -> tuple[int, bytes]:
+    async def call(self, method: str, body: bytes, caller: Caller, peer: str = "web") -> tuple[int, bytes]:
         """Run the gRPC method `SERVICE/METHOD` with a JSON request, and return the HTTP status and the JSON response.
 
         The responses of a streaming method become an array.
         """
         called = PAGE_METHODS[method]
         handler: Any = self._handlers.get(called.path)
-        context = _PageContext()
+        context = _PageContext(peer)
         try:
             if handler is None:
                 raise ConditionFailed("this node takes no part in a cluster now; see `raftberry status`")
@@ -101,10 +101,14 @@ class _Aborted(CallOver):
 class _PageContext:
     """The part of gRPC's context that handlers use. It collects their answers."""
 
-    def __init__(self) -> None:
+    def __init__(self, peer: str) -> None:
+        self._peer = peer
         self.answers: list[bytes] = []
         self.size = 0
         self._end_s = time.monotonic() + DEADLINE_S
+
+    def peer(self) -> str:
+        return self._peer
 
     def time_remaining(self) -> float:
         return max(self._end_s - time.monotonic(), 0.0)

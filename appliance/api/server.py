@@ -20,6 +20,7 @@ from appliance import limits
 from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
 from appliance.api.calls import Service, log
+from appliance.api.change_log import logged_handlers
 from appliance.api.open_streams import OpenStreams
 from appliance.api.reflection import reflection_handlers
 from appliance.api.services import (
@@ -131,7 +132,9 @@ class ClientServer:
             sample.RaftService(node),
             *extras,
         )
-        self.handlers = {path: one for service in self._services for path, one in service.handlers().items()}
+        self.handlers = {
+            path: one for service in self._services for path, one in logged_handlers(service).items()
+        }
         """The handlers of all services by their paths, without the check of the caller."""
 
         self._node = node

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import product
 
-from appliance.api.access import present_caller
+from appliance.api.access import check_list, present_caller
 from appliance.names.spelling import kept_name, spellings
 from appliance.node.reads.scan import capture
 from appliance.node.reads.series_search import Search, is_one, search_for
@@ -18,6 +18,11 @@ from appliance.state import StateMachine
 def readable(state: StateMachine, sensor: str, metric: str) -> Search:
     """Return the search for the series that the present caller asks for and may read. Raises PermissionDenied."""
     return search_for(state.keeps_spelling, present_caller().check_read, sensor, metric)
+
+
+def listable(state: StateMachine, sensor: str, metric: str) -> Search:
+    """Return the search for the series whose names and settings the present caller may see. Raises PermissionDenied."""
+    return search_for(state.keeps_spelling, check_list, sensor, metric)
 
 
 async def stored_globs(node: AnyNode, sensor: str, metric: str) -> list[tuple[str, str]]:

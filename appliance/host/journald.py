@@ -25,7 +25,7 @@ TEXT_FORMAT: Final = "%(asctime)s %(levelname)s %(name)s %(message)s"
 FIELDS_MAX: Final = 32
 """The most pairs that become fields. journald accepts more, but a line with more pairs than this has a bug."""
 
-_PAIR: Final = re.compile(r"(?:^| )([a-z][a-z0-9_]{0,40})=(\S+)")
+_PAIR: Final = re.compile(r'(?:^| )([a-z][a-z0-9_]{0,40})=("(?:[^"\\]|\\.)*"|\S+)')
 _SYSLOG_PRIORITIES: Final = (
     (logging.DEBUG, 7),
     (logging.INFO, 6),

@@ -35,7 +35,7 @@ from appliance.ingest.known_fields import KnownFields, outdated
 from appliance.ingest.left_out import TEXT, Losses
 from appliance.ingest.missing_times import MissingTimes
 from appliance.ingest.readings import NO_TIME, STRING, TYPE_MASK, Column, Readings
-from appliance.node.access.access import EVERYONE, Caller
+from appliance.node.access.access import Caller
 from appliance.node.interfaces import WritableNode
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.writes.senders import Connection
@@ -101,7 +101,7 @@ class Appender:
         self,
         node: IngestNode,
         timeout_ns: int,
-        caller: Caller = EVERYONE,
+        caller: Caller,
         sequence: Sequence | None = None,
         *,
         is_from_mqtt: bool = False,

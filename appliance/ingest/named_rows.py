@@ -99,7 +99,7 @@ class NamedRows:
 
     async def _try_to_store(self, node: IngestNode, rows: Sequence[Row]) -> Losses | None:
         """Try to commit rows. Return the counts of what was left out, or None if the cluster takes no writes now."""
-        appender = Appender(node, STORE_NS, is_from_mqtt=self._is_from_mqtt)
+        appender = Appender(node, STORE_NS, EVERYONE, is_from_mqtt=self._is_from_mqtt)
         try:
             await appender.append(*self.readings_of(rows))
         except InvalidArgument as error:

@@ -14,8 +14,10 @@ from grpc import aio
 from msgspec.structs import asdict
 
 from appliance.api import open_streams, visible_status
+from appliance.api.access import present_caller
 from appliance.api.services import key_value
 from appliance.api.watch_messages import WatchMessages
+from appliance.errors import Unauthenticated
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
 from appliance.node.status.status import Problem, with_problems
@@ -47,6 +49,7 @@ TOKENS = {
     "reader": CreateToken(name="reader", hash=b"", read=("greenhouse/*",), key_read=("heating/*",)),
     "twin": CreateToken(name="twin", hash=b"", read=("greenhouse/*",), key_read=("heating/*",)),
     "cook": CreateToken(name="cook", hash=b"", read=("kitchen/*",), key_read=("oven/*",)),
+    "baker": CreateToken(name="baker", hash=b"", read=("greenhouse/*",), key_read=("oven/*",)),
     "operator": CreateToken(name="operator", hash=b"", write=("*",), operator=True),
     "wall": CreateToken(name="wall", hash=b"", read=("*",)),
     "slow": CreateToken(name="slow", hash=b"", write=("*",), requests_per_second=1),
@@ -151,11 +154,11 @@ async def test_watches_of_keys_share_messages_only_if_their_scopes_are_equal(sec
     await asyncio.gather(secured.node.commit(put("heating/mode")), secured.node.commit(put("oven/mode")))
     seen = []
     with patch.object(key_value, "key_messages", side_effect=key_value.key_messages) as make:
-        for token in ("reader", "cook", "twin"):
+        for token in ("reader", "cook", "twin", "baker"):
             message = await first_message(secured.using(token), WATCH_KEYS, is_prefix=True)
             seen.append([event.key_value.key for event in message.events])
-    assert seen == [["heating/mode"], ["oven/mode"], ["heating/mode"]]
-    assert make.call_count == 2
+    assert seen == [["heating/mode"], ["oven/mode"], ["heating/mode"], ["oven/mode"]]
+    assert make.call_count == 3
 
 
 async def test_a_watch_shows_only_what_the_token_may_read_and_ends_with_it(secured: Api) -> None:
@@ -246,3 +249,8 @@ async def test_only_the_hash_of_a_token_is_stored(secured: Api) -> None:
     stored = secured.node.operations[-1].create_token
     assert stored.hash == hash_token(made.token)
     assert made.token not in str(stored)
+
+
+def test_a_call_that_passed_no_gate_has_no_rights() -> None:
+    with pytest.raises(Unauthenticated):
+        present_caller()

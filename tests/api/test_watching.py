@@ -11,10 +11,11 @@ import grpc
 import pytest
 
 from appliance.api import watching
+from appliance.api.access import calling_as
 from appliance.api.calls import Context
 from appliance.api.watching import WAITING_BYTES_MAX, WAITING_MAX
 from appliance.errors import RateLimited, Unauthenticated
-from appliance.node.access.access import Everyone
+from appliance.node.access.access import EVERYONE, Everyone
 from appliance.node.reads.watches import AppliedEffects
 from appliance.rpc import CallOver
 from appliance.rpc.methods import (
@@ -91,7 +92,8 @@ class Watch:
 
 @pytest.fixture
 async def watch() -> Any:
-    made = Watch()
+    with calling_as(EVERYONE):
+        made = Watch()
     yield made
     made.outbox.close()
 

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from appliance.api import convert
+from appliance.api.access import calling_as
 from appliance.api.services.reading import ReadingService
 from appliance.errors import Overloaded, Quarantined
 from appliance.node import runtime
+from appliance.node.access.access import EVERYONE
 from appliance.node.reads import scan
 from appliance.node.reads.scan import ScanCapacity
 from appliance.tsdb.query.spec import QuerySpec
@@ -150,3 +152,9 @@ async def test_memory_is_given_in_the_order_of_requests() -> None:
     await asyncio.gather(*tasks)
     assert given == [8, 1]
     assert capacity._free == 10
+
+
+@pytest.fixture(autouse=True)
+def caller() -> Iterator[None]:
+    with calling_as(EVERYONE):
+        yield

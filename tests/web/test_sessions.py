@@ -201,3 +201,14 @@ async def test_a_visitor_without_a_token_is_told_to_log_in_or_to_send_one(node):
             .json()["error"]
             .startswith("a token is needed: log in, or send")
         )
+
+
+async def test_the_log_names_the_login_that_made_a_change(node, caplog):
+    caplog.set_level("INFO", "appliance.api.change_log")
+    async with browser(node) as http:
+        await http.post(SESSION, json=await link(node))
+        (login_id,) = node.state.access.logins.by_id
+        await http.post("/api/v1/call/AccessService/RevokeToken", json={"name": "paul"})
+        await http.delete(SESSION)
+    lines = [one for one in caplog.messages if f" caller=login:{login_id} from=web:127.0.0.1 " in one]
+    assert [one.split()[1] for one in lines] == ["action=LogIn", "action=RevokeToken", "action=LogOut"]

@@ -54,7 +54,7 @@ class ListedAlarm(NamedTuple):
 
 
 class AlarmListing:
-    """One listing. It shows only the series that `may_read` allows; None allows all."""
+    """One listing. It shows only the series that `may_read` allows; None allows all, and the targets too."""
 
     def __init__(self, state: StateMachine, elapsed_ns: int, may_read: MayRead = None) -> None:
         self._state = state
@@ -65,7 +65,7 @@ class AlarmListing:
 
     async def answer(self, request: alarm_pb2.ListAlarmsRequest) -> alarm_pb2.ListAlarmsResponse:
         """Build the ListAlarms response. The caller fills in index and term."""
-        response = alarm_pb2.ListAlarmsResponse(targets=self.targets())
+        response = alarm_pb2.ListAlarmsResponse(targets=self.targets() if self._may_read is None else ())
         async for listed in self.alarms():
             response.alarms.append(await self._alarm_state(listed))
         if request.history:
@@ -208,7 +208,7 @@ class AlarmListing:
             reminder=event.reminder,
             text=sentence(event, self._wordings.of_event(event)),
             time_unix_nano=event.time_unix_nano,
-            notices=map(_notice_message, event.notices),
+            notices=map(self._notice_message, event.notices),
         )
 
     def _episode(self, events: Episode) -> alarm_pb2.AlarmEpisode:
@@ -229,7 +229,7 @@ class AlarmListing:
             muted=any(event.muted for event in events),
             quiet=first.quiet,
             reminder_count=sum(1 + event.replaced_count for event in events if event.reminder),
-            notices=map(_notice_message, {notice.target: notice for notice in notices}.values()),
+            notices=map(self._notice_message, {notice.target: notice for notice in notices}.values()),
         )
         if not last.ringing:
             message.ended_unix_nano = last.time_unix_nano
@@ -250,8 +250,7 @@ class AlarmListing:
         is_problem = bool(event.text)
         return is_problem or (instance is not None and instance.is_firing)
 
-
-def _notice_message(notice: Notice) -> alarm_pb2.AlarmNotice:
-    return alarm_pb2.AlarmNotice(
-        target=notice.target, outcome=_OUTCOMES[notice.outcome], failure=notice.failure
-    )
+    def _notice_message(self, notice: Notice) -> alarm_pb2.AlarmNotice:
+        # A failure may name the target's address.
+        failure = notice.failure if self._may_read is None else ""
+        return alarm_pb2.AlarmNotice(target=notice.target, outcome=_OUTCOMES[notice.outcome], failure=failure)

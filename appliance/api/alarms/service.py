@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from appliance import features
 from appliance.api import validate
-from appliance.api.access import present_caller
+from appliance.api.access import check_list
 from appliance.api.alarms.listing import AlarmListing
 from appliance.api.alarms.messages import alarm_message, rule_from
 from appliance.api.alarms.preview import preview_of
@@ -71,7 +71,7 @@ class AlarmService(Service):
         self, request: alarm_pb2.ListAlarmsRequest, context: Context
     ) -> alarm_pb2.ListAlarmsResponse:
         await read_barrier(self._node, context)
-        may_read = present_caller().check_read("*", "*")
+        may_read = check_list("*", "*")
         state = self._node.state
         position = state.position
         response = await AlarmListing(state, self._node.elapsed_ns(), may_read).answer(request)

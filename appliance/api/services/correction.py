@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.access import present_caller
+from appliance.api.access import check_list
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.slices import ITEMS_PER_MESSAGE
-from appliance.api.spelled_globs import readable
+from appliance.api.spelled_globs import listable
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.names.roll_ups import ALL_FIGURES
 from appliance.names.spelling import kept_name
@@ -65,7 +65,7 @@ class CorrectionService(Service):
         self, request: correction_pb2.ListCorrectionsRequest, context: Context
     ) -> AsyncIterator[correction_pb2.ListCorrectionsResponse]:
         globs = validate.pattern("sensor", request.sensor), validate.pattern("metric", request.metric)
-        sensor, metric, is_visible = readable(self._node.state, *globs)
+        sensor, metric, is_visible = listable(self._node.state, *globs)
         is_wanted = series_filter(sensor, metric, is_visible=is_visible)
         await read_barrier(self._node, context, request.consistency)
         position = self._node.state.position
@@ -178,7 +178,7 @@ def _readable_names(node: AnyNode, prefix: str, sensor: str, metric: str) -> Nam
         validate.name(f"{prefix}sensor", sensor),
         validate.name(f"{prefix}metric", metric),
     )
-    present_caller().check_read(*names)
+    check_list(*names)
     return names
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.access import present_caller
+from appliance.api.access import check_list
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.services.device_search import DeviceSearch, has_words
 from appliance.api.slices import ITEMS_PER_MESSAGE
@@ -92,7 +92,7 @@ class DeviceService(Service):
         words = _words(request.search)
         check_text("device", request.device)
         await read_barrier(self._node, context, request.consistency)
-        search = DeviceSearch(self._node, present_caller().check_read)
+        search = DeviceSearch(self._node, check_list)
         device = await _device_id(search, request.device) if request.device else None
         response = device_pb2.ListDescriptionsResponse()
         async with aclosing(search.descriptions(sensor, metric, with_roll_ups=True)) as found:
@@ -111,7 +111,7 @@ class DeviceService(Service):
         await read_barrier(self._node, context, request.consistency)
         counts: Counter[str] = Counter()
         wanted: dict[str, Description] = {}
-        search = DeviceSearch(self._node, present_caller().check_read)
+        search = DeviceSearch(self._node, check_list)
         async with aclosing(search.descriptions()) as found:
             async for one in found:
                 counts[one.device] += 1

@@ -30,7 +30,7 @@ from appliance.api.delete_preview import add_only_copies
 from appliance.api.services.correction import previewed
 from appliance.api.slices import result_batches
 from appliance.api.span_deletes import delete_span
-from appliance.api.spelled_globs import readable, stored_globs
+from appliance.api.spelled_globs import listable, readable, stored_globs
 from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.api.watching import FanOut, run_watch
 from appliance.api.write.arrivals import note_write, sender_of
@@ -214,7 +214,8 @@ class ReadingService(Service):
     async def ListSeries(
         self, request: reading_pb2.ListSeriesRequest, context: Context
     ) -> AsyncIterator[reading_pb2.ListSeriesResponse]:
-        sensor, metric, is_visible = self._readable(request.sensor, request.metric)
+        globs = validate.pattern("sensor", request.sensor), validate.pattern("metric", request.metric)
+        sensor, metric, is_visible = listable(self._node.state, *globs)
         await read_barrier(self._node, context, request.consistency)
         with await self._node.reserve_listing(sensor, metric) as reservation:
             position = self._node.state.position

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
-from appliance.api.spelled_globs import readable
+from appliance.api.spelled_globs import listable
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.quantities import counted_unit, factor_between, usual_price_unit
 from appliance.errors import ConditionFailed, InvalidArgument, NotFound
@@ -48,7 +48,7 @@ class ViewService(Service):
         self, request: view_pb2.ListViewsRequest, context: Context
     ) -> view_pb2.ListViewsResponse:
         wanted = check_text("name", request.name)
-        sensor, metric, is_visible = readable(self._node.state, "*", "*")
+        sensor, metric, is_visible = listable(self._node.state, "*", "*")
         may_read = series_filter(sensor, metric, is_visible=is_visible)
         await read_barrier(self._node, context, request.consistency)
         views = self._node.state.descriptions.views.by_name
@@ -112,7 +112,7 @@ class PriceService(Service):
         self, request: price_pb2.ListPricesRequest, context: Context
     ) -> price_pb2.ListPricesResponse:
         globs = validate.pattern("sensor", request.sensor), validate.pattern("metric", request.metric)
-        sensor, metric, is_visible = readable(self._node.state, *globs)
+        sensor, metric, is_visible = listable(self._node.state, *globs)
         is_wanted = series_filter(sensor, metric, is_visible=is_visible)
         await read_barrier(self._node, context, request.consistency)
         meters = self._node.state.descriptions.prices.by_names

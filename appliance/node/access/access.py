@@ -38,6 +38,10 @@ class Caller(Protocol):
     @property
     def name(self) -> str: ...
     @property
+    def label(self) -> str:
+        """The caller as the log names it: `token:NAME`, `login:ID` or `anonymous`."""
+
+    @property
     def is_limited(self) -> bool:
         """Whether the caller's rights are limited. If not, no check is needed."""
 
@@ -76,6 +80,9 @@ class Everyone:
     is_limited = False
     read_scopes = None
 
+    def __init__(self, label: str = "anonymous") -> None:
+        self.label = label
+
     def check(self) -> None: ...
 
     def check_valid(self) -> None: ...
@@ -111,6 +118,7 @@ class TokenCaller:
     def __init__(self, access: Access, record: CreateToken) -> None:
         self.record = record
         self.name = record.name
+        self.label = f"token:{record.name}"
         self.read_scopes = tuple(record.read), tuple(record.key_read)
         self._access = access
         self._bucket = Bucket(record.requests_per_second)

@@ -15,6 +15,7 @@ from msgspec import Struct, field
 from starlette.requests import Request
 from starlette.responses import Response
 
+from appliance.api.change_log import log_change
 from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown, PermissionDenied, Unauthenticated
 from appliance.host.container import own_command
 from appliance.limits import LOGIN_IDLE_S
@@ -27,8 +28,10 @@ from appliance.web.logins.sessions import (
     SESSION_S,
     BodyTooLarge,
     Sessions,
+    label_of,
     login_cookie,
     page_key_of,
+    peer_of,
     read_body,
     require_own_page,
 )
@@ -135,6 +138,8 @@ async def post_session(request: Request) -> Response:
             cookie = await sessions.logins.redeem(
                 secret, browser=browser, replaces=sessions.login(request), page_key=page_key_of(request)
             )
+            if login := sessions.logins.use(cookie):
+                log_change("LogIn", label_of(login), peer_of(request))
             _set_cookie(request, response, login_cookie(request), cookie, LOGIN_IDLE_S)
             sessions.close(cookie_of(request, COOKIE))
             _remove_cookie(request, response, COOKIE)
@@ -159,6 +164,7 @@ async def delete_session(request: Request) -> Response:
         try:
             require_own_page(request)
             await sessions.logins.end(login.id)
+            log_change("LogOut", label_of(login), peer_of(request))
         except (NotApplied, OutcomeUnknown) as error:
             response = error_response(error)
     if sessions.has_page_key(request, page_key_of(request)):

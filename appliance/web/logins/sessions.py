@@ -23,7 +23,7 @@ from msgspec import Struct
 from starlette.requests import Request
 
 from appliance.errors import InvalidArgument, PermissionDenied, Unauthenticated
-from appliance.node.access.access import EVERYONE, Access, Caller
+from appliance.node.access.access import Access, Caller, Everyone
 from appliance.node.access.logins import VIEWER, Logins
 from appliance.node.access.tokens import hash_token
 from appliance.web.logins.cookies import cookie_of
@@ -128,8 +128,8 @@ class Sessions:
 
         Raises Unauthenticated or RateLimited.
         """
-        if self.login(request):
-            return EVERYONE if self.is_owner(request) else VIEWER
+        if login := self.login(request):
+            return Everyone(label_of(login)) if self.is_owner(request) else VIEWER
         token = self._token(request)
         if self.is_required and not token:
             raise Unauthenticated(TOKEN_NEEDED)
@@ -174,6 +174,16 @@ class Sessions:
 
     def _needs_no_token(self, request: Request) -> bool:
         return self.login(request) is not None or not self.is_required
+
+
+def label_of(login: LoginRecord) -> str:
+    """Name a login for the log, by the id that `raftberry login list` shows."""
+    return f"login:{login.id}"
+
+
+def peer_of(request: Request) -> str:
+    """Name the sender's address for the log."""
+    return f"web:{request.client.host}" if request.client else "web"
 
 
 def page_key_of(request: Request) -> str:

@@ -15,8 +15,15 @@ from starlette.responses import Response
 from appliance.api.page_calls import PageCalls
 from appliance.errors import NotApplied, NotFound
 from appliance.limits import PAGE_REQUEST_BYTES_MAX
-from appliance.node.access.access import EVERYONE, Caller
-from appliance.web.logins.sessions import Sessions, read_body, require_own_page, require_owner
+from appliance.node.access.access import Caller, Everyone
+from appliance.web.logins.sessions import (
+    Sessions,
+    label_of,
+    peer_of,
+    read_body,
+    require_own_page,
+    require_owner,
+)
 from appliance.web.server.origins import require_own_origin
 
 MUTE: Final = "AlarmService/MuteAlarm"
@@ -38,7 +45,7 @@ async def post_call(request: Request) -> Response:
     except NotApplied as error:
         status, answer = calls.refusal(error)
     else:
-        status, answer = await calls.call(method, body, caller)
+        status, answer = await calls.call(method, body, caller, peer_of(request))
         if method in calls.for_owners:
             request.app.state.alarms.forget()
     return Response(answer, status, {"cache-control": "no-store"}, "application/json")
@@ -53,8 +60,7 @@ def _caller(request: Request, calls: PageCalls, method: str) -> Caller:
         caller.check_operator("muting an alarm")
         return caller
     if method in calls.for_owners:
-        require_owner(request)
-        return EVERYONE
+        return Everyone(label_of(require_owner(request)))
     if method not in calls.for_readers:
         raise NotFound(f"{method[:100]} is no method that a page may call")
     require_own_origin(request)
