@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import patch
 
+from appliance.errors import NoLeader
 from appliance.node.recovery.backup_file import BackupReader
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
@@ -18,3 +20,11 @@ def test_a_backup_counts_only_if_its_file_was_written(
     with (tmp_path / "file").open("rb") as source:
         made_ns = BackupReader(source).header.time_unix_nano
     assert node.node.state.settings.last_backup.time_unix_nano == made_ns
+
+
+def test_no_backup_of_the_cluster_is_written_without_a_majority(raftberry, node, tmp_path):
+    file = tmp_path / "home.backup"
+    with patch.object(node.node.core.engine, "silence", lambda: NoLeader("no leader is known")):
+        assert raftberry("backup", str(file), "--timeout", "1s").status
+        assert not file.exists()
+    assert raftberry("backup", str(file)).status == 0
