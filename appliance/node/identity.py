@@ -36,6 +36,9 @@ class Self(Struct, frozen=True):
     recovered_index: int = 0
     recovered_term: int = 0
     returned: tuple[ReturnedMember, ...] = ()
+    restored_from: int = 0
+    """The id of the cluster from whose backup this node was made, or 0."""
+
     has_changed_board: bool = False
     """Whether this data directory, as a cluster of one, was started on another machine. It may be a clone."""
 

@@ -10,15 +10,18 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from appliance import features
 from appliance.errors import InvalidArgument
 from appliance.model import hex_id
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.node.alarms.notification_queue import RETRY_AFTER_MAX_NS
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import SLACK_NS, Event
+from appliance.node.writes.own_proposals import OwnProposals
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import duration_text
 from appliance.state.alarms.urls import parse_url
+from appliance.state.settings.operations import set_heartbeat_id
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 
 RETRY_NS: Final = 30 * SECOND_NS
@@ -40,6 +43,7 @@ class Heartbeats:
         """Send heartbeats with `sender`. may_send: returns whether this node is certainly the leader. Any thread."""
         self._node = node
         self._sender = sender
+        self._proposals = OwnProposals(node)
         self._may_send = may_send
         self._next_ns: dict[Target, int] = {}
         """Time of the next heartbeat by target. Empty on a node that does not lead, so that a new leader sends at
@@ -63,6 +67,8 @@ class Heartbeats:
         for target in targets.values():
             if not target.heartbeat_ns:
                 continue
+            if target.kind == "ntfy":
+                self._store_id()
             if now_ns >= self._next_ns.get(target, 0):
                 if not self._may_send():
                     self._job.wake_on(Event.CONFIRMED)
@@ -70,6 +76,15 @@ class Heartbeats:
                 self._next_ns[target] = now_ns + interval_ns(target)
                 self._sender.send(heartbeat(node, target), self._may_send, partial(self._sent, target))
             self._job.wake_at(self._next_ns[target], SLACK_NS)
+
+    def _store_id(self) -> None:
+        """Commit the heartbeats' id once, so that it outlasts a change of the cluster's id."""
+        node = self._node
+        if node.state.settings.heartbeat_id or node.state.feature_level < features.V0_5:
+            return
+        self._job.wake_on(Event.APPLIED)
+        if not (self._proposals.is_pending or node.writes.is_held):
+            self._proposals.propose([set_heartbeat_id(_heartbeat_id(node))])
 
     def problem(self) -> str:
         """Return a line about the targets whose last heartbeat failed, or an empty text. Only the leader knows them."""
@@ -127,7 +142,16 @@ def sequence_of(node: NodeParts) -> str:
     """Return the id by which each ntfy heartbeat replaces the last. It names the cluster, as several may share a
     topic.
     """
-    return f"raftberry-{hex_id(node.me.cluster_id)}"
+    return f"raftberry-{hex_id(_heartbeat_id(node))}"
+
+
+def _heartbeat_id(node: NodeParts) -> int:
+    """Return the id of the cluster that began the heartbeats.
+
+    A restored or recovered cluster must replace the warning that its predecessor has scheduled. A backup from before
+    feature level 15 has that id only in its header.
+    """
+    return node.state.settings.heartbeat_id or node.me.restored_from or node.me.cluster_id
 
 
 def heartbeat(node: NodeParts, target: Target) -> Message:

@@ -74,6 +74,10 @@ def set_backup_reminder(*, reminds: bool) -> Operation:
     return Operation(change_settings=ChangeSettings(set_backup_reminder=reminds))
 
 
+def set_heartbeat_id(cluster_id: int) -> Operation:
+    return Operation(change_settings=ChangeSettings(set_heartbeat_id=cluster_id))
+
+
 def name_serving(serving: ServingNode) -> Operation:
     """Return an operation that names the serving node. It is refused unless its epoch is the next one."""
     return Operation(change_settings=ChangeSettings(name_serving=serving))

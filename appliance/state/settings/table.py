@@ -3,6 +3,7 @@
     key        value, after the format byte 1
     a          the shared address as text
     b          BrokerSwitches
+    h          the heartbeats' id, 8 bytes, big-endian
     i FILTER   MqttIgnoreRule
     k          BackupSchedule
     l          LastBackup
@@ -47,6 +48,7 @@ from raftberry.internal.v1.settings_pb2 import BrokerSwitches, LastBackup, Servi
 
 _ADDRESS: Final = b"a"
 _BROKER: Final = b"b"
+_HEARTBEAT_ID: Final = b"h"
 _IGNORED: Final = b"i"
 _BACKUP_SCHEDULE: Final = b"k"
 LAST_BACKUP_KEY: Final = b"l"
@@ -57,7 +59,7 @@ _SOURCE: Final = b"s"
 _USER: Final = b"u"
 _KINDS: Final = (
     *(_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
-    *(_BACKUP_SCHEDULE, LAST_BACKUP_KEY, _NO_BACKUP_REMINDER),
+    *(_BACKUP_SCHEDULE, LAST_BACKUP_KEY, _NO_BACKUP_REMINDER, _HEARTBEAT_ID),
 )
 
 
@@ -75,6 +77,7 @@ class SettingsTable:
         self.backup_schedule: BackupSchedule | None = None
         self.last_backup = LastBackup()
         self.reminds_of_backups = True
+        self.heartbeat_id = 0
         self.version = 0
         """A number that rises with each change of this table. It is not replicated."""
 
@@ -121,6 +124,9 @@ class SettingsTable:
             case "set_backup_reminder":
                 self.reminds_of_backups = change.set_backup_reminder
                 self._store(_NO_BACKUP_REMINDER, b"" if self.reminds_of_backups else b"\x01")
+            case "set_heartbeat_id":
+                self.heartbeat_id = change.set_heartbeat_id
+                self._store(_HEARTBEAT_ID, self.heartbeat_id.to_bytes(8) if self.heartbeat_id else b"")
             case _:
                 raise InvalidArgument("change", "it holds nothing to do; nothing was done")
         if not self.needs_serving_node:
@@ -240,6 +246,8 @@ class SettingsTable:
             self.last_backup = copy_of(LastBackup.FromString(content))
         elif key == _NO_BACKUP_REMINDER:
             self.reminds_of_backups = False
+        elif key == _HEARTBEAT_ID:
+            self.heartbeat_id = int.from_bytes(content)
         elif key == _SOURCE:
             self.source = StoredSource.of(settings_pb2.MqttSource.FromString(content))
         else:

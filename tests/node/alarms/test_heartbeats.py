@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from appliance import features
 from appliance.errors import InvalidArgument
 from appliance.node.alarms.heartbeats import check_interval
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.alarms.rules import Target
+from tests.memory_node import CLUSTER_ID, memory_node
 from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, SECOND_NS, isolate, submit
 from tests.node.harness import Cluster
 
@@ -62,3 +64,14 @@ def test_a_stored_heartbeat_asks_for_no_more_delay_than_ntfy_gives(home: Cluster
     submit(home, set_alarm_target(replace(DARK, heartbeat_ns=2 * 86_400 * SECOND_NS)))
     home.run_for(10 * SECOND_MS)
     assert [message.delay_s for _, message in home.receiver.taken] == [3 * 86_400]
+
+
+@pytest.mark.parametrize(("level", "restored_from"), [(features.V0_5, 0), (features.V0_4, CLUSTER_ID)])
+async def test_a_cluster_with_a_new_id_replaces_the_warning_of_its_predecessor(level, restored_from):
+    async with memory_node(level=level) as node:
+        await node.commit(set_alarm_target(DARK), deadline_ns=None)
+        await node.wait()
+        assert bool(node.state.settings.heartbeat_id) == (level == features.V0_5)
+        node.core.me = replace(node.core.me, cluster_id=1, restored_from=restored_from)
+        await node.wait(DARK.heartbeat_ns + 5 * SECOND_NS)
+        assert [one.sequence for one in node.outbox.messages] == ["raftberry-00000000000000ff"] * 2

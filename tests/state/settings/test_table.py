@@ -222,3 +222,9 @@ def test_a_record_that_cannot_be_read_is_not_skipped(
 
 def test_secrets_are_not_in_the_text_of_a_value() -> None:
     assert "secret" not in repr((MqttUser("u", "secret"), StoredSource("mqtt://u:secret@h")))
+
+
+def test_the_id_of_heartbeats_has_its_golden_bytes() -> None:
+    assert table_with(operations.set_heartbeat_id(0xABC)).records() == [
+        (b"h", bytes.fromhex("01 0000000000000abc"))
+    ]
