@@ -135,6 +135,9 @@ class StorageFailed(Fatal):
 class CorruptData(Fatal):
     """A checksum, a size or an invariant on disk is wrong. `where` names the record."""
 
+    is_in_log = False
+    """Whether a read of log entries found it. The node may no longer need those."""
+
     def __init__(self, where: str, message: str) -> None:
         super().__init__(f"{where}: {message}")
         self.where = where

@@ -143,6 +143,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "disk_low": _public(CRITICAL, Notify(NODE, "its disk is no longer low on space")),
     "quota_reached": _public(CRITICAL, Notify(NODE, "its store is no longer near its quota")),
     "data_in_memory": _public(CRITICAL, Notify(NODE, "its data directory is on a disk")),
+    "disk_damaged": _public(WARNING, Notify(NODE, "it no longer reports a damaged disk")),
     "over_write_budget": _private(WARNING),
     # A disk may be missing for a moment. The backup is tried again after ten minutes.
     "backup": _public(WARNING, Notify(NODE, "its backups are in order again", 660 * SECOND_NS, to_all=True)),

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from appliance import features
 from appliance.consensus import ConsensusOptions, Engine, EventLog
-from appliance.errors import Diverged, NotApplied, Quarantined
+from appliance.errors import CorruptData, Diverged, NotApplied, Quarantined
 from appliance.model import Member, MemberId, Position, Role
 from appliance.node.alarms.heartbeats import Heartbeats
 from appliance.node.alarms.keeper import AlarmKeeper
@@ -373,6 +373,13 @@ class NodeCore:
             self._hooks.on_quarantined(reason)
             self._step_aside("quarantined", reason)
             self.node_problems.quarantined(reason)
+
+    def on_damage(self, error: CorruptData) -> None:
+        """Go into quarantine. For damage in the log that is not stored, if a new start will check the log at once."""
+        if error.is_in_log and not self.quarantine_reason and self._hooks.restart_for_log():
+            self._step_aside("quarantined", str(error))
+        else:
+            self.quarantine(str(error))
 
     def diverge(self, reason: str) -> None:
         """Step aside for good, because the node holds committed entries that its cluster lacks.

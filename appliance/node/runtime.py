@@ -304,7 +304,7 @@ class Node:
         except CorruptData as error:
             log.critical("quarantined: %s", error)
             # Storing the quarantine may fail too, and the node must not go on with its damaged data.
-            self.guarded(partial(self._core.quarantine, str(error)))
+            self.guarded(partial(self._core.on_damage, error))
         except BaseException as error:  # noqa: BLE001 - the top of the loop's callbacks
             self._on_fatal(error)
 

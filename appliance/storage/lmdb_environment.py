@@ -66,13 +66,13 @@ def create_environment(directory: Path, *, map_bytes: int, page_bytes: int = PAG
     return _open(directory, map_bytes=map_bytes)
 
 
-def open_environment(directory: Path, *, map_bytes: int) -> lmdb.Environment:
+def open_environment(directory: Path, *, map_bytes: int, is_suspect: bool = False) -> lmdb.Environment:
     """Check an existing environment's file for damage, and open it. Raises InDoubt if it is missing, or CorruptData."""
     if not (directory / DATA_FILE).is_file():
         raise InDoubt(
             f"{directory / DATA_FILE} is missing: the data directory was partly wiped; {REBUILD_HINT}"
         )
-    check_data_file(directory)
+    check_data_file(directory, is_suspect=is_suspect)
     return _open(directory, map_bytes=map_bytes)
 
 

@@ -5,7 +5,7 @@ must be LMDB's; the newer one says how many pages there are. A file shorter than
 whole (pages taken and freed within one transaction are never written: measured), so its tree is
 walked by py-lmdb's offline verifier and its reach is measured (lmdb_extents.py). Any file up to
 WALK_BYTES_MAX is walked: flipped bits in a page's header are found here, not by a crash in LMDB.
-In a longer file only size and meta pages are checked, and the records' own checksums have to do.
+A longer file is walked if it is suspect, as after such a crash. Otherwise its size and meta pages have to do.
 The verifier takes a large value overwritten within one transaction for damage (measured), so a writer
 that writes a key twice in a transaction deletes it in between.
 Called once for each open. Source: LMDB 0.9, mdb.c (MDB_page, MDB_meta); evidence: a data.mdb cut
@@ -33,7 +33,7 @@ LMDB_FORMAT: Final = 1
 """The format that LMDB 0.9 writes; 1.0 writes 3."""
 
 WALK_BYTES_MAX: Final = 128 * MIB
-"""The size up to which files are walked. It takes 36 us per leaf page on a PC, 1 s for such a file of small entries."""
+"""The size up to which every file is walked. A PC takes 36 us per leaf page, 1 s for such a file of small entries."""
 
 _MAGIC: Final = 0xBEEFC0DE
 _META_FLAG: Final = 0x08
@@ -83,8 +83,8 @@ def page_bytes_of_file(path: Path) -> int:
         return parse_meta(file, 0, where=str(path), file_bytes=path.stat().st_size).page_bytes
 
 
-def check_data_file(directory: Path) -> None:
-    """Check that directory/data.mdb can be mapped safely.
+def check_data_file(directory: Path, *, is_suspect: bool = False) -> None:
+    """Check that directory/data.mdb can be mapped safely. A suspect file is walked at any size.
 
     Raises CorruptData if not, and DataDirectoryRefused for a newer LMDB's file.
     """
@@ -93,10 +93,10 @@ def check_data_file(directory: Path) -> None:
     with file_errors(f"reading {path}"), open(path, "rb") as file:
         file_bytes = file.seek(0, 2)
         meta = _read_metas(file, where=where, file_bytes=file_bytes)
-        if file_bytes <= WALK_BYTES_MAX:
+        if is_walked := is_suspect or file_bytes <= WALK_BYTES_MAX:
             _read_whole(file, where=where)
         expected_bytes = (meta.last_page + 1) * meta.page_bytes
-        if file_bytes <= WALK_BYTES_MAX or file_bytes < expected_bytes:
+        if is_walked or file_bytes < expected_bytes:
             _walk_tree(path, where=where)
         if file_bytes < expected_bytes:
             _check_reach(file, meta, where=where, file_bytes=file_bytes)

@@ -76,9 +76,11 @@ class LmdbJournal:
         return cls(create_environment(directory, map_bytes=map_bytes))
 
     @classmethod
-    def open(cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES) -> LmdbJournal:
+    def open(
+        cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES, is_suspect: bool = False
+    ) -> LmdbJournal:
         """Open a journal. Raises DataDirectoryRefused if there is none, CorruptData if its file is damaged."""
-        return cls(open_with_usual_pages(directory, map_bytes=map_bytes))
+        return cls(open_with_usual_pages(directory, map_bytes=map_bytes, is_suspect=is_suspect))
 
     def recover(self) -> RecoveredJournal:
         assert self._environment is not None, "the journal is closed"

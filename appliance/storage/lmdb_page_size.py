@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -32,39 +32,37 @@ _TRANSACTION_RECORDS: Final = 1_000
 """The records that one transaction copies. It bounds the dirty pages in memory."""
 
 
-def open_with_usual_pages(directory: Path, *, map_bytes: int) -> lmdb.Environment:
+def open_with_usual_pages(directory: Path, *, map_bytes: int, is_suspect: bool = False) -> lmdb.Environment:
     """Open an environment. If its pages are not PAGE_BYTES large, first replace it by a copy with such pages.
 
     If the copy fails, as on a full disk, the old file is used.
     """
     remove(directory / _COPY_DIRECTORY)
-    environment = open_environment(directory, map_bytes=map_bytes)
+    environment = open_environment(directory, map_bytes=map_bytes, is_suspect=is_suspect)
     if page_bytes_of(environment) == PAGE_BYTES:
         return environment
-    try:
-        _copy(environment, directory / _COPY_DIRECTORY, map_bytes=map_bytes)
-    except StorageFailed:
-        # The old pages only cost speed and wear; `doctor` reports them.
-        remove(directory / _COPY_DIRECTORY)
-        return environment
-    environment.close()
-    with file_errors(f"renewing {directory}"):
-        os.replace(directory / _COPY_DIRECTORY / DATA_FILE, directory / DATA_FILE)
+    # The old pages only cost speed and wear; `doctor` reports them.
+    with closing(environment), suppress(StorageFailed), environment.begin() as reading:
+        replace_data_file(directory, iter(reading.cursor()), map_bytes=map_bytes)
+    # This raises if it was the sync after the rename that failed.
     sync_directory(directory)
-    remove(directory / _COPY_DIRECTORY)
     return open_environment(directory, map_bytes=map_bytes)
 
 
-def _copy(source: lmdb.Environment, directory: Path, *, map_bytes: int) -> None:
-    """Write every record of source into a new environment."""
-    with (
-        closing(create_environment(directory, map_bytes=map_bytes)) as target,
-        lmdb_errors(f"copying to {directory}"),
-        source.begin() as reading,
-        reading.cursor() as cursor,
-    ):
-        records: Iterator[tuple[bytes, bytes]] = iter(cursor)
-        while portion := list(islice(records, _TRANSACTION_RECORDS)):
-            with write_transaction(target) as transaction:
-                for key, value in portion:
-                    transaction.put(key, value, append=True)
+def replace_data_file(directory: Path, records: Iterator[tuple[bytes, bytes]], *, map_bytes: int) -> None:
+    """Replace an environment's file by one with these records, which are sorted. Raises StorageFailed."""
+    copy = directory / _COPY_DIRECTORY
+    try:
+        with (
+            closing(create_environment(copy, map_bytes=map_bytes)) as target,
+            lmdb_errors(f"copying to {copy}"),
+        ):
+            while portion := list(islice(records, _TRANSACTION_RECORDS)):
+                with write_transaction(target) as transaction:
+                    for key, value in portion:
+                        transaction.put(key, value, append=True)
+        with file_errors(f"renewing {directory}"):
+            os.replace(copy / DATA_FILE, directory / DATA_FILE)
+        sync_directory(directory)
+    finally:
+        remove(copy)

@@ -34,6 +34,7 @@ from appliance.storage.lmdb_environment import (
     used_bytes,
     write_transaction,
 )
+from appliance.storage.lmdb_files import check_data_file
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record, sound_payload
 from appliance.storage.store import (
     TABLE_BYTES,
@@ -112,13 +113,17 @@ class LmdbStore:
         return cls(parent, number=1, environment=environment, map_bytes=map_bytes)
 
     @classmethod
-    def open(cls, parent: Path, *, map_bytes: int = STORE_MAP_BYTES) -> LmdbStore:
+    def open(cls, parent: Path, *, map_bytes: int = STORE_MAP_BYTES, is_suspect: bool = False) -> LmdbStore:
         """Open the store. Raises DataDirectoryRefused if there is none, CorruptData if its file is damaged."""
         number = _read_current(parent)
-        environment = open_environment(_directory(parent, number), map_bytes=map_bytes)
+        environment = open_environment(_directory(parent, number), map_bytes=map_bytes, is_suspect=is_suspect)
         # Not earlier: CURRENT has no checksum, so only a store that opens proves the others needless.
         _remove_others(parent, number)
         return cls(parent, number=number, environment=environment, map_bytes=map_bytes)
+
+    def check_file(self) -> None:
+        """Walk the file's tree, whatever its size. Nothing may write meanwhile. Raises CorruptData."""
+        check_data_file(_directory(self._parent, self._number), is_suspect=True)
 
     def checkpoint(self) -> Position:
         with lmdb_errors("store"), self._opened().begin(buffers=True) as transaction:

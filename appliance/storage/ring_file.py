@@ -41,10 +41,14 @@ FREE_BYTES_MIN: Final = 4 * FILE_BYTES
 
 
 def open_journal(
-    directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES, raise_directory_format: Callable[[], None]
+    directory: Path,
+    *,
+    map_bytes: int = JOURNAL_MAP_BYTES,
+    is_suspect: bool = False,
+    raise_directory_format: Callable[[], None],
 ) -> RingJournal:
     """Open a node's journal with its ring. Raises DataDirectoryRefused or CorruptData."""
-    backing = LmdbJournal.open(directory, map_bytes=map_bytes)
+    backing = LmdbJournal.open(directory, map_bytes=map_bytes, is_suspect=is_suspect)
     try:
         return RingJournal(backing, RingFile(directory / RING_FILE, raise_directory_format))
     except BaseException:

@@ -187,7 +187,11 @@ class RingJournal:
         drained = lap.drained_last
         entries: list[Entry] = []
         if first_index <= drained.index:
-            entries = self._backing.read(first_index, count_max=count_max, bytes_max=bytes_max)
+            try:
+                entries = self._backing.read(first_index, count_max=count_max, bytes_max=bytes_max)
+            except CorruptData as error:
+                error.is_in_log = True
+                raise
             # A drain may have ended meanwhile. The ring's entries continue only a log that ends where they begin.
             if not entries or entries[-1][1:] != (drained.index, drained.term):
                 return entries

@@ -87,7 +87,7 @@ def test_a_card_without_room_for_a_copy_keeps_its_journal(
     def fill(*_: object, **__: object) -> None:
         raise StorageFailed("no space left on device")
 
-    monkeypatch.setattr(lmdb_page_size, "_copy", fill)
+    monkeypatch.setattr(lmdb_page_size, "create_environment", fill)
     journal = LmdbJournal.open(tmp_path / "journal", map_bytes=MAP_BYTES)
     assert journal.read(2, count_max=99, bytes_max=MAP_BYTES) == entries
     journal.commit([Append(((b"more", 60, 1),))])

@@ -157,10 +157,7 @@ def read_slice(
     with store as reader:
         if cursor.table < _JOURNAL:
             for table, key, record in _records(reader, cursor):
-                if table == "texts":
-                    decode_texts(key, record)
-                else:
-                    check_record(table, key, record)
+                check_store_record(table, key, record)
                 size += len(key) + len(record)
                 if size >= SLICE_BYTES:
                     return Cursor(TABLES.index(table), key + b"\0"), size
@@ -173,6 +170,14 @@ def read_slice(
         journal.verify_ring()
         return None, size
     return Cursor(_JOURNAL, entries[-1][1].to_bytes(8, "big")), sum(len(entry[0]) for entry in entries)
+
+
+def check_store_record(table: str, key: bytes, record: bytes) -> None:
+    """Decode a record that holds readings. Raises CorruptData."""
+    if table == "texts":
+        decode_texts(key, record)
+    else:
+        check_record(table, key, record)
 
 
 def _records(reader: StoreReader, cursor: Cursor) -> Iterator[Record]:

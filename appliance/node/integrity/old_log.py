@@ -1,0 +1,93 @@
+"""Trims a log through a damaged entry that the checkpoint covers, so that the node can go on.
+
+The journal's file is written anew, because LMDB cannot delete from a damaged page.
+
+Invariant: term, vote and all entries after the checkpoint come from the newest commit, with right checksums. The whole
+store is verified first, because a salvage would need the old log to mend it. Runs while no node does.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import closing
+from typing import Final
+
+from msgspec.structs import replace
+
+from appliance.errors import Fatal
+from appliance.model import Position
+from appliance.node.integrity.scrub import check_store_record
+from appliance.state import StateMachine
+from appliance.storage import layout
+from appliance.storage.batch import JournalState
+from appliance.storage.directory import JOURNAL_DIRECTORY, DataDirectory
+from appliance.storage.files import write_file
+from appliance.storage.lmdb_files import DATA_FILE
+from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES
+from appliance.storage.lmdb_page_size import replace_data_file
+from appliance.storage.remains.lmdb_pages import LmdbPages
+
+log = logging.getLogger(__name__)
+
+DAMAGED_FILE: Final = "DISK_DAMAGED"
+"""The status reports the disk while this file is in the data directory."""
+
+
+def trim_damaged_log(directory: DataDirectory, finding: str) -> bool:
+    """Trim the log if all damage is in entries that the node no longer needs, and return whether it did.
+
+    The directory must then be opened anew. finding: the error that showed the damage.
+    """
+    folder = directory.path / JOURNAL_DIRECTORY
+    try:
+        with closing(LmdbPages(folder / DATA_FILE)) as pages:
+            state = _trimmed_state(pages, directory)
+            if state is None:
+                return False
+            _verify_store(directory)
+            write_file(directory.path / DAMAGED_FILE, f"{finding}\n".encode())
+            first_key = layout.entry_key(state.anchor.index + 1)
+            records = (
+                (key, layout.encode_state(state) if key == layout.STATE_KEY else pages.record(location))
+                for key, location in sorted(pages.records.items())
+                if key >= first_key
+            )
+            replace_data_file(folder, records, map_bytes=JOURNAL_MAP_BYTES)
+    except Fatal as error:
+        log.error("the damaged log is kept: %s", error)
+        return False
+    log.error("the disk has damaged old log entries, which are trimmed index=%d", state.anchor.index)
+    return True
+
+
+def _trimmed_state(pages: LmdbPages, directory: DataDirectory) -> JournalState | None:
+    """Return the journal's state with its anchor behind the damage, or None if anything else may be lost."""
+    is_in_entries = pages.lost and all(keys.stop <= min(layout.NAMES_BEHIND_ENTRIES) for keys in pages.lost)
+    if not (pages.is_newest and is_in_entries and layout.STATE_KEY in pages.records):
+        return None
+    state = layout.decode_state(pages.record(pages.records[layout.STATE_KEY]))
+    indexes = range(state.last.index, state.anchor.index, -1)
+    lost = next((index for index in indexes if layout.entry_key(index) not in pages.records), None)
+    if lost is None:
+        return state
+    checkpoint = directory.store.checkpoint()
+    if lost > checkpoint.index:
+        return None
+    if lost == state.last.index:
+        return replace(state, anchor=state.last)
+    # An anchor needs its term, which is lost with the entry.
+    next_term = layout.peek_term(pages.record(pages.records[layout.entry_key(lost + 1)]))
+    if lost < checkpoint.index:
+        return replace(state, anchor=Position(lost + 1, next_term))
+    # After a crash during a snapshot's install, the log may be of another history than the checkpoint.
+    is_same_history = next_term == checkpoint.term or lost <= state.hard_state.commit_index
+    return replace(state, anchor=checkpoint) if is_same_history else None
+
+
+def _verify_store(directory: DataDirectory) -> None:
+    """Check the store's tree and each of its records. Raises CorruptData."""
+    directory.store.check_file()
+    with directory.store.snapshot() as reader:
+        for record in reader.records():
+            check_store_record(*record)
+        StateMachine.restore(reader)
