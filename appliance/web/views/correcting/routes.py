@@ -10,8 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 from starlette.requests import Request
 
+from appliance.api.access import calling_as
 from appliance.api.services.correction import previewed
 from appliance.errors import InvalidArgument
+from appliance.node.access.logins import VIEWER
 from appliance.node.alarms.blind_spots import range_warning
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
@@ -86,7 +88,9 @@ async def get_preview(request: Request) -> PreviewAnswer:
         wanted.check()
     parts = stored_corrections(wanted, survey.node.state.corrections.present)
     messages = [reading_pb2.Correction(**part.message_fields()) for part in parts]
-    corrections = await previewed(survey.node, messages)
+    # The web port lets only readers of all series reach this route.
+    with calling_as(VIEWER):
+        corrections = await previewed(survey.node, messages)
     warning = range_warning(survey.node.state.alarms, corrections.of_series(survey.name))
     with reading_with(corrections):
         return PreviewAnswer(list(map(_json, parts)), await get_chart(request), warning)
