@@ -9,36 +9,61 @@ from contextlib import aclosing
 import numpy as np
 from msgspec.structs import replace
 
+from appliance.api import validate
 from appliance.api.span_deletes import spans_to_delete
+from appliance.api.spelled_globs import stored_globs
 from appliance.model import TEXT_TYPE
 from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of
 from appliance.node.standby import AnyNode
+from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import SeriesInfo
 from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from raftberry.v1.reading_pb2 import PreviewDeleteResponse
+from raftberry.v1.reading_pb2 import DeleteReadingsRequest, PreviewDeleteRequest, PreviewDeleteResponse
+
+Delete = tuple[str, str, Span | None]
+"""The globs of sensor and metric, and the span. That is None for a delete of whole series."""
 
 
-async def add_only_copies(
-    found: PreviewDeleteResponse, node: AnyNode, sensor: str, metric: str, span: Span | None
-) -> None:
-    """Count into `found` the roll-up windows that a delete would remove and whose raw readings are gone.
+def span_to_delete(request: DeleteReadingsRequest | PreviewDeleteRequest) -> Span | None:
+    """Return the span of a request, or None if it has neither start nor end. Raises InvalidArgument."""
+    start = request.start_time_unix_nano if request.HasField("start_time_unix_nano") else None
+    end = request.end_time_unix_nano if request.HasField("end_time_unix_nano") else None
+    if start is None and end is None:
+        return None
+    validate.time_range(start, end)
+    return Span(TIME_MIN if start is None else start, TIME_MAX if end is None else end - 1)
 
-    Such a window is the only copy of its data. `found` also gets the oldest of them. `span` is None for a delete of
-    whole series.
+
+async def spelled_deletes(node: AnyNode, request: PreviewDeleteRequest) -> list[Delete]:
+    """Validate a request, and return it in each stored spelling of its globs."""
+    await maybe_yield()
+    sensor = validate.required_pattern("sensor", request.sensor)
+    metric = validate.required_pattern("metric", request.metric)
+    return [(*globs, span_to_delete(request)) for globs in await stored_globs(node, sensor, metric)]
+
+
+async def find_only_copies(node: AnyNode, deletes: list[Delete]) -> PreviewDeleteResponse:
+    """Count the roll-up windows that deletes would remove and whose raw readings are gone, and find the oldest.
+
+    Such a window is the only copy of its data.
     """
+    found = PreviewDeleteResponse()
     policies = node.state.retention.policies
-    statistics: defaultdict[tuple[str, str, Width], list[tuple[SeriesInfo, Span]]] = defaultdict(list)
-    spans = await spans_to_delete(node, sensor, metric, span or Span(TIME_MIN, TIME_MAX))
-    for info, its_span, is_matched in spans:
-        source, width = policies.rolled_from(info.metric)
-        # The roll-ups of a whole series stay, unless the globs match them.
-        if width and info.value_type is not TEXT_TYPE and (span or is_matched):
-            statistics[info.sensor, source, width].append((info, its_span))
-    for (_, source, width), series in statistics.items():
+    statistics: defaultdict[tuple[str, str, Width, Span | None], list[tuple[SeriesInfo, Span]]] = defaultdict(
+        list
+    )
+    async for sensor, metric, span in yielding(dict.fromkeys(deletes)):
+        spans = await spans_to_delete(node, sensor, metric, span or Span(TIME_MIN, TIME_MAX))
+        for info, its_span, is_matched in spans:
+            source, width = policies.rolled_from(info.metric)
+            # The roll-ups of a whole series stay, unless the globs match them.
+            if width and info.value_type is not TEXT_TYPE and (span or is_matched):
+                statistics[info.sensor, source, width, span].append((info, its_span))
+    for (_, source, width, _), series in statistics.items():
         # One statistic stands for the window. Those outside ROLL_UP_FIGURES also exist where no reading was.
         info, its_span = min(series, key=lambda one: figure_of(one[0].metric) not in ROLL_UP_FIGURES)
         async for times in _without_readings(node, info, its_span, source, width):
@@ -46,6 +71,7 @@ async def add_only_copies(
                 found.oldest_unix_nano = int(times[0])
                 found.oldest_series = f"{info.sensor}/{source}"
             found.window_count += len(times)
+    return found
 
 
 async def _without_readings(

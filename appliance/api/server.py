@@ -37,6 +37,7 @@ from appliance.api.services import (
     tokens,
     views,
 )
+from appliance.api.warnings.service import WarningService
 from appliance.api.write.arrivals import note_end
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access
@@ -123,6 +124,7 @@ class ClientServer:
             device_changes.DeviceChangeService(node),
             policy.PolicyService(node),
             correction.CorrectionService(node),
+            WarningService(node),
             views.ViewService(node),
             views.PriceService(node),
             mqtt.MqttService(node, describe_broker, ask_peers, ask_broker),

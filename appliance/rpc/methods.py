@@ -31,6 +31,7 @@ from raftberry.v1 import policy_pb2 as policy
 from raftberry.v1 import price_pb2 as price
 from raftberry.v1 import reading_pb2 as reading
 from raftberry.v1 import view_pb2 as view
+from raftberry.v1 import warning_pb2 as warning
 
 Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)
@@ -93,6 +94,7 @@ SET_SERIES = Method(reading.SetSeriesRequest, reading.SetSeriesResponse, Token.A
 DELETE_SERIES = Method(reading.DeleteSeriesRequest, reading.DeleteSeriesResponse, page=Page.OWNER)
 DELETE_READINGS = Method(reading.DeleteReadingsRequest, reading.DeleteReadingsResponse)
 PREVIEW_DELETE = Method(reading.PreviewDeleteRequest, reading.PreviewDeleteResponse)
+LIST_WARNINGS = Method(warning.ListWarningsRequest, warning.ListWarningsResponse, page=Page.OWNER)
 GET_PRODUCER = Method(reading.GetProducerRequest, reading.GetProducerResponse, Token.ANY)
 
 LIST_DESCRIPTIONS = Method(

@@ -7,6 +7,7 @@ from grpc import StatusCode
 
 from appliance.errors import InvalidArgument
 from appliance.times.nanoseconds import DAY_NS
+from raftberry.v1.policy_pb2 import GetPolicyForecastResponse
 
 pytestmark = pytest.mark.slow
 
@@ -22,6 +23,20 @@ pytestmark = pytest.mark.slow
             "policy confirm-time --yes",
             False,
             "upgrade every node",
+        ),
+        (
+            "ListWarnings",
+            StatusCode.UNIMPLEMENTED,
+            "series delete hall * --yes",
+            True,
+            "they are the only copy",
+        ),
+        (
+            "GetPolicyForecast",
+            GetPolicyForecastResponse(losing_series_count=1),
+            "policy set a --keep 1d",
+            True,
+            "of 1 series will be deleted",
         ),
         (
             "PreviewDelete",
@@ -45,6 +60,7 @@ def test_a_command_does_without_a_method_or_names_the_version(
     node.store("hall", "t", {DAY_NS: 1.0})
     node.store("hall", "t@1d.max", {0: 1.0})
     node.node.operations.clear()
+    node.answers["ListWarnings"] = StatusCode.UNIMPLEMENTED
     node.answers[method] = answer
     result = raftberry(*line.split())
     assert (result.status == 0, bool(node.node.operations)) == (is_done, is_done)

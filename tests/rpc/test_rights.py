@@ -19,7 +19,7 @@ RIGHTS = {
     (Token.OPERATOR, Page.OWNER): """
         DeleteSeries SetDescription SetDevice PreviewReplacement ReplaceDevice ApplyDeviceChange UndoDeviceChange
         SetAlarm PreviewAlarm DeleteAlarm MuteAlarm TestAlarmTarget SetAlarmTarget DeleteAlarmTarget
-        SetPolicy GetPolicyForecast ListPolicies DeletePolicy ConfirmTime
+        SetPolicy GetPolicyForecast ListPolicies DeletePolicy ConfirmTime ListWarnings
         AddCorrection DeleteCorrection SetView DeleteView SetPrices
         SetBroker GetBroker SetMqttUsers ListMqttUsers DeleteMqttUser ListMqttClients DeleteMqttClients ListRetained
         DeleteRetained SetMqttSource GetMqttSource DeleteMqttSource SetDiscoveryPrefix GetDiscoveryPrefix

@@ -6,6 +6,7 @@ script/test has one test of each page. Each costs Chromium about three seconds o
 from __future__ import annotations
 
 import re
+import shlex
 
 import httpx
 import pytest
@@ -282,15 +283,18 @@ def test_a_finger_marks_a_span_across_a_continue_and_a_second_save_adds_only_the
     assert [time / 3_600_000 - 480_000 for time in chart["times_ms"]] == [*range(40), *range(70, 100)]
 
 
-@pytest.mark.long
 def test_a_delete_takes_the_roll_ups_and_leaves_a_name_that_only_looks_like_one(tour):
     for metric in ("depth", "depth@1h.mean", "depth@2x.mean"):
         write_hourly(tour, "pond", metric, {0: 1})
+    write_hourly(tour, "lake", "depth", {1: 1})
+    tour.command("correction", "continue", "lake", "depth", "--from", "pond", "depth")
     with tour.owner_page(route("pond\ndepth")) as page:
         open_menu(page)
         page.get_by_role("button", name=re.compile("^Edit")).click()
         press(page, "Delete series")
-        expect(page.get_by_role("dialog").last).to_contain_text("and all roll-ups")
+        expect(page.get_by_role("dialog").last).to_contain_text(
+            re.compile("and all roll-ups.*earlier history of lake/depth")
+        )
         keep_toasts(page)
         press(page, "Delete")
         expect(page.locator(".toast")).to_contain_text("is deleted")
@@ -368,7 +372,7 @@ def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
     with tour.owner_page("#/settings", "phone") as page:
         page.get_by_role("button", name="Remove cistern/level").tap()
         expect(page.get_by_role("dialog")).to_contain_text(
-            re.compile("kept for 30 days. 2 readings of 1 series, .* will be deleted.* averages of 1 h end")
+            re.compile("kept for 30 days.*roll-up of 1 hour ends.*2 readings of 1 series will be deleted")
         )
         press(page, "Remove it and delete old readings")
         expect(part(page, "Keeping readings")).not_to_contain_text("cistern/level")
@@ -383,7 +387,7 @@ def test_settings_says_that_a_longer_pattern_keeps_its_series(tour):
         page.get_by_label("Sensors").fill("icebox")
         press(page, "Continue")
         expect(page.get_by_role("dialog")).to_contain_text(
-            "1 series will follow the rule for */coldness instead (kept for 100 years)"
+            "1 series follow the policy */coldness, which keeps readings for 100 years"
         )
         expect(page.get_by_role("dialog")).not_to_contain_text("display names")
     tour.command("policy", "delete", "*/coldness")
@@ -436,6 +440,11 @@ def test_every_script_loads_and_every_page_has_a_test_here(tour):
         expect(page.get_by_role("heading", name="No such page")).to_be_visible()
         scripts = [f"/{path}" for path in load_static() if path.endswith(".js")]
         page.evaluate("(scripts) => Promise.all(scripts.map((path) => import(path))).then(() => {})", scripts)
+        quoting = (
+            "(name) => import('/shell.js').then((shell) => shell.shellCommand('x', [name], ['-t', name]))"
+        )
+        name = "-anna's $(id)"
+        assert shlex.split(page.evaluate(quoting, name)) == ["x", "-t", name, "--", name]
         links = page.locator(".top nav a").evaluate_all("(links) => links.map((link) => link.hash.slice(2))")
     assert set(links) <= set(re.findall(r"test_([a-z]+)_", " ".join(globals())))
 

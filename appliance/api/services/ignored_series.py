@@ -94,6 +94,14 @@ def matching(
             yield series, _certainty_of_mqtt(state, written, feed) if is_ignored else IgnoreCertainty.DOUBTFUL
 
 
+def deletable(
+    state: StateMachine, rule: IgnoreRule, keys: list[SeriesKey], *, include_older: bool
+) -> list[Series]:
+    """Return those of `keys` that DeleteIgnoredSeries deletes."""
+    wanted = (IgnoreCertainty.SURE, IgnoreCertainty.OLDER) if include_older else (IgnoreCertainty.SURE,)
+    return [series for series, certainty in matching(state, rule, keys) if certainty in wanted]
+
+
 def _certainty_of_mqtt(state: StateMachine, series: Series | None, feed: str) -> IgnoreCertainty:
     """Return how certain it is that MQTT writes this series.
 

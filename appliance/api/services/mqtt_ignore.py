@@ -14,9 +14,9 @@ from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.services.ignored_series import (
     IgnoreCertainty,
+    deletable,
     find_matches,
     key_slices,
-    matching,
     propose_rule,
 )
 from appliance.api.services.mqtt import valid_filters
@@ -43,7 +43,7 @@ class MqttIgnoreService(Service):
     async def AddIgnoreRule(
         self, request: pb.AddIgnoreRuleRequest, context: Context
     ) -> pb.AddIgnoreRuleResponse:
-        operation = add_ignore_rule(_rule_of(request.rule))
+        operation = add_ignore_rule(rule_of(request.rule))
         await self._rules(context)  # After the read barrier, a follower knows the current level.
         outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
         return pb.AddIgnoreRuleResponse(index=outcome.index, term=outcome.term)
@@ -65,7 +65,7 @@ class MqttIgnoreService(Service):
         self, request: pb.PreviewIgnoreRuleRequest, context: Context
     ) -> pb.PreviewIgnoreRuleResponse:
         rules = await self._rules(context)
-        rule = _rule_of(request.rule)
+        rule = rule_of(request.rule)
         rule = rule.with_exceptions_of(rules.get(rule.filter))
         found = await find_matches(self._node, rule)
         return pb.PreviewIgnoreRuleResponse(
@@ -90,17 +90,12 @@ class MqttIgnoreService(Service):
         self, request: pb.DeleteIgnoredSeriesRequest, context: Context
     ) -> pb.DeleteIgnoredSeriesResponse:
         rule = await self._stored_rule(request.filter, context)
-        wanted = (
-            (IgnoreCertainty.SURE, IgnoreCertainty.OLDER)
-            if request.include_older
-            else (IgnoreCertainty.SURE,)
-        )
         keys: list[SeriesKey] = []
         # Roll-ups are newer than their series, and must go first: only the series has `is_from_mqtt`.
         async with aclosing(key_slices(self._node, is_newest_first=True)) as slices:
             async for some in slices:
-                found = matching(self._node.state, rule, some)
-                keys += [series.key for series, certainty in found if certainty in wanted]
+                found = deletable(self._node.state, rule, some, include_older=request.include_older)
+                keys += [series.key for series in found]
                 if len(keys) > DELETED_PER_CALL_MAX:
                     break
         response = pb.DeleteIgnoredSeriesResponse(has_more=len(keys) > DELETED_PER_CALL_MAX)
@@ -137,7 +132,7 @@ class MqttIgnoreService(Service):
             await self._node.commit(operation, deadline_ns=deadline_ns(context))
 
 
-def _rule_of(message: pb.IgnoreRule) -> IgnoreRule:
+def rule_of(message: pb.IgnoreRule) -> IgnoreRule:
     (topic_filter,) = valid_filters("rule.filter", [message.filter])
     return IgnoreRule(topic_filter, valid_filters("rule.exceptions", message.exceptions))
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from itertools import product
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
+from appliance.api.warnings.forecasts import policy_warnings
+from appliance.api.warnings.series import meter_warnings
 from appliance.errors import InvalidArgument, Overloaded
 from appliance.limits import CLOCK_AGREEMENT_NS, CLOCK_EARLIEST_UNIX_NANO, ROLL_UPS_MAX
 from appliance.model import Position
@@ -76,7 +78,7 @@ class PolicyService(Service):
             now_ns = self._node.cluster_clock.wall_ns()
             forecast = PolicyForecast(self._node.state.retention, wanted, now_ns, deleted)
             await run_steps(forecast.compute())
-        return policy_pb2.GetPolicyForecastResponse(
+        found = policy_pb2.GetPolicyForecastResponse(
             series_count=forecast.series_count,
             new_series_count=forecast.new_series_count,
             free_series_count=forecast.free_series_count,
@@ -93,6 +95,13 @@ class PolicyService(Service):
             time_unix_nano=now_ns,
             is_time_synchronized=isinstance(self._node, Node) and self._node.cluster_clock.is_synchronized,
         )
+        found.warnings.extend(list(policy_warnings(found, request.policy)))
+        if wanted and not request.confirms_time:
+            # This hint must not keep a slow node from saying what is deleted.
+            with suppress(TimeoutError, Overloaded):
+                async with asyncio.timeout((deadline_ns(context) - time.monotonic_ns()) / 2 / SECOND_NS):
+                    found.warnings.extend([one async for one in meter_warnings(self._node, request.policy)])
+        return found
 
     async def ListPolicies(
         self, request: policy_pb2.ListPoliciesRequest, context: Context

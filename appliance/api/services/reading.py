@@ -26,7 +26,7 @@ from appliance.api.calls import (
     read_barrier,
 )
 from appliance.api.columns import grouped
-from appliance.api.delete_preview import add_only_copies
+from appliance.api.delete_preview import find_only_copies, span_to_delete, spelled_deletes
 from appliance.api.services.correction import previewed
 from appliance.api.slices import result_batches
 from appliance.api.span_deletes import delete_span
@@ -52,9 +52,7 @@ from appliance.node.writes.senders import Connection
 from appliance.node.yielding import run_steps
 from appliance.state import OperationResult, SeriesLatest
 from appliance.state.descriptions.owner import set_already
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import NO_CORRECTIONS
-from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.selector import Selector
@@ -313,7 +311,7 @@ class ReadingService(Service):
     ) -> reading_pb2.DeleteReadingsResponse:
         sensor = validate.required_pattern("sensor", request.sensor)
         metric = validate.required_pattern("metric", request.metric)
-        span = _span_to_delete(request)
+        span = span_to_delete(request)
         if span is None:
             raise InvalidArgument(
                 "start_time_unix_nano", "neither start nor end is set; DeleteSeries takes all"
@@ -331,14 +329,8 @@ class ReadingService(Service):
     async def PreviewDelete(
         self, request: reading_pb2.PreviewDeleteRequest, context: Context
     ) -> reading_pb2.PreviewDeleteResponse:
-        sensor = validate.required_pattern("sensor", request.sensor)
-        metric = validate.required_pattern("metric", request.metric)
-        span = _span_to_delete(request)
         await read_barrier(self._node, context)
-        response = reading_pb2.PreviewDeleteResponse()
-        for globs in await stored_globs(self._node, sensor, metric):
-            await add_only_copies(response, self._node, *globs, span)
-        return response
+        return await find_only_copies(self._node, await spelled_deletes(self._node, request))
 
     async def GetProducer(
         self, request: reading_pb2.GetProducerRequest, context: Context
@@ -356,18 +348,6 @@ class ReadingService(Service):
         return readable(
             self._node.state, validate.pattern("sensor", sensor), validate.pattern("metric", metric)
         )
-
-
-def _span_to_delete(
-    request: reading_pb2.DeleteReadingsRequest | reading_pb2.PreviewDeleteRequest,
-) -> Span | None:
-    """Return the span of a request, or None if it has neither start nor end. Raises InvalidArgument."""
-    start = request.start_time_unix_nano if request.HasField("start_time_unix_nano") else None
-    end = request.end_time_unix_nano if request.HasField("end_time_unix_nano") else None
-    if start is None and end is None:
-        return None
-    validate.time_range(start, end)
-    return Span(TIME_MIN if start is None else start, TIME_MAX if end is None else end - 1)
 
 
 def _delete_series(sensor: str, metric: str) -> command_pb2.Operation:

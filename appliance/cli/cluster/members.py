@@ -10,6 +10,7 @@ from appliance import errors
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.warnings import warn_of
 from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     ADD_MEMBER,
@@ -105,6 +106,7 @@ def remove_member(connection: Connection, member: str, force: bool, output: str)
     \b
     Example: raftberry members remove pi-3
     """
+    warn_of(connection, remove_voter=member)
     request = cluster_pb2.RemoveMemberRequest(member=member, force=force)
     response = connection.call(REMOVE_MEMBER, request, is_repeatable=False)
     emit_one({"removed": member, "configuration_version": response.configuration_version}, output)
@@ -142,6 +144,7 @@ def demote_member(connection: Connection, member: str, output: str) -> None:
     \b
     Example: raftberry members demote nas
     """
+    warn_of(connection, remove_voter=member)
     request = cluster_pb2.DemoteMemberRequest(member=member)
     response = connection.call(DEMOTE_MEMBER, request, is_repeatable=True)
     emit_one({"demoted": member, "configuration_version": response.configuration_version}, output)

@@ -20,6 +20,7 @@ from appliance.cli.resets import Options, duration_option, read_earlier, warn_of
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.tables import Text
 from appliance.cli.time_options import zone_option
+from appliance.cli.warnings import warn_of
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
@@ -279,6 +280,7 @@ def delete(connection: Connection, name: str, output: str) -> None:
     \b
     Example: raftberry alarm delete freezer
     """
+    warn_of(connection, delete_alarm=name)
     response = connection.call(DELETE_ALARM, alarm_pb2.DeleteAlarmRequest(name=name), is_repeatable=False)
     emit_one({"deleted": name, "index": response.index, "term": response.term}, output)
 

@@ -15,6 +15,7 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_ERROR
 from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
+from appliance.cli.warnings import warn_of
 from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     DELETE_ALARM_TARGET,
@@ -137,6 +138,7 @@ def delete_target(connection: Connection, name: str, output: str) -> None:
     \b
     Example: sudo raftberry alarm target delete phone
     """
+    warn_of(connection, delete_alarm_target=name)
     request = local_pb2.DeleteAlarmTargetRequest(name=name)
     response = connection.call(DELETE_ALARM_TARGET, request, is_repeatable=False)
     emit_one({"deleted": name, "index": response.index, "term": response.term}, output)

@@ -11,13 +11,12 @@ import click
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_one
-from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType, current_zone, zone_option
+from appliance.cli.warnings import warn_of
 from appliance.client.connection import Connection
 from appliance.client.texts import numbers_of
 from appliance.errors import RaftberryError
 from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, LIST_CORRECTIONS, QUERY
-from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.times.text import Instant, format_local_time, format_time
 from appliance.util.shell import shell_command
 from raftberry.v1 import correction_pb2
@@ -77,9 +76,7 @@ def _adds_correction(make: Callable[..., Correction]) -> Callable[..., None]:
         wanted.sensor = sensor
         wanted.metric = metric
         if wanted.kind == Correction.KIND_CONTINUE:
-            pair = (wanted.old_sensor, wanted.old_metric), (sensor, metric)
-            for text in describe_shorter_keeping(read_policies(connection), [pair]):
-                note(f"warning: {text}")
+            warn_of(connection, add_correction=wanted)
         request = correction_pb2.AddCorrectionRequest(correction=wanted)
         response = connection.call(ADD_CORRECTION, request, is_repeatable=False)
         emit_one(_fields(response.correction) | {"index": response.index, "term": response.term}, output)

@@ -8,15 +8,13 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from appliance.api.warnings.forecasts import describe, step_of
 from appliance.cli.common import DurationType, note, output_option, parse_bounded_duration
 from appliance.cli.connecting import pass_connection
 from appliance.cli.data.policy_forecast import (
-    describe,
     note_forecast,
-    step_of,
     warn_of_deleting,
     warn_of_setting,
-    warn_of_undeclared_meters,
 )
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm, confirm_at_terminal
@@ -139,7 +137,6 @@ def set_policy(
     counts = _forecast(connection, wanted) if is_dry_run else {}
     deletes = not is_dry_run and warn_of_setting(connection, wanted)
     warn_of_resets(_options(_find(policies, sensor, metric)), _options(wanted))
-    warn_of_undeclared_meters(connection, wanted)
     if is_dry_run:
         emit_one(_row(wanted) | counts, output)
         return

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from appliance.api.warnings.forecasts import only_copy_warnings
 from appliance.cli.common import CONSISTENCIES, consistency_option, note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.data.descriptions import search_filter, search_option
@@ -15,13 +16,14 @@ from appliance.cli.data.series_descriptions import describe_series, set_series
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType, require_order
+from appliance.cli.warnings import show_warnings, warn_of
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed, Unanswered
 from appliance.client.texts import require_text
 from appliance.errors import NotFound, Overloaded
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE
 from appliance.rpc.methods import DELETE_READINGS, DELETE_SERIES, LIST_SERIES, PREVIEW_DELETE
-from appliance.times.text import Instant, format_time
+from appliance.times.text import Instant
 from appliance.util.text_cells import TYPE_COLUMN
 from raftberry.v1 import reading_pb2
 
@@ -127,8 +129,9 @@ def delete_series(
     """Delete the series that match the globs SENSOR and METRIC, with all their readings, numbers and text.
 
     With --start or --end, only the readings in that range are deleted, and with them the roll-ups that lie wholly in
-    it. Without a range, roll-ups stay unless METRIC matches them. The command first warns of roll-ups that are the only
-    copy of older readings. `series list --text` shows all that the globs match.
+    it. Without a range, roll-ups stay unless METRIC matches them. The command first warns of what else goes: roll-ups
+    that are the only copy of older readings, a successor's history, corrections, and all series of an alarm.
+    `series list --text` shows all that the globs match.
 
     \b
     Examples:
@@ -139,7 +142,8 @@ def delete_series(
     asked = reading_pb2.PreviewDeleteRequest(
         sensor=sensor, metric=metric, start_time_unix_nano=start, end_time_unix_nano=end
     )
-    _warn_of_only_copies(connection, asked)
+    if not warn_of(connection, deletes=[asked]):
+        _warn_of_only_copies(connection, asked)
     if start is None and end is None:
         _delete_whole(connection, sensor, metric, yes, output)
     else:
@@ -147,17 +151,12 @@ def delete_series(
 
 
 def _warn_of_only_copies(connection: Connection, asked: reading_pb2.PreviewDeleteRequest) -> None:
+    """Ask for the one warning that a node of an earlier version knows."""
     try:
-        found = connection.call(PREVIEW_DELETE, asked)
+        show_warnings(only_copy_warnings(connection.call(PREVIEW_DELETE, asked)))
     except (NotServed, Overloaded, Unanswered):
         note(
             "this node gave no preview: the roll-ups that are deleted may be the only copy of older readings"
-        )
-        return
-    if found.window_count:
-        note(
-            f"warning: this also deletes {found.window_count} windows of roll-ups whose readings are gone, back to "
-            f"{format_time(found.oldest_unix_nano)} in {found.oldest_series}; they are the only copy of that time"
         )
 
 

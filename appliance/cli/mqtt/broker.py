@@ -11,6 +11,7 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, emit_one
 from appliance.cli.resets import Options, warn_of_resets
+from appliance.cli.warnings import warn_of
 from appliance.client.connection import Connection
 from appliance.errors import ConditionFailed
 from appliance.rpc.methods import GET_BROKER, SET_BROKER
@@ -96,7 +97,8 @@ def off(connection: Connection, output: str) -> None:
     \b
     Example: sudo raftberry mqtt broker off
     """
-    _replace(connection, mqtt_pb2.BrokerSettings(on=False))
+    warn_of(connection, stop_broker=True)
+    connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings={"on": False}))
     _show(connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()), output)
 
 

@@ -10,6 +10,7 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
+from appliance.cli.warnings import warn_of
 from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     ADD_IGNORE_RULE,
@@ -77,6 +78,8 @@ def add(
     delete_series |= delete_older
     found = connection.call(PREVIEW_IGNORE_RULE, pb.PreviewIgnoreRuleRequest(rule=rule))
     _note_matches(found)
+    if delete_series:
+        warn_of(connection, delete_ignored_series=rule, include_older=delete_older)
     if not dry_run:
         count = found.series_count + (found.older_count if delete_older else 0)
         if delete_series and count and not yes:

@@ -13,6 +13,7 @@ from appliance.cli.mqtt.filters import note_foreign_wildcards
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.tables import readable
+from appliance.cli.warnings import warn_of
 from appliance.client.connection import Connection
 from appliance.errors import NotFound
 from appliance.rpc.methods import DELETE_RETAINED, LIST_RETAINED
@@ -83,10 +84,8 @@ def delete(connection: Connection, topic_filter: str, search: str, yes: bool, ou
     if not yes and ("+" in topic_filter or "#" in topic_filter):
         listing = mqtt_pb2.ListRetainedRequest(selection=selection, page_size=1)
         if count := connection.call(LIST_RETAINED, listing).matched_count:
-            confirm(
-                "Series lose the names, units and rooms that a deleted discovery message gave them.\n"
-                f"Delete the retained messages that match ({count:,})?"
-            )
+            warn_of(connection, delete_retained=selection)
+            confirm(f"Delete the retained messages that match ({count:,})?")
     while True:
         request = mqtt_pb2.DeleteRetainedRequest(selection=selection)
         response = connection.call(DELETE_RETAINED, request, is_repeatable=False)

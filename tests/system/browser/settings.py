@@ -47,7 +47,9 @@ def keeping(tour: Tour) -> None:
         page.get_by_label("Keep readings").select_option(label="for 1 year")
         tour.shoot(page, "settings-keep-phone")
         press(page, "Continue")
-        expect(page.get_by_role("dialog")).to_contain_text("1 reading of 1 series, back to January 2, 2020")
+        expect(page.get_by_role("dialog")).to_contain_text(
+            "1 reading of 1 series will be deleted, back to 2020-01-02"
+        )
         expect(page.get_by_role("dialog")).to_contain_text("every ten minutes")
         expect(page.get_by_role("dialog")).to_contain_text("up to 6 days longer")
         tour.shoot(page, "settings-delete-phone")

@@ -8,6 +8,7 @@ import { isOwner } from "../session.js";
 import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Button, classes } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
+import { warningsOf } from "../ui/warnings.js";
 import { editAlarm, watchedText } from "./alarm-form.js";
 import { isPattern, TimeField, timeOf, timeValues } from "./fields.js";
 import { isSet, limitOf, numberText, timeText, unbroken } from "./numbers.js";
@@ -92,12 +93,10 @@ function mute({ alarm: { name }, ringing }) {
 }
 
 /** @param {ShownAlarm} shown */
-function remove({ alarm: { name }, ringing_count: count }) {
-  const ends = count
-    ? ` It is firing for ${format.counted(count, "series", "series")}, which ends without a notification.`
-    : "";
+async function remove({ alarm: { name } }) {
+  const warnings = await warningsOf({ delete_alarm: name });
   const onConfirm = () => call("AlarmService/DeleteAlarm", { name });
-  return confirm(`Delete ${name}?`, `The readings stay.${ends}`, { onConfirm });
+  return confirm(`Delete ${name}?`, "The readings stay.", { onConfirm, warnings });
 }
 
 /** @param {ShownAlarm} shown */

@@ -6,6 +6,7 @@ import { isOwner } from "../session.js";
 import { confirm, Dialog, openDialog } from "../ui/dialogs.js";
 import { Button, classes } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
+import { warningsOf } from "../ui/warnings.js";
 import { isSet, timeText } from "./numbers.js";
 import { editTarget, testTarget } from "./target-form.js";
 import { KINDS } from "./target-kinds.js";
@@ -47,13 +48,13 @@ export function TargetCard({ target, all, onChange }) {
 }
 
 /** @param {string} name @param {AlarmsAnswer} all */
-function remove(name, { alarms, targets }) {
+async function remove(name, { alarms }) {
   const users = alarms.filter(({ alarm }) => alarm.to.includes(name)).map(({ alarm }) => alarm.name);
   if (users.length)
     return openDialog(html`<${Dialog} title="${name} is in use">
       <p>These alarms name this target: ${users.join(", ")}. Edit them first, and choose other targets under More options.</p>
     <//>`);
-  const last = targets.length === 1 ? " It is the only target, so nobody would be notified of alarms." : "";
+  const warnings = await warningsOf({ delete_alarm_target: name });
   const onConfirm = () => call("LocalService/DeleteAlarmTarget", { name });
-  return confirm(`Delete ${name}?`, `Notifications that wait for it are not sent any more.${last}`, { onConfirm });
+  return confirm(`Delete ${name}?`, "It gets no more notifications.", { onConfirm, warnings });
 }

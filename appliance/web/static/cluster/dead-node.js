@@ -1,12 +1,11 @@
 // What an owner can do about a member that is not heard: replace it, or remove it for good.
 
 import { call } from "../call.js";
-import { live } from "../live.js";
 import { createInvite, joinLines } from "../settings/join.js";
 import { confirm, showOnce } from "../ui/dialogs.js";
 import { Button } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { rolesOf } from "./members.js";
+import { warningsOf } from "../ui/warnings.js";
 
 /** @param {{ name: string }} props */
 export const DeadNodeActions = ({ name }) =>
@@ -23,12 +22,10 @@ async function replace(name) {
 }
 
 /** @param {string} member */
-function remove(member) {
-  const { voters } = rolesOf(live);
-  const leavesTwo = voters.length === 3 && voters.includes(member);
+async function remove(member) {
+  const warnings = await warningsOf({ remove_voter: member });
   const text =
-    "It can come back only as a new member, without its data. If a new SD card takes its place, use Replace instead." +
-    (leavesTwo ? " Two voters remain, which stop when either does: Settings can make one of them a replica." : "");
+    "It can come back only as a new member, without its data. If a new SD card takes its place, use Replace instead.";
   const onConfirm = () => call("ClusterService/RemoveMember", { member });
-  return confirm(`Remove ${member} for good?`, text, { action: "Remove", onConfirm });
+  return confirm(`Remove ${member} for good?`, text, { action: "Remove", onConfirm, warnings });
 }

@@ -6,6 +6,7 @@ import { keyOf } from "../series.js";
 import { FormDialog, openDialog } from "../ui/dialogs.js";
 import { toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
+import { Warnings, warningsOf } from "../ui/warnings.js";
 
 /**
  * @typedef {import("../series.js").SeriesName} SeriesName
@@ -59,12 +60,10 @@ async function askAndDelete(title, described, after) {
   const named = new Set(series.filter((one) => !one.roll_up_of).map(keyOf));
   const sources = described.filter((one) => named.has(keyOf(one)));
   const names = (sources.length ? sources : described).map((one) => one.name);
-  const sentences = [
-    readingsOf(names, series),
-    ...(await consequences(new Set([...keys, ...series.map(keyOf)]), keys.size > 1)),
-  ];
+  const warnings = await warningsOf({ deletes });
   const question = html`<${FormDialog} title=${`Delete ${title}?`} submit="Delete" look="danger" onSubmit=${remove}>
-    ${sentences.map((text) => html`<p key=${text}>${text}</p>`)}
+    <p>${readingsOf(names, series)}</p>
+    <${Warnings} warnings=${warnings} />
     <p><strong>This cannot be undone.</strong> If it sends again, it comes back without its history.</p>
   <//>`;
   return Boolean(await openDialog(question));
@@ -78,26 +77,6 @@ function readingsOf(names, series) {
     .filter((one) => Number(one.reading_count))
     .map((one) => millisecondsOf(one.first_time_unix_nano));
   const since = times.length ? ` since ${format.when(Math.min(...times))}` : "";
-  const rollUps =
-    series.length > sources.length ? ", and all roll-ups, also those that are the only copy of older readings" : "";
+  const rollUps = series.length > sources.length ? ", and all roll-ups" : "";
   return `This deletes ${some(names)}: ${format.counted(count, "reading")}${since}${rollUps}.`;
-}
-
-/** Return sentences about the corrections and alarms that name some series. @param {Set<string>} keys @param {boolean} isDevice */
-async function consequences(keys, isDevice) {
-  const corrections = (await call("CorrectionService/ListCorrections")).flatMap((part) => part.corrections);
-  const own = corrections.filter((one) => keys.has(keyOf(one)));
-  const later = corrections
-    .filter((one) => keys.has(keyOf({ sensor: one.old_sensor, metric: one.old_metric })) && !own.includes(one))
-    .map(({ sensor, metric }) => `${sensor}/${metric}`);
-  const sensors = new Set([...keys].map((key) => key.split("\n")[0]));
-  const alarms = (await call("AlarmService/ListAlarms")).alarms
-    .flatMap(({ alarm }) => alarm ?? [])
-    .filter((one) => keys.has(keyOf(one)) || (isDevice && one.metric === "*" && sensors.has(one.sensor)))
-    .map((one) => one.name);
-  return [
-    later.length > 0 && `These readings are also the earlier history of ${some(later)}. That goes too.`,
-    own.length > 0 && `It also deletes ${format.counted(own.length, "correction")}.`,
-    alarms.length > 0 && `Alarms stay, with nothing to watch: ${some(alarms)}.`,
-  ].filter((text) => text !== false);
 }

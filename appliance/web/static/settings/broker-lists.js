@@ -116,15 +116,13 @@ async function deleteRetained(selection) {
   toast(`Deleted ${counted(total, "retained message")}.`);
 }
 
-const RETAINED_TEXT =
-  "Subscribers get an empty message. If it was a discovery message, Home Assistant forgets the device, " +
-  "and its series here lose the names, units and rooms that it gave them. Readings stay.";
+const RETAINED_TEXT = "Subscribers get an empty message. Readings stay.";
 
 /** @param {Proto.RetainedMessage} message */
 const retainedRow = ({ topic, payload_start }) =>
   html`<${Item} key=${topic} name=${topic} about=${text(payload_start, PAYLOAD_LETTERS)}>
     <${DeleteButton} verb="Delete" what=${topic} text=${RETAINED_TEXT}
-      onConfirm=${() => deleteRetained({ filter: topic })} />
+      warnOf=${{ delete_retained: { filter: topic } }} onConfirm=${() => deleteRetained({ filter: topic })} />
   <//>`;
 
 export function RetainedDialog() {
@@ -142,7 +140,7 @@ export function RetainedDialog() {
       const wanted = selection.filter || selection.search;
       const what = `${counted(matched_count, "retained message")} matching ${wanted}`;
       const deleteAll = html`<${DeleteButton} verb="Delete" what=${what} label="Delete these ${count(matched_count)}"
-        text=${RETAINED_TEXT} onConfirm=${() => deleteRetained(selection)} />`;
+        text=${RETAINED_TEXT} warnOf=${{ delete_retained: selection }} onConfirm=${() => deleteRetained(selection)} />`;
       return html`<div class="matched">
           <p role="status">${counted(matched_count, "message")}, ${bytes(Number(matched_bytes))}</p>
           ${wanted && matched_count > 1 ? deleteAll : null}

@@ -7,6 +7,7 @@ import { confirm, FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Field, linesOf, sentence } from "../ui/forms.js";
 import { Copyable, Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
+import { warningsOf } from "../ui/warnings.js";
 import { ClientsDialog, RetainedDialog } from "./broker-lists.js";
 import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
@@ -34,11 +35,14 @@ function brokerRow({ settings, node, can_acknowledge_alone }) {
     return html`<${Item} name="The cluster's broker" about="Off.">
       <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", true, can_acknowledge_alone)}>Switch on<//>
     <//>`;
-  const forgotten =
-    settings.anonymous || settings.topics.length ? " Its options --anonymous and --topic are forgotten." : "";
-  const text = `All its devices lose their connection. Users and retained messages stay.${forgotten}`;
+  const text = "All its devices lose their connection. Users and retained messages stay.";
   const onConfirm = () => call("MqttService/SetBroker", { settings: { on: false } });
-  const ask = () => confirm("Switch the broker off?", text, { action: "Switch off", onConfirm });
+  const ask = async () =>
+    confirm("Switch the broker off?", text, {
+      action: "Switch off",
+      onConfirm,
+      warnings: await warningsOf({ stop_broker: true }),
+    });
   const about = [
     node ? `On, at ${node}.` : "On.",
     settings.anonymous && "Clients need no login.",

@@ -7,6 +7,7 @@ import { Checkbox, Field, linesOf, useForm } from "../ui/forms.js";
 import { useAnswer } from "../ui/hooks.js";
 import { breakable, toast, Warning } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
+import { Warnings, warningsOf } from "../ui/warnings.js";
 import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /**
@@ -43,6 +44,8 @@ function IgnoreForm({ title, first }) {
   const preview = async () => (rule.filter ? call("MqttIgnoreService/PreviewIgnoreRule", { rule }) : null);
   const { answer, error, isCurrent } = useAnswer(preview, [rule], { after_ms: PREVIEW_AFTER_MS });
   const found = isCurrent && !error ? answer : null;
+  const warnOf = { delete_ignored_series: rule, include_older: deletesOlder };
+  const warned = useAnswer(async () => (deletes ? warningsOf(warnOf) : []), [deletes && warnOf]);
   const [deletedCount, setDeletedCount] = useState(0);
   async function save() {
     await call("MqttIgnoreService/AddIgnoreRule", { rule });
@@ -76,6 +79,7 @@ function IgnoreForm({ title, first }) {
       Boolean(found?.older_count) &&
       html`<${Checkbox} name="deletesOlder" label=${`Delete all ${allCount} series, older ones too`} hint=${olderHint} />`
     }
+    <${Warnings} warnings=${warned.answer} />
   <//>`;
 }
 

@@ -1,7 +1,7 @@
 // How long readings are kept: the policies, and how long the disk lasts.
 
 import { call, get, millisecondsOf } from "../call.js";
-import { bytes, count, counted, duration, list } from "../format.js";
+import { bytes, count, counted, duration } from "../format.js";
 import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select } from "../ui/forms.js";
 import { Warning } from "../ui/parts.js";
@@ -35,9 +35,6 @@ function span(nano) {
   return days % 365 ? counted(days, "day") : counted(days / 365, "year");
 }
 
-const dateOf = (/** @type {string} */ nano) =>
-  new Date(millisecondsOf(nano)).toLocaleDateString(undefined, { dateStyle: "long" });
-
 const kept = (/** @type {string} */ nano) => (BigInt(nano) ? `for ${span(nano)}` : "for ever");
 
 const averagesOf = (/** @type {Proto.RollUp} */ one) => `averages of ${one.step || span(one.width_nano)}`;
@@ -66,51 +63,11 @@ async function sensorsNamed(name) {
   return [...new Set(named.map((row) => row.sensor))];
 }
 
-/** Return the sentence about the readings that a change would delete, or "". @param {Forecast} forecast */
-function lossOf({ lost, losing_series_count, oldest_lost_unix_nano, time_unix_nano, is_held }) {
-  const readings = Number(lost?.reading_count);
-  const values = Number(lost?.roll_up_value_count);
-  const parts = [readings && counted(readings, "reading"), values && `${counted(values, "value")} of averages`];
-  const what = lost ? parts.filter(Boolean).join(" and ") : Number(losing_series_count) && "Older readings";
-  if (!what) return "";
-  const held = is_held
-    ? ` Deleting is held, so they may stay longer: this goes by the cluster’s date, ${dateOf(time_unix_nano)}, which is not confirmed yet.`
-    : "";
-  return `${what} of ${count(Number(losing_series_count))} series, back to ${dateOf(oldest_lost_unix_nano)}, will be deleted. Only a backup brings them back.${held}`;
-}
-
-/** Return the sentences about other rules that match the same series. @param {Forecast} forecast */
-function otherRuleWarnings({ overruling, displaced }) {
-  /** @param {Forecast["overruling"]} others @param {(series: string, name: string, keeps: string) => string} say */
-  const sentences = (others, say) =>
-    others.flatMap(({ policy, series_count }) =>
-      policy ? say(count(Number(series_count)), nameOf(policy), describe(policy).toLowerCase()) : [],
-    );
-  return [
-    ...sentences(
-      overruling,
-      (series, name, keeps) =>
-        `${series} series will follow the rule for ${name} instead (${keeps}), because the longest pattern decides.`,
-    ),
-    ...sentences(
-      displaced,
-      (series, name, keeps) =>
-        `It takes ${series} series over from the rule for ${name} (${keeps}), so their history will go sooner.`,
-    ),
-  ];
-}
+/** @param {Forecast} forecast */
+const losesReadings = ({ warnings }) => warnings.some(({ code }) => code === "readings_lost");
 
 /** Return whether a rule would match no series at all. @param {Forecast} forecast */
 const matchesNothing = ({ series_count, overruling }) => !Number(series_count) && !overruling.length;
-
-/** Return the sentences about averages that a change would end, or that would not fit. @param {Forecast} forecast */
-const averageWarnings = ({ ended_roll_ups, new_series_count, free_series_count, refused_count }) =>
-  [
-    ended_roll_ups.length > 0 &&
-      `The ${list(ended_roll_ups.map(averagesOf))} end: the stored ones stay, but newer readings get none.`,
-    (Number(new_series_count) > Number(free_series_count) || Number(refused_count) > 0) &&
-      "Not all averages fit the limits on series. Readings stay until their averages can be written.",
-  ].filter(Boolean);
 
 /**
  * Say what a policy would delete, and resolve to whether it was then set.
@@ -118,24 +75,24 @@ const averageWarnings = ({ ended_roll_ups, new_series_count, free_series_count, 
  */
 function save(policy, forecast) {
   const set = () => call("PolicyService/SetPolicy", { policy });
-  const warnings = [...otherRuleWarnings(forecast), ...averageWarnings(forecast)];
+  const { warnings } = forecast;
   const isIdle = matchesNothing(forecast) && !isAll(policy);
   const mayDelete = isLimited(policy) && (isAll(policy) || Number(forecast.series_count) > 0);
   if (!isLimited(policy) && !warnings.length && !isIdle) return set();
-  const losing = lossOf(forecast);
+  const losing = losesReadings(forecast);
   const text = [
     `${describe(policy)}: that applies to ${count(Number(forecast.series_count))} series.`,
-    losing ||
+    !losing &&
       (isIdle
         ? "Rules take stored names, as the page Sensors lists them, and no display names. This one would wait for new series."
         : mayDelete && "No reading is that old yet."),
     mayDelete && whenDeleted(policy),
-    ...warnings,
   ];
   return confirm(losing ? "Delete old readings?" : "Set this rule?", text.filter(Boolean).join(" "), {
     action: losing ? "Delete old readings" : isIdle ? "Set it anyway" : "Set the rule",
     look: losing ? "danger" : "primary",
     onConfirm: set,
+    warnings,
   });
 }
 
@@ -183,17 +140,14 @@ async function remove(policy) {
   const rules = forecast.successors.map((one) => `${nameOf(one)}: ${describe(one).toLowerCase()}`).join(". ");
   // The owner has chosen "for ever" in a form, and gets just that.
   if (!rules && isAll(policy)) return onConfirm();
-  const losing = lossOf(forecast);
-  const text = [
-    rules
-      ? `${count(Number(forecast.series_count))} series will then follow the next rule that matches. ${rules}.`
-      : "Its readings are then kept for ever.",
-    losing,
-    ...averageWarnings(forecast),
-  ];
-  return confirm(`Remove the rule for ${nameOf(policy)}?`, text.filter(Boolean).join(" "), {
+  const losing = losesReadings(forecast);
+  const text = rules
+    ? `${count(Number(forecast.series_count))} series will then follow the next rule that matches. ${rules}.`
+    : "Its readings are then kept for ever.";
+  return confirm(`Remove the rule for ${nameOf(policy)}?`, text, {
     action: losing ? "Remove it and delete old readings" : "Remove the rule",
     onConfirm,
+    warnings: forecast.warnings,
   });
 }
 
@@ -205,9 +159,10 @@ async function confirmTime() {
     dateStyle: "long",
     timeStyle: "short",
   });
-  const losing = lossOf(forecast);
+  const losing = losesReadings(forecast);
   const text = `The cluster’s time is ${time}. ${is_time_synchronized ? "A" : "No"} time server keeps it.`;
-  return confirm("Is the date right?", `${text} ${losing || "No reading is too old by that time."}`, {
+  return confirm("Is the date right?", losing ? text : `${text} No reading is too old by that time.`, {
+    warnings: forecast.warnings,
     action: losing ? "Confirm it and delete old readings" : "Confirm the date",
     look: losing ? "danger" : "primary",
     onConfirm: () => call("PolicyService/ConfirmTime", { time_unix_nano }),

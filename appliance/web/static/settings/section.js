@@ -4,6 +4,7 @@ import { confirm } from "../ui/dialogs.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button, breakable, Card, ErrorLine } from "../ui/parts.js";
 import { createContext, html, useContext, useRef } from "../ui/preact.js";
+import { warningsOf } from "../ui/warnings.js";
 
 /** @import { Children } from "../ui/preact.js" */
 
@@ -53,10 +54,20 @@ export function ChangeButton({ onPress, ...props }) {
  * Show a button such as "Revoke", which asks first. `what` completes its name and its question. `text` says what
  * follows.
  * @param {{ verb: string, what: string, text: string, onConfirm: () => unknown, title?: string,
- *   action?: string, label?: string }} props `label` replaces the verb on the button
+ *   action?: string, label?: string, warnOf?: import("#api").ProtoInput.ListWarningsRequest }} props
+ *   `label` replaces the verb on the button
  */
-export function DeleteButton({ verb, what, text, onConfirm, title = `${verb} ${what}?`, action = verb, label }) {
-  const ask = () => confirm(title, text, { action, onConfirm });
+export function DeleteButton({
+  verb,
+  what,
+  text,
+  onConfirm,
+  title = `${verb} ${what}?`,
+  action = verb,
+  label,
+  warnOf,
+}) {
+  const ask = async () => confirm(title, text, { action, onConfirm, warnings: warnOf && (await warningsOf(warnOf)) });
   return html`<${ChangeButton} class="danger" aria-label=${label ?? `${verb} ${what}`} onPress=${ask}>
     ${label ?? verb}
   <//>`;

@@ -4,6 +4,7 @@ import { catchBack } from "../places.js";
 import { Form } from "./forms.js";
 import { useId, useListener } from "./hooks.js";
 import { createContext, html, render, useContext, useLayoutEffect, useRef } from "./preact.js";
+import { Warnings } from "./warnings.js";
 
 /** @import { Children } from "./preact.js" */
 
@@ -68,11 +69,16 @@ export function FormDialog({ title, onSubmit, ...props }) {
  * Ask before a step that cannot be undone. Resolve to whether the reader agreed and `onConfirm` succeeded.
  * @param {string} title
  * @param {Children} text
- * @param {{ action?: string, look?: string, onConfirm?: () => unknown }} options
+ * @param {{ action?: string, look?: string, onConfirm?: () => unknown,
+ *   warnings?: import("#api").Proto.ChangeWarning[] }} options
  */
-export async function confirm(title, text, { action = "Delete", look = "danger", onConfirm = () => {} } = {}) {
+export async function confirm(
+  title,
+  text,
+  { action = "Delete", look = "danger", onConfirm = () => {}, warnings } = {},
+) {
   const question = html`<${FormDialog} title=${title} submit=${action} look=${look}
-    onSubmit=${onConfirm}><p>${text}</p><//>`;
+    onSubmit=${onConfirm}><p>${text}</p><${Warnings} warnings=${warnings} /><//>`;
   return (await openDialog(question)) !== undefined;
 }
 

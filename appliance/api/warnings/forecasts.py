@@ -1,0 +1,117 @@
+"""Words the warnings of a policy's forecast and of a delete's preview. Pure functions.
+
+A node of an earlier version sends only the figures, so commands call these functions on its answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from appliance.names.roll_ups import ROLL_UP_FIGURES
+from appliance.times.text import format_time
+from appliance.util.units import format_duration, spell_duration, spell_keep
+from raftberry.v1 import policy_pb2
+from raftberry.v1.policy_pb2 import ChangeWarning, GetPolicyForecastResponse
+from raftberry.v1.reading_pb2 import PreviewDeleteResponse
+
+READINGS_LOST: Final = "readings_lost"
+"""The code after which commands and pages ask before they change a policy."""
+
+
+def only_copy_warnings(found: PreviewDeleteResponse) -> Iterator[ChangeWarning]:
+    if found.window_count:
+        yield ChangeWarning(
+            code="only_copy",
+            text=f"this also deletes {found.window_count} windows of roll-ups whose readings are gone, back to "
+            f"{format_time(found.oldest_unix_nano)} in {found.oldest_series}; they are the only copy of that time",
+        )
+
+
+def policy_warnings(
+    found: GetPolicyForecastResponse, wanted: policy_pb2.Policy | None
+) -> Iterator[ChangeWarning]:
+    """Yield the warnings that follow from the figures of a forecast. `wanted` is the policy to set, if any."""
+    for other in found.overruling:
+        yield ChangeWarning(
+            code="overruled",
+            text=f"{other.series_count} series follow {describe(other.policy)}, instead of this one: the longest "
+            "glob wins, and of equally long ones the first in the list",
+        )
+    for other in found.displaced:
+        yield ChangeWarning(
+            code="shorter_keeping",
+            text=f"it takes {other.series_count} series over from {describe(other.policy)}; their history will "
+            "go sooner",
+        )
+    for ended in found.ended_roll_ups:
+        width = _spell_width(ended)
+        if wanted and step_of(ended) in map(step_of, wanted.roll_ups):
+            yield ChangeWarning(
+                code="roll_up_zone",
+                text=f"the roll-up of {width} changes its time zone to {wanted.time_zone or 'UTC'}, and goes on "
+                "in new series; the stored windows of the earlier zone stay",
+            )
+        else:
+            yield ChangeWarning(
+                code="roll_up_ends",
+                text=f"the roll-up of {width} ends: its stored windows stay, but newer readings get none; a policy "
+                "has only the roll-ups that it names",
+            )
+    lacking = found.new_series_count - found.free_series_count
+    if lacking > 0:
+        yield ChangeWarning(
+            code="roll_ups_full",
+            text=f"{-(-lacking // len(ROLL_UP_FIGURES))} of the roll-ups will not fit: {found.new_series_count} more "
+            f"series are needed, there is room for {found.free_series_count}; take fewer widths or a narrower glob",
+        )
+    if found.refused_count:
+        yield ChangeWarning(
+            code="roll_ups_refused",
+            text=f"{found.refused_count} of the roll-ups cannot be written, such as {found.first_refusal}",
+        )
+    if lacking > 0 or found.refused_count:
+        yield ChangeWarning(
+            code="readings_kept",
+            text="readings are kept until their roll-ups can be written, whatever the policy says",
+        )
+    if lost := _describe_lost(found):
+        yield ChangeWarning(
+            code=READINGS_LOST,
+            text=f"{lost} of {found.losing_series_count} series will be deleted, back to "
+            f"{format_time(found.oldest_lost_unix_nano)}; only a backup brings them back",
+        )
+    if lost and found.is_held:
+        yield ChangeWarning(
+            code="retention_held",
+            text="retention is held, so they may stay longer: this goes by the cluster's date, "
+            f"{format_time(found.time_unix_nano)[:10]}, which is not confirmed yet",
+        )
+
+
+def describe(policy: policy_pb2.Policy) -> str:
+    """Describe a policy in a sentence. Durations are spelled out, because 6m is easily taken for six months."""
+    roll_ups = "".join(
+        f", and roll-ups of {_spell_width(one)} {spell_keep(one.keep_nano)}" for one in policy.roll_ups
+    )
+    return f"the policy {policy.sensor}/{policy.metric}, which keeps readings {spell_keep(policy.keep_nano)}{roll_ups}"
+
+
+def _describe_lost(found: GetPolicyForecastResponse) -> str:
+    if not found.HasField("lost"):
+        return "the older readings" if found.losing_series_count else ""
+    counts = (
+        (found.lost.reading_count, "reading{}"),
+        (found.lost.roll_up_value_count, "value{} of roll-ups"),
+    )
+    return " and ".join(f"{count} {what.format('s' * (count > 1))}" for count, what in counts if count)
+
+
+def step_of(roll_up: policy_pb2.RollUp) -> str:
+    """Return the width as --rollup takes it, such as `1d`. It is the same with a time zone and without."""
+    return roll_up.step or format_duration(roll_up.width_nano)
+
+
+def _spell_width(roll_up: policy_pb2.RollUp) -> str:
+    """Return a roll-up's width for a sentence, such as `6 minutes`. A calendar step stays as typed."""
+    return roll_up.step or spell_duration(roll_up.width_nano)

@@ -1,0 +1,129 @@
+"""raftberry.v1.WarningService: what a destructive request would cost beyond what it names. Loop thread."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+
+from appliance.api import validate
+from appliance.api.calls import Context, Service, answer_by_ns, read_barrier
+from appliance.api.delete_preview import find_only_copies, spelled_deletes
+from appliance.api.services.ignored_series import deletable, key_slices
+from appliance.api.services.mqtt_ignore import rule_of
+from appliance.api.slices import result_batches
+from appliance.api.warnings.forecasts import only_copy_warnings
+from appliance.api.warnings.series import delete_warnings
+from appliance.errors import Overloaded
+from appliance.node.standby import AnyNode
+from appliance.node.status.report import TWO_VOTERS
+from appliance.node.yielding import maybe_yield
+from appliance.state.membership import find_member
+from appliance.state.retention.shorter_keeping import describe_shorter_keeping
+from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.util.shell import shell_command
+from raftberry.v1 import warning_pb2
+from raftberry.v1.policy_pb2 import ChangeWarning
+from raftberry.v1.warning_pb2 import ListWarningsRequest, ListWarningsResponse
+
+
+class WarningService(Service):
+    descriptor = warning_pb2.DESCRIPTOR.services_by_name["WarningService"]
+
+    def __init__(self, node: AnyNode) -> None:
+        self._node = node
+
+    async def ListWarnings(self, request: ListWarningsRequest, context: Context) -> ListWarningsResponse:
+        # Members are removed in times of trouble, when a read barrier would only use up the caller's time.
+        if request.remove_voter:
+            return ListWarningsResponse(warnings=self._of_voter(request.remove_voter))
+        await read_barrier(self._node, context)
+        try:
+            async with asyncio.timeout((answer_by_ns(context) - time.monotonic_ns()) / SECOND_NS):
+                return ListWarningsResponse(
+                    warnings=[*await self._of_deletes(request), *self._of_settings(request)]
+                )
+        except TimeoutError as error:
+            raise Overloaded("too many series to look through in this time; name fewer") from error
+
+    async def _of_deletes(self, request: ListWarningsRequest) -> list[ChangeWarning]:
+        node = self._node
+        gone = await self._ignored(request) if request.HasField("delete_ignored_series") else set()
+        cut_from: dict[Names, int] = {}
+        deletes = [each for one in request.deletes for each in await spelled_deletes(node, one)]
+        for sensor, metric, span in deletes:
+            with await node.reserve_listing(sensor, metric) as reservation:
+                async for group in result_batches(
+                    node.state.begin_series(sensor, metric, include_text=True), reservation
+                ):
+                    for one in group:
+                        names = one.sensor, one.metric
+                        if span is None:
+                            gone.add(names)
+                        elif one.reading_count and span.meets(one.first_time or 0, one.last_time or 0):
+                            cut_from[names] = min(span.first, cut_from.get(names, TIME_MAX))
+            await maybe_yield()
+        found = [one async for one in delete_warnings(node, gone, cut_from)] if gone or cut_from else []
+        return [*only_copy_warnings(await find_only_copies(node, deletes)), *found]
+
+    async def _ignored(self, request: ListWarningsRequest) -> set[Names]:
+        rule = rule_of(request.delete_ignored_series)
+        rule = rule.with_exceptions_of(self._node.state.settings.ignore_rules.get(rule.filter))
+        return {
+            series.names
+            async for keys in key_slices(self._node)
+            for series in deletable(self._node.state, rule, keys, include_older=request.include_older)
+        }
+
+    def _of_voter(self, member: str) -> Iterator[ChangeWarning]:
+        configuration = self._node.configuration
+        if configuration.members and find_member(configuration, member).is_voter:
+            if len(configuration.voters) == 3:
+                yield ChangeWarning(code="two_voters", text=f"only two voters remain, and {TWO_VOTERS}")
+            elif len(configuration.voters) == 2:
+                yield ChangeWarning(
+                    code="one_voter",
+                    text="one voter remains, so a reading counts as stored when it is on one disk",
+                )
+
+    def _of_settings(self, request: ListWarningsRequest) -> Iterator[ChangeWarning]:
+        state = self._node.state
+        if (link := request.add_correction).old_sensor:
+            old = validate.name("old_sensor", link.old_sensor), validate.name("old_metric", link.old_metric)
+            new = validate.name("sensor", link.sensor), validate.name("metric", link.metric)
+            for text in describe_shorter_keeping(state.retention.policies, [(old, new)]):
+                yield ChangeWarning(code="shorter_keeping", text=text)
+        if count := sum(
+            one.is_firing for key, one in state.alarms.instances.items() if key[0] == request.delete_alarm
+        ):
+            yield ChangeWarning(
+                code="alarm_firing",
+                text=f"it is firing for {count} series, which ends without a notification",
+            )
+        if count := state.alarms.events.waiting_counts()[request.delete_alarm_target]:
+            yield ChangeWarning(
+                code="notifications_dropped",
+                text=f"the notifications that wait for it ({count}) are not sent",
+            )
+        if list(state.alarms.targets) == [request.delete_alarm_target]:
+            yield ChangeWarning(
+                code="last_target", text="it is the only target, so nobody will be notified of alarms"
+            )
+        broker = state.settings.broker
+        options = (
+            ["--anonymous"] * broker.is_anonymous
+            + [word for one in broker.topics for word in ("--topic", one)]
+            + ["--acknowledge-alone"] * broker.acknowledges_alone
+        )
+        if request.stop_broker and options:
+            yield ChangeWarning(
+                code="options_reset",
+                text=f"this resets {shell_command('', options=options)}, which was set before",
+            )
+        if request.HasField("delete_retained"):
+            yield ChangeWarning(
+                code="descriptions_lost",
+                text="if a discovery message is deleted, Home Assistant forgets its device, and its series here lose "
+                "the names, units and rooms that it gave them",
+            )

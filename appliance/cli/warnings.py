@@ -1,0 +1,30 @@
+"""Shows the node's warnings of a destructive request, which the dashboard shows too."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from appliance.cli.common import note
+from appliance.client.connection import Connection
+from appliance.client.failures import NotServed, Unanswered
+from appliance.errors import InvalidArgument, Overloaded, PermissionDenied
+from appliance.rpc.methods import LIST_WARNINGS
+from raftberry.v1.policy_pb2 import ChangeWarning
+
+
+def warn_of(connection: Connection, **request: Any) -> bool:
+    """Print the warnings for these fields of a ListWarningsRequest. Return False if the node is too old or too slow."""
+    try:
+        show_warnings(connection.call(LIST_WARNINGS, LIST_WARNINGS.request(**request)).warnings)
+    except (InvalidArgument, PermissionDenied):
+        pass  # The request itself is refused too, and its error names the right method and field.
+    except (NotServed, Overloaded, Unanswered) as error:
+        note(f"what else this affects is not known: {error}")
+        return False
+    return True
+
+
+def show_warnings(warnings: Iterable[ChangeWarning]) -> None:
+    for one in warnings:
+        note(f"warning: {one.text}")
