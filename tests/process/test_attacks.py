@@ -428,7 +428,7 @@ CLOSED_WITHIN_S = 100.0
 
 
 def trickle_until_closed(said: dict[socket.socket, bytes], what: str) -> None:
-    """Send each connection its bytes and then zeros, one in half a second, until the node has closed all."""
+    """Send each connection its bytes and then zeros, one a second, until the node has closed all."""
     places = itertools.count()
 
     def all_closed() -> bool:
@@ -437,7 +437,7 @@ def trickle_until_closed(said: dict[socket.socket, bytes], what: str) -> None:
             with suppress(OSError):
                 connection.setblocking(True)
                 connection.send(content[place : place + 1] or b"\x00")
-        time.sleep(0.5)
+        time.sleep(1)
         return all(map(is_closed, said))
 
     with ExitStack() as stack:
@@ -446,6 +446,7 @@ def trickle_until_closed(said: dict[socket.socket, bytes], what: str) -> None:
         wait_for(what, all_closed, timeout_s=CLOSED_WITHIN_S)
 
 
+@pytest.mark.long
 def test_thousands_of_idle_connections_are_closed_and_delay_no_write(
     cluster: Cluster, meanwhile: Meanwhile
 ) -> None:
@@ -464,6 +465,7 @@ def test_thousands_of_idle_connections_are_closed_and_delay_no_write(
             connection.close()
 
 
+@pytest.mark.long
 def test_connections_that_send_single_bytes_are_closed(cluster: Cluster, meanwhile: Meanwhile) -> None:
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
     node = cluster.nodes[0]

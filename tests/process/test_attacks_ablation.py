@@ -17,6 +17,7 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
+from appliance.api.server import HANDSHAKE_TIMEOUT_MS
 from appliance.client import authority, joining
 from raftberry.internal.v1 import peer_pb2
 from raftberry.v1 import join_pb2
@@ -28,6 +29,7 @@ from tests.simulation.mutation import Patch
 
 WAIT_S = 7.0
 """How long to wait for an event that only the defence brings about. With the defence, it happens within 5 s."""
+HANDSHAKE_WAIT_S = HANDSHAKE_TIMEOUT_MS / 1_000 + 2
 
 _numbers = count()
 
@@ -297,8 +299,10 @@ class Nobody:
 
 
 def short_wait_for(case: Case) -> Callable[..., Any]:
+    wait_s = HANDSHAKE_WAIT_S if "connections to be closed" in case.seen else WAIT_S
+
     def wait(what: str, probe: Callable[[], Value | None], *, timeout_s: float = READY_TIMEOUT_S) -> Value:
-        return wait_for(what, probe, timeout_s=WAIT_S if case.seen in what else timeout_s)
+        return wait_for(what, probe, timeout_s=wait_s if case.seen in what else timeout_s)
 
     return wait
 
