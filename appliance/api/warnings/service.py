@@ -4,26 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, answer_by_ns, read_barrier
 from appliance.api.delete_preview import find_only_copies, spelled_deletes
 from appliance.api.services.ignored_series import deletable, key_slices
+from appliance.api.services.mqtt import valid_filters
 from appliance.api.services.mqtt_ignore import rule_of
 from appliance.api.slices import result_batches
 from appliance.api.warnings.forecasts import only_copy_warnings
 from appliance.api.warnings.series import delete_warnings
 from appliance.errors import Overloaded
+from appliance.names.topic_filters import matches
 from appliance.node.standby import AnyNode
 from appliance.node.status.report import TWO_VOTERS
-from appliance.node.yielding import maybe_yield
+from appliance.node.yielding import maybe_yield, yielding
 from appliance.state.membership import find_member
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.util.shell import shell_command
 from raftberry.v1 import warning_pb2
+from raftberry.v1.mqtt_pb2 import RetainedSelection
 from raftberry.v1.policy_pb2 import ChangeWarning
 from raftberry.v1.warning_pb2 import ListWarningsRequest, ListWarningsResponse
 
@@ -41,9 +44,10 @@ class WarningService(Service):
         await read_barrier(self._node, context)
         try:
             async with asyncio.timeout((answer_by_ns(context) - time.monotonic_ns()) / SECOND_NS):
-                return ListWarningsResponse(
-                    warnings=[*await self._of_deletes(request), *self._of_settings(request)]
-                )
+                found = [*await self._of_deletes(request), *self._of_settings(request)]
+                if request.HasField("delete_retained"):
+                    found += [one async for one in self._of_retained(request.delete_retained)]
+                return ListWarningsResponse(warnings=found)
         except TimeoutError as error:
             raise Overloaded("too many series to look through in this time; name fewer") from error
 
@@ -121,9 +125,15 @@ class WarningService(Service):
                 code="options_reset",
                 text=f"this resets {shell_command('', options=options)}, which was set before",
             )
-        if request.HasField("delete_retained"):
-            yield ChangeWarning(
-                code="descriptions_lost",
-                text="if a discovery message is deleted, Home Assistant forgets its device, and its series here lose "
-                "the names, units and rooms that it gave them",
-            )
+
+    async def _of_retained(self, selection: RetainedSelection) -> AsyncIterator[ChangeWarning]:
+        (topic_filter,) = valid_filters("delete_retained.filter", [selection.filter or "#"])
+        search = selection.search.casefold()
+        async for topic in yielding(self._node.state.descriptions.discovery.topics()):
+            if matches(topic_filter, topic) and search in topic.casefold():
+                yield ChangeWarning(
+                    code="descriptions_lost",
+                    text=f"this deletes discovery messages, such as {topic}: series lose the names, units and rooms "
+                    "that these gave them",
+                )
+                return

@@ -80,11 +80,11 @@ def delete(connection: Connection, topic_filter: str, search: str, yes: bool, ou
     if not topic_filter:
         raise click.UsageError("FILTER is empty. '#' means all topics.")
     selection = mqtt_pb2.RetainedSelection(filter=topic_filter, search=search)
+    warn_of(connection, delete_retained=selection)
     deleted_count = 0
     if not yes and ("+" in topic_filter or "#" in topic_filter):
         listing = mqtt_pb2.ListRetainedRequest(selection=selection, page_size=1)
         if count := connection.call(LIST_RETAINED, listing).matched_count:
-            warn_of(connection, delete_retained=selection)
             confirm(f"Delete the retained messages that match ({count:,})?")
     while True:
         request = mqtt_pb2.DeleteRetainedRequest(selection=selection)

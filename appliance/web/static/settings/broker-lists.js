@@ -116,7 +116,8 @@ async function deleteRetained(selection) {
   toast(`Deleted ${counted(total, "retained message")}.`);
 }
 
-const RETAINED_TEXT = "Subscribers get an empty message. Readings stay.";
+const RETAINED_TEXT =
+  "Subscribers get an empty message. If it announced a device, Home Assistant forgets that. Readings stay.";
 
 /** @param {Proto.RetainedMessage} message */
 const retainedRow = ({ topic, payload_start }) =>
