@@ -6,10 +6,10 @@ import gzip
 from collections.abc import Callable
 from typing import Final
 
-from appliance.limits import MESSAGE_BYTES_MAX
+from appliance.ingest.http.bodies import BODY_BYTES_MAX
 from tests.limits.case import Case, unique
 
-BYTES: Final = MESSAGE_BYTES_MAX - 1_000
+BYTES: Final = BODY_BYTES_MAX - 1_000
 
 
 def repeated(piece: bytes, size: int) -> bytes:
@@ -53,11 +53,13 @@ CASES: Final = [
     body("long texts", lambda size: b"".join(b'm t="%01024d"\n' % n for n in range(size // 1_031)), "204"),
     body("stray quotes", lambda size: repeated(b'm,t="a v=1\n', size), "204", 500_000),
     body("tags that keep changing", changing_tags, "204", 500_000),
+    body("spaces", lambda size: b" " * size + b"m v=1", "204"),
+    body("spaces at the end", lambda size: b"m v=1" + b" " * size, "400"),
     body("quotes", lambda size: b"m t=" + b'"' * size, "400"),
     body("digits that end in a letter", lambda size: b"m v=" + b"1" * size + b"x", "400"),
     body("a long integer", lambda size: b"m v=" + b"1" * size + b"i", "400"),
     body("a long time", lambda size: b"m v=1 " + b"1" * size, "400"),
-    body("many tags", lambda size: b"m," + numbered(b"t%06d=1", size) + b" v=1", "204 400"),
+    body("many tags", lambda size: b"m," + numbered(b"t%07d=1", size) + b" v=1", "204 400"),
     body("one field again and again", lambda size: b"m " + repeated(b"v=1,", size) + b"v=1", "204 400"),
     body("a long tag and many fields", long_tag_and_many_fields, "204", 4_000, makes_series=True),
     body("new series", new_series, "204", 90_000, makes_series=True),

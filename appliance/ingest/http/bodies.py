@@ -10,6 +10,7 @@ import asyncio
 import zlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from io import BytesIO
 from typing import Final
 
 from starlette.requests import Request
@@ -18,8 +19,10 @@ from appliance import limits
 from appliance.errors import NotApplied, Overloaded
 from appliance.node.yielding import maybe_yield
 
-BODY_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX
-ALL_BODIES_BYTES_MAX: Final = 16 * limits.MIB
+BODY_BYTES_MAX: Final = 25_000_000
+"""As in InfluxDB, whose clients send a whole table in one request."""
+
+ALL_BODIES_BYTES_MAX: Final = 32 * limits.MIB
 """The memory for all bodies together, which a Pi must be able to spare."""
 
 BODIES_MAX: Final = 64
@@ -29,7 +32,10 @@ SLOT_WAIT_S: Final = 2.0
 """How long a request waits for a slot. It is short, so that a client gets the refusal before its own timeout."""
 
 BODY_S: Final = 10.0
-"""The time within which the whole body must arrive."""
+"""The time within which a body must arrive, plus a second for each BYTES_PER_S_MIN that have."""
+
+BYTES_PER_S_MIN: Final = 500_000
+"""The rate of a poor Wi-Fi."""
 
 UNPACK_BYTES: Final = 256 * limits.KIB
 """The bytes that are unpacked between two chances to yield to the event loop."""
@@ -150,23 +156,25 @@ class _Held:
 
 async def _read_in_time(request: Request, held: _Held) -> bytes:
     try:
-        async with asyncio.timeout(BODY_S):
-            return await _read_all(request, held)
+        async with asyncio.timeout(BODY_S) as timeout:
+            return await _read_all(request, held, timeout)
     except TimeoutError:
         raise Overloaded(f"the body did not come within {BODY_S:g} s: nothing was written; retry") from None
 
 
-async def _read_all(request: Request, held: _Held) -> bytes:
+async def _read_all(request: Request, held: _Held, timeout: asyncio.Timeout) -> bytes:
     encoding = request.headers.get("content-encoding", "identity").strip().lower()
     if encoding not in ("", "identity", "gzip", "x-gzip"):
         raise UnreadableBody(f"Content-Encoding {encoding[:40]} is not known here: send gzip, or no encoding")
-    parts: list[bytes] = []
+    # Unlike joined parts, its value needs no second copy.
+    body = BytesIO()
     unpacker = _Unpacker() if "gzip" in encoding else None
     packed_bytes = 0
     async for part in request.stream():
+        timeout.reschedule((timeout.when() or 0) + len(part) / BYTES_PER_S_MIN)
         if unpacker is None:
             held.add(len(part))
-            parts.append(part)
+            body.write(part)
             continue
         packed_bytes += len(part)
         if packed_bytes > BODY_BYTES_MAX:
@@ -174,11 +182,11 @@ async def _read_all(request: Request, held: _Held) -> bytes:
         unpacker.feed(part)
         while piece := unpacker.next_piece():
             held.add(len(piece))
-            parts.append(piece)
+            body.write(piece)
             await maybe_yield()
     if unpacker is not None:
         unpacker.check_end()
-    return parts[0] if len(parts) == 1 else b"".join(parts)
+    return body.getvalue()
 
 
 class _Unpacker:

@@ -30,7 +30,7 @@ from appliance.ingest.readings import (
     Readings,
     columns_of,
 )
-from appliance.limits import KIB
+from appliance.limits import KIB, MIB
 from appliance.times.time_slice import Steps
 
 SLICE_BYTES: Final = 128 * KIB
@@ -47,6 +47,9 @@ PLAIN_LINE_BYTES_MAX: Final = 8 * KIB
 
 SEARCH_BYTES: Final = 128 * KIB
 """The bytes that one step searches for a quote."""
+
+COPIED_BYTES_MAX: Final = 4 * MIB
+"""The most of one line that a step copies."""
 
 _NUMBER_SIGN: Final = ord("#")
 _SPACES: Final = re.compile(rb" *")
@@ -219,13 +222,13 @@ class LineReader:
             yield
 
     def _to_line_end(self, start: int) -> bytes:
-        """Move the cursor to the next line. Return the bytes from `start` up to the line end before it."""
+        """Move the cursor to the next line. Return the bytes from `start` up to the line end, or the first of many."""
         end = self._body.find(b"\n", self.cursor)
         if end < 0:
             self.cursor = len(self._body)
-            return self._body[start:]
+            return self._body[start : start + COPIED_BYTES_MAX]
         self.cursor = end + 1
-        return self._body[start:end].removesuffix(b"\r")
+        return self._body[start : min(end, start + COPIED_BYTES_MAX)].removesuffix(b"\r")
 
     def _is_step_over(self, read_bytes: int) -> bool:
         """Add to the bytes that were parsed line by line since the last yield. Return whether it is time to yield."""
@@ -275,6 +278,8 @@ class LineReader:
             fields_end = self.cursor
             timestamp = self._to_line_end(fields_end).strip(b" ")
             line_end, self.cursor = self.cursor, fields_end
+            if line_end - fields_end > COPIED_BYTES_MAX:
+                raise LineError(f"more than {COPIED_BYTES_MAX} bytes follow its fields")
             self._take(found, timestamp)
             self.cursor = line_end
         except _TextGoesOn:
