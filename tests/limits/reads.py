@@ -88,7 +88,7 @@ def windows(seconds: int, **more: object) -> reading_pb2.QueryRequest:
 
 
 INFLUXQL: Final = [
-    query("too many rows", lambda count: f"SELECT value FROM t WHERE {span(count)}", READINGS, "400"),
+    query("streamed rows", lambda count: f"SELECT value FROM t WHERE {span(count)}", READINGS, "200"),
     query("many rows", lambda count: f"SELECT value FROM t LIMIT {count}", READINGS, "200"),
     query("changes", lambda count: f"SELECT difference(value) FROM t WHERE {span(count)}", 20_000, "200"),
     query(

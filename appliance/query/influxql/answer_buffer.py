@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import zlib
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
-from appliance.limits import KIB
+from appliance.limits import KIB, MIB
 from appliance.node.budget import Budget
 
 PIECE_BYTES: Final = 64 * KIB
@@ -19,9 +19,14 @@ PIECE_BYTES: Final = 64 * KIB
 PLAIN_PIECES_MAX: Final = 32
 """Later pieces wait compressed. That takes a fraction of the time in which they were encoded."""
 
+HELD_BYTES_MAX: Final = 32 * MIB
+"""A longer answer is sent while it is computed. Until then, an error can still take its place."""
+
 
 class AnswerBuffer:
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: Budget, send: Callable[[bytes], None] | None = None) -> None:
+        """`send` passes a piece on to the client, and blocks while that is behind."""
+        self._send = send
         self._budget = budget
         self._plain: deque[bytes] = deque()
         self._compressed: deque[bytes] = deque()
@@ -43,13 +48,20 @@ class AnswerBuffer:
                 self._compressed.append(zlib.compress(piece, zlib.Z_BEST_SPEED))
                 self._budget.reserve(len(self._compressed[-1]) - PIECE_BYTES)
 
+    def drain(self) -> None:
+        """Send the pieces so far, if the answer is too long to be held. Not on the loop."""
+        if self._send and self.size_bytes > HELD_BYTES_MAX and self._plain:
+            for piece in self.take():
+                self._send(piece)
+
     def take(self) -> Iterator[bytes]:
-        """Yield the answer in pieces, and release the memory of each. Call it once, after the last `add`."""
+        """Yield the pieces that were not taken yet, and release the memory of each."""
         while self._plain:
             yield self._released(self._plain.popleft())
         while self._compressed:
             yield zlib.decompress(self._released(self._compressed.popleft()))
         yield self._released(bytes(self._rest))
+        self._rest.clear()
 
     def _released(self, piece: bytes) -> bytes:
         self._budget.reserve(-len(piece))

@@ -18,10 +18,10 @@ TIME_S: Final = 120
 MEMORY_BYTES: Final = 64 * MIB
 """The memory of all queries together, with the answers that wait for their clients. The largest statement fits."""
 
-ROWS_MAX: Final = 100_000
-"""The most rows of one statement's answer. With VALUES_MAX, it keeps a result within MEMORY_BYTES."""
+ROWS_MAX: Final = 120_000
+"""The most rows that are computed at once: a year of five-minute windows. With VALUES_MAX, they fit MEMORY_BYTES."""
 VALUES_MAX: Final = 1_000_000
-"""The most values of one statement's answer: rows times columns."""
+"""The most values that are computed at once: rows times columns."""
 
 SERIES_MAX: Final = 10_000
 """The most series of one statement, with those of its subqueries."""

@@ -101,6 +101,13 @@ class Execution:
             )
             yield from map(self._calculated, batches if self.is_streamed else [self._collected(batches)])
 
+    def streamed_rows(self) -> Iterator[Points]:
+        """Yield all rows of a streamable plan with one group, in order, without LIMIT and OFFSET."""
+        size = min(costs.ROWS_MAX, costs.VALUES_MAX // (1 + len(self._plan.columns))) or 1
+        for batch in self._batches(ReadRequest(None, self._plan.beside, self._span, self.groups)):
+            for start in range(0, len(batch), size):
+                yield self._calculated(batch[start : start + size])
+
     def _calculated(self, rows: Points) -> Points:
         """Evaluate the SELECT columns on rows whose `beside` has the values of the names and calls.
 

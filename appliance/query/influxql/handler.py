@@ -1,14 +1,17 @@
 """The endpoint `/query`: statements of InfluxQL from programs that were made for InfluxDB. Loop thread only.
 
 Invariant: only CREATE DATABASE and SHOW DATABASES are answered without a token. They show nothing that is stored, and
-take no slot. A query holds a slot while it computes, and not while its answer waits for the client.
+take no slot. A query holds a slot while it computes, and not while its answer waits for the client. Only an
+answer that is too long to be held computes at its client's pace, and there is one such at a time.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+import traceback
+from collections.abc import AsyncIterator, Callable, Mapping
+from concurrent import futures
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -37,6 +40,9 @@ WAIT_S: Final = 10
 
 SEND_S: Final = 60
 """The time that a client may take to accept its answer."""
+
+CHECK_S: Final = 0.1
+"""How soon a thread that waits for its client notices that the request has ended."""
 
 FORM_BYTES_MAX: Final = 64 << 10
 """The largest body. It is read before the token is checked."""
@@ -73,6 +79,8 @@ class Queries:
         self._wall_ns = wall_ns
         self._slots = asyncio.Semaphore(QUERIES_AT_ONCE)
         self._memory = MemoryPool(costs.MEMORY_BYTES, "queries", give_back)
+        self._streaming: Budget | None = None
+        """The request whose answer is sent while it is computed."""
 
     async def respond(self, request: Request) -> Response:
         """Run the InfluxQL statements of a request to /query. Return their JSON, or an error with its HTTP status."""
@@ -102,32 +110,65 @@ class Queries:
         if not query.strip():
             return self._refusal(400, 'missing required parameter "q"')
         budget = Budget(memory=self._memory, time_s=costs.TIME_S)
+        pieces: asyncio.Queue[bytes | None] = asyncio.Queue()
+        loop = asyncio.get_running_loop()
+
+        def send(piece: bytes) -> None:
+            sent = asyncio.run_coroutine_threadsafe(self._pass_on(piece, pieces, budget), loop)
+            try:
+                while not futures.wait([sent], CHECK_S).done:
+                    budget.check()
+                sent.result()
+            finally:
+                sent.cancel()
+
+        buffer = AnswerBuffer(budget, send)
+        work = loop.create_task(
+            budget.run(self._results(request, query, fields, budget, buffer), request.receive)
+        )
+        work.add_done_callback(lambda _: pieces.put_nowait(None))
         try:
-            buffer = await budget.run(self._results(request, query, fields, budget), request.receive)
-        except BaseException:
-            budget.close()
+            if (first := await pieces.get()) is not None:
+                return _LongResponse(_long_answer(first, pieces, work, buffer), self._headers, work, budget)
+            work.result()
+        except BaseException as error:
+            await _end(work, budget)
+            # The task holds its exception, whose frames refer to the task. That cycle would keep their memory.
+            traceback.clear_frames(error.__traceback__)
+            del work
             raise
         return _Response(buffer, self._headers, budget)
 
+    async def _pass_on(self, piece: bytes, pieces: asyncio.Queue[bytes | None], budget: Budget) -> None:
+        """Queue a piece of a long answer, and wait until it is sent. Raises Overloaded beside another such answer."""
+        if self._streaming not in (None, budget):
+            raise Overloaded("this node is sending another long answer; ask again, or another node")
+        self._streaming = budget
+        pieces.put_nowait(piece)
+        await pieces.join()
+
     async def _results(
-        self, request: Request, query: str, fields: Mapping[str, str], budget: Budget
-    ) -> AnswerBuffer:
+        self, request: Request, query: str, fields: Mapping[str, str], budget: Budget, buffer: AnswerBuffer
+    ) -> None:
+        parameters = fields.get("params", "")
         now_ns = self._wall_ns()
         statements: list[Statement] = []
-        if len(query) <= SHORT_QUERY_CHARACTERS_MAX:
-            statements = parse_query(query, now_ns)
+        if len(query) + len(parameters) <= SHORT_QUERY_CHARACTERS_MAX:
+            statements = parse_query(query, now_ns, parameters)
             is_public = all(isinstance(each, CreateDatabase | ShowDatabases) for each in statements)
             if is_public and len(fields.get("db", "")) <= DATABASE_CHARACTERS_MAX:
-                return await answer(self._node, None, budget, statements, fields, now_ns)
+                return await answer(self._node, None, budget, statements, fields, now_ns, buffer)
         is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
         # A node that stands by knows no series, and would answer that nothing is stored.
         self._node.check_in_service()
         await self._take_slot()
         try:
-            statements = statements or await budget.in_thread(lambda: parse_query(query, now_ns))
-            return await answer(self._node, is_visible, budget, statements, fields, now_ns)
+            statements = statements or await budget.in_thread(lambda: parse_query(query, now_ns, parameters))
+            return await answer(self._node, is_visible, budget, statements, fields, now_ns, buffer)
         finally:
             self._slots.release()
+            if self._streaming is budget:
+                self._streaming = None
 
     async def _take_slot(self) -> None:
         try:
@@ -165,6 +206,53 @@ class _Response(StreamedResponse):
             log.warning("a client did not accept its answer within %d s", SEND_S)
         finally:
             self._budget.close()
+
+
+class _LongResponse(StreamedResponse):
+    """An answer that is sent while it is computed. After an error it breaks off, so no client takes it for whole."""
+
+    def __init__(
+        self,
+        pieces: AsyncIterator[bytes],
+        headers: Mapping[str, str],
+        work: asyncio.Task[None],
+        budget: Budget,
+    ) -> None:
+        super().__init__(pieces, headers=headers, media_type="application/json")
+        self._work = work
+        self._budget = budget
+
+    async def __call__(self, _scope: Scope, _receive: Receive, send: Send) -> None:
+        try:
+            async with asyncio.timeout(costs.TIME_S):
+                await self.stream_response(send)
+        except (NotApplied, StatementError, TimeoutError) as error:
+            log.warning("a long answer broke off: %s", str(error) or "its client did not accept it in time")
+        finally:
+            await _end(self._work, self._budget)
+
+
+async def _long_answer(
+    piece: bytes | None, pieces: asyncio.Queue[bytes | None], work: asyncio.Task[None], buffer: AnswerBuffer
+) -> AsyncIterator[bytes]:
+    """Yield `piece`, those that `work` queues, and what it leaves in the buffer. Raises the error of `work`."""
+    while piece is not None:
+        yield piece
+        pieces.task_done()
+        piece = await pieces.get()
+    work.result()
+    async for rest in yielding(buffer.take()):
+        yield rest
+
+
+async def _end(work: asyncio.Task[None], budget: Budget) -> None:
+    """Stop the work of a request, and free its memory once its thread has ended."""
+    with budget:
+        if work.cancel():
+            await asyncio.wait([work])
+        if not work.cancelled():
+            # Otherwise asyncio would log an error that no client waits for.
+            work.exception()
 
 
 async def _form(request: Request) -> dict[str, str]:

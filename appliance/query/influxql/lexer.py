@@ -6,10 +6,13 @@ Invariant: reading takes time in proportion to the text. Only patterns of this m
 from __future__ import annotations
 
 import re
+from decimal import Decimal
 from enum import Enum
+from functools import cached_property
 from math import isfinite
 from typing import Final
 
+import msgspec
 from msgspec import Struct
 
 from appliance.times.nanoseconds import TIME_MAX
@@ -53,6 +56,7 @@ _TOKEN: Final = re.compile(
     r"""(?P<word>[A-Za-z_][A-Za-z0-9_]*)
     |"(?P<name>(?:[^"\\\n]|\\[^\n])*)"
     |'(?P<text>(?:[^'\\\n]|\\[^\n])*)'
+    |\$(?P<parameter>[A-Za-z0-9_]+|"[^"\\\n]+")
     |(?P<duration>[0-9]+[A-Za-zµ][A-Za-zµ0-9]*)
     |(?P<number>[0-9]+(?:\.[0-9]*)?|\.[0-9]+)
     |(?P<sign>=~|!~|!=|<>|<=|>=|::|[-+*/%&|^=<>(),.;])""",
@@ -79,12 +83,18 @@ UNITS_NS: Final = {
 _DIGITS_MAX: Final = 19
 """The digits of the largest integer. Python refuses to read numbers of many thousands."""
 
+BOUND_CHARACTERS_MAX: Final = 64 << 10
+"""The text that parameters may add to a query, which could otherwise repeat a long one thousands of times."""
+
 
 class Tokens:
     """A query, read token by token."""
 
-    def __init__(self, query: str) -> None:
+    def __init__(self, query: str, parameters: str = "") -> None:
+        """`parameters` is a JSON object with the value of each `$name`."""
         self._query = query
+        self._parameters = parameters
+        self._bound_characters = 0
         self.next = self._read(0)
 
     def take(self) -> Token:
@@ -164,11 +174,38 @@ class Tokens:
                 f"{found} at character {start + 1}: names with such characters need double quotes"
             )
         assert match.lastgroup is not None
+        if match.lastgroup == "parameter":
+            return Token(*self._bound(match["parameter"].strip('"')), start, match.end())
         kind = _KINDS[match.lastgroup]
         text = match[match.lastgroup]
         if "\\" in text:
             text = _ESCAPE.sub(lambda escape: _unescaped(escape, start), text)
         return Token(kind, text, start, match.end())
+
+    @cached_property
+    def _values(self) -> dict[str, object]:
+        try:
+            return msgspec.json.decode(self._parameters or "{}", type=dict[str, object])
+        except (ValueError, RecursionError) as error:
+            raise StatementError(f"params is no JSON object: {error}") from error
+
+    def _bound(self, name: str) -> tuple[Kind, str]:
+        """Return a parameter's value as one token, so that a text is never read as InfluxQL."""
+        match value := self._values.get(name):
+            case str():
+                kind, text = Kind.TEXT, value
+            case int():
+                kind, text = Kind.WORD if isinstance(value, bool) else Kind.NUMBER, str(value)
+            case float():
+                kind, text = Kind.NUMBER, f"{value:.1f}" if value.is_integer() else f"{Decimal(str(value)):f}"
+            case _:
+                raise StatementError(
+                    f"missing parameter: {name[:40]} needs a text, number or boolean in params"
+                )
+        self._bound_characters += len(text)
+        if self._bound_characters > BOUND_CHARACTERS_MAX:
+            raise StatementError(f"parameters add more than {BOUND_CHARACTERS_MAX} characters to the query")
+        return kind, text
 
 
 def duration_ns(text: str) -> int:
@@ -186,7 +223,7 @@ def duration_ns(text: str) -> int:
 
 
 def number(text: str) -> int | float:
-    """Return the value of a number without a sign."""
+    """Return the value of a number. Only that of a parameter has a sign."""
     if "." not in text:
         return integer(text)
     value = float(text)
@@ -197,6 +234,8 @@ def number(text: str) -> int | float:
 
 def integer(text: str) -> int:
     """Parse decimal digits. Raises StatementError if the number needs more than 63 bits."""
+    if text.startswith("-"):
+        return -integer(text[1:])
     digits = text.lstrip("0")
     if len(digits) > _DIGITS_MAX or int(digits or "0") > TIME_MAX:
         raise StatementError(f"{text[:40]} is too large")

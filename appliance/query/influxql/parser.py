@@ -9,9 +9,9 @@ from appliance.query.influxql.show_parser import parse_show
 from appliance.query.influxql.statements import CreateDatabase, Statement
 
 
-def parse_query(query: str, now_ns: int) -> list[Statement]:
+def parse_query(query: str, now_ns: int, parameters: str = "") -> list[Statement]:
     """Return the statements of a query, at least one. StatementError says what is not understood."""
-    tokens = Tokens(query)
+    tokens = Tokens(query, parameters)
     statements: list[Statement] = []
     while True:
         while tokens.take_sign(";"):

@@ -44,6 +44,9 @@ TYPES: Final = {
     FieldType.STRING: Type.TEXT,
 }
 
+COLUMNS_PER_NAME_MAX: Final = 10
+"""More columns would make a huge answer of few readings, which is better refused at once than streamed."""
+
 _NODE_BYTES: Final = 200
 """The memory of a node of an expression that `*` multiplies."""
 
@@ -80,6 +83,15 @@ class Plan(Struct, eq=False):
         self.columns = columns
         self.calls = [leaf for leaf in found if isinstance(leaf, Call)]
         self.beside = [leaf for leaf in found if isinstance(leaf, Name)]
+
+    @property
+    def is_streamable(self) -> bool:
+        """Whether each row follows from the readings of its own time alone. `series` is then in order of the groups."""
+        is_inflated = len(self.columns) > COLUMNS_PER_NAME_MAX * len(self.beside)
+        return not (is_inflated or self.calls or self.subqueries or self.statement.fill == "previous")
+
+    def group_of(self, source: FieldSource) -> tuple[str, tuple[str, ...]]:
+        return source.measurement, tuple(map(source.tag, self.group_tags))
 
     def all_calls(self) -> Iterator[Call]:
         """Yield `calls`, and the calls nested in them."""
@@ -253,6 +265,8 @@ class Planner:
             selector = Selector(measurement, fields, tag_condition, tag_keys, tag_keys - self._names)
             plan.series += self._series(plan, selector)
             costs.check_series(len(self.keys) + len(plan.series))
+        if plan.is_streamable:
+            plan.series.sort(key=plan.group_of)
         plan.first_position = len(self.keys)
         self.keys += (source.key for source in plan.series)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 
 from appliance.node.budget import Budget
@@ -12,7 +13,7 @@ from appliance.query.fetch import fetch
 from appliance.query.influxql.answer_buffer import AnswerBuffer
 from appliance.query.influxql.corrected.continued import count_once
 from appliance.query.influxql.corrected.levelling import level
-from appliance.query.influxql.costs import RESPONSE_BYTES, Context
+from appliance.query.influxql.costs import RESPONSE_BYTES, AnswerTooLarge, Context
 from appliance.query.influxql.evaluation import Workspace
 from appliance.query.influxql.execution import readable_span
 from appliance.query.influxql.expressions import Select
@@ -27,7 +28,7 @@ from appliance.query.influxql.statements import (
     ShowRetentionPolicies,
     Statement,
 )
-from appliance.query.influxql.tables import select_tables
+from appliance.query.influxql.tables import select_tables, streamed_tables
 from appliance.query.texts import Texts
 
 
@@ -38,18 +39,22 @@ async def answer(
     statements: Sequence[Statement],
     parameters: Mapping[str, str],
     now_ns: int,
-) -> AnswerBuffer:
-    """Run the statements of a request in order, and return a buffer with the JSON of all results.
+    buffer: AnswerBuffer,
+) -> None:
+    """Run the statements of a request in order, and add the JSON of all results to `buffer`.
 
-    Its memory stays reserved. Raises StatementError, NotApplied.
+    Raises StatementError, NotApplied.
     """
-    buffer = AnswerBuffer(budget)
     buffer.add(BEGINNING)
 
-    def encode(number: int, tables: Iterable[Table], warnings: Sequence[str] = ()) -> None:
+    def encode(
+        number: int, tables: Iterable[Table], warnings: Sequence[str] = (), *, streams: bool = False
+    ) -> None:
         for piece in encode_result(number, tables, warnings):
-            budget.charge(RESPONSE_BYTES, len(piece))
+            budget.charge(RESPONSE_BYTES, 0 if streams else len(piece))
             buffer.add(piece)
+            if streams:
+                buffer.drain()
 
     for number, statement in enumerate(statements):
         with budget.reservation() as memory:
@@ -61,7 +66,6 @@ async def answer(
             else:
                 await budget.in_thread(partial(encode, number, await _shown(context, statement, parameters)))
     buffer.add(END)
-    return buffer
 
 
 async def _shown(
@@ -83,7 +87,7 @@ async def _select(
     statement: Select,
     now_ns: int,
     epoch: str,
-    encode: Callable[[Iterable[Table], Sequence[str]], None],
+    encode: Callable[..., None],
 ) -> None:
     """Plan a SELECT, run it on a snapshot of its series, and pass its tables and warnings to `encode`."""
     budget = context.budget
@@ -107,7 +111,16 @@ async def _select(
 
         def compute() -> None:
             about_steps = level(plan, workspace, starts=count_once(plan, workspace))
-            tables, warnings = select_tables(plan, workspace, epoch)
-            encode(tables, [*planner.warnings, *about_steps, *warnings])
+            try:
+                tables, warnings = select_tables(plan, workspace, epoch)
+            except AnswerTooLarge:
+                if not plan.is_streamable:
+                    raise
+            else:
+                encode(tables, [*planner.warnings, *about_steps, *warnings])
+                return
+            # Outside the handler, whose traceback holds the rows of the first try.
+            with closing(streamed_tables(plan, workspace, epoch)) as tables:
+                encode(tables, [*planner.warnings, *about_steps], streams=True)
 
         await budget.in_thread(compute)

@@ -5,15 +5,19 @@ Invariant: values become Python objects a few thousand at a time, while their ro
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import sys
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 import numpy as np
+from msgspec.structs import replace
 
 from appliance.query.influxql.evaluation import Workspace
+from appliance.query.influxql.execution import Execution
 from appliance.query.influxql.lexer import UNITS_NS
 from appliance.query.influxql.open_ranges import rows_that_fit, warning_about
 from appliance.query.influxql.planning import Plan
@@ -58,6 +62,31 @@ def _tables(plan: Plan, workspace: Workspace, epoch: str, points: Points, groups
             yield Table(
                 measurement, names, islice(rows, counts[number]), dict(zip(groups.tags, values, strict=True))
             )
+
+
+def streamed_tables(plan: Plan, workspace: Workspace, epoch: str) -> Generator[Table]:
+    """Yield the tables of a streamable plan, whose readings are read batch by batch while they are encoded."""
+    statement = plan.statement
+    parts = []
+    position = plan.first_position
+    for _, series in groupby(workspace.budget.checked(plan.series), plan.group_of):
+        parts.append(replace(plan, series=list(series), first_position=position))
+        position += len(parts[-1].series)
+    names = (statement.time_name, *plan.column_names())
+    end = min(statement.row_offset + (statement.row_limit or sys.maxsize), sys.maxsize)
+    for part in reversed(parts) if workspace.is_descending else parts:
+        measurement, values = plan.group_of(part.series[0])
+        with closing(_streamed_rows(part, workspace, epoch)) as pieces, np.errstate(all="ignore"):
+            rows = islice(chain.from_iterable(pieces), statement.row_offset, end)
+            yield Table(measurement, names, rows, dict(zip(plan.group_tags, values, strict=True)))
+
+
+def _streamed_rows(plan: Plan, workspace: Workspace, epoch: str) -> Generator[Iterator[Row]]:
+    write_times = time_format(epoch, plan.statement.zone)
+    at_once = 1 + VALUES_AT_ONCE // (1 + len(plan.columns))
+    for points in Execution(plan, workspace).streamed_rows():
+        for start in workspace.budget.checked(range(0, len(points), at_once)):
+            yield _rows(points[start : start + at_once], write_times, workspace.texts)
 
 
 def _rows(points: Points, write_times: Callable[[Integers], list[Any]], texts: Texts) -> Iterator[Row]:

@@ -97,16 +97,16 @@ async def test_a_window_that_cannot_be_merged_is_refused_before_it_fills_the_mem
     assert sum(count for count in counts if count <= stored.BATCH_READINGS) < 20_000
 
 
-async def test_too_many_readings_are_refused_before_all_are_read(server, monkeypatch) -> None:
+async def test_too_many_rows_to_fill_are_refused_before_all_are_read(server, monkeypatch) -> None:
     monkeypatch.setattr(costs, "ROWS_MAX", 5)
     for sensor in "ab":
         await server.write_ones(sensor, "t", [1, 2, 3])
-    assert len(await server.rows("SELECT value FROM t LIMIT 5")) == 5
-    assert "more than 5 rows" in await server.tables("SELECT value FROM t LIMIT 6")
+    assert len(await server.rows("SELECT value FROM t fill(previous) LIMIT 5")) == 5
+    assert "more than 5 rows" in await server.tables("SELECT value FROM t fill(previous) LIMIT 6")
     await server.write_ones("a", "t", range(4, 1_000))
     monkeypatch.setattr(stored, "BATCH_READINGS", 10)
     counts = count_readings(monkeypatch)
-    assert "more than 5 rows" in await server.tables("SELECT value FROM t WHERE time < 900s")
+    assert "more than 5 rows" in await server.tables("SELECT value FROM t WHERE time < 900s fill(previous)")
     assert len(counts) < 20
 
 

@@ -68,12 +68,13 @@ async def test_a_request_beyond_its_budget_is_refused_and_leaves_no_memory_taken
     ],
 )
 async def test_the_largest_answer_fits_in_the_memory(server, column: str) -> None:
+    row_count = costs.VALUES_MAX // 10
     for number in range(9):
-        values = {k * 10**9: float(k % (7 + number)) for k in range(costs.ROWS_MAX)}
+        values = {k * 10**9: float(k % (7 + number)) for k in range(row_count)}
         await server.node.store("s", f"m.f{number}", values)
-    windows = "" if column == "f{}" else f"WHERE time >= 0 AND time < {costs.ROWS_MAX - 1}s GROUP BY time(1s)"
+    windows = "" if column == "f{}" else f"WHERE time >= 0 AND time < {row_count - 1}s GROUP BY time(1s)"
     answer = await server.ask(f"SELECT {', '.join(map(column.format, range(9)))} FROM m {windows}")
-    assert answer.text.count("],[") > costs.ROWS_MAX - 10, answer.text[:200]
+    assert answer.text.count("],[") > row_count - 10, answer.text[:200]
 
 
 @pytest.mark.slow

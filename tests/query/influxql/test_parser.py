@@ -16,7 +16,7 @@ from appliance.query.influxql.expressions import (
     Operation,
     Select,
 )
-from appliance.query.influxql.lexer import StatementError
+from appliance.query.influxql.lexer import BOUND_CHARACTERS_MAX, StatementError
 from appliance.query.influxql.parser import parse_query
 from appliance.query.influxql.statements import (
     CreateDatabase,
@@ -233,3 +233,11 @@ def test_any_text_is_parsed_or_refused(query: str) -> None:
         assert parse_query(query, NOW_NS)
     except StatementError as error:
         assert str(error)
+
+
+def test_parameters_add_a_bounded_text_to_a_query() -> None:
+    query = "SELECT v FROM m WHERE a = $a OR b = $a"
+    half = "x" * (BOUND_CHARACTERS_MAX // 2)
+    assert parse_query(query, 0, f'{{"a": "{half}"}}')
+    with pytest.raises(StatementError, match="parameters add more"):
+        parse_query(query, 0, f'{{"a": "{half}x"}}')

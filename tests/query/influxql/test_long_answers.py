@@ -1,0 +1,68 @@
+"""Readings beyond the size of an answer are read in batches, and sent at the client's pace."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from appliance.node.budget import Limit
+from appliance.query.influxql import answer_buffer, costs, stored
+from tests.query.influxql.server import LINES
+from tests.query.influxql.test_budget import request, stay
+
+ALL = "SELECT value FROM long"
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT * FROM t, m",
+        "SELECT * FROM m GROUP BY * ORDER BY time DESC",
+        "SELECT v / 0, i * 2, h FROM m WHERE v > 1 OR h = 'b'",
+        "SELECT v FROM m GROUP BY h LIMIT 1 OFFSET 1",
+        "SELECT v, s FROM m GROUP BY h SLIMIT 1 SOFFSET 1",
+        "SELECT value FROM t GROUP BY h",
+    ],
+)
+async def test_streamed_rows_equal_those_computed_at_once(server, monkeypatch, query: str) -> None:
+    await server.write(LINES)
+    expected = await server.tables(query)
+    assert sum(len(table["values"]) for table in expected) > 1
+    monkeypatch.setattr(costs, "ROWS_MAX", 1)
+    monkeypatch.setattr(stored, "BATCH_READINGS", 2)
+    assert await server.tables(query) == expected
+
+
+@pytest.fixture
+async def long(server, monkeypatch):
+    await server.write_ones("s", "long", range(5_000))
+    monkeypatch.setattr(costs, "ROWS_MAX", 500)
+    monkeypatch.setattr(answer_buffer, "HELD_BYTES_MAX", 1_000)
+    monkeypatch.setattr(answer_buffer, "PIECE_BYTES", 1_000)
+    return server
+
+
+async def test_a_long_answer_arrives_whole(long) -> None:
+    answer = await long.ask(f"{ALL}; SELECT count(value) FROM long")
+    assert "content-length" not in answer.headers
+    rows, counts = (one["series"][0]["values"] for one in answer.json()["results"])
+    assert (rows, counts) == ([[second, 1] for second in range(5_000)], [[0, 5_000]])
+
+
+async def test_a_stalled_client_keeps_only_other_long_answers_out(long) -> None:
+    response = await long.queries.respond(request(ALL, stay))
+    sending = asyncio.create_task(response({}, stay, lambda _: stay()))
+    assert await long.rows("SELECT count(value) FROM long") == [[0, 5_000]]
+    assert (await long.ask(ALL)).status_code == 503
+    sending.cancel()
+    await asyncio.wait([sending])
+    assert len(await long.rows(ALL)) == 5_000
+
+
+async def test_an_error_leaves_a_long_answer_without_its_end(long, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(costs, "STEPS", Limit(3_000, "too much"))
+    sent: asyncio.Queue = asyncio.Queue()
+    await (await long.queries.respond(request(ALL, stay)))({}, stay, sent.put)
+    assert {sent.get_nowait().get("more_body") for _ in range(sent.qsize())} == {None, True}
+    assert "broke off: too much" in caplog.text
