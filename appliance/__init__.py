@@ -3,4 +3,12 @@
 A write is acknowledged once it is on the disks of a majority.
 """
 
+import os
+import sys
+
 __version__ = "0.4.0"
+
+# The commands are built on clients/python. The wheel has a private copy of it, so that it shares no file with the
+# package raftberry-client, and works beside any version of that. The executable has neither folder, and needs none.
+_FOLDERS = (f"{__path__[0]}/_clients", f"{os.path.dirname(__path__[0])}/clients/python")
+sys.path[:0] = [folder for folder in _FOLDERS if os.path.isdir(f"{folder}/raftberry_grpc")]

@@ -9,105 +9,41 @@ Errors of libraries are translated once, where they enter, with `raise ... from`
 
 from __future__ import annotations
 
-from typing import ClassVar
+from raftberry_grpc.errors import ClientStalled as ClientStalled
+from raftberry_grpc.errors import ConditionFailed as ConditionFailed
+from raftberry_grpc.errors import ConfigurationError as ConfigurationError
+from raftberry_grpc.errors import HistoryGone as HistoryGone
+from raftberry_grpc.errors import IndexNotReached as IndexNotReached
+from raftberry_grpc.errors import InvalidArgument as InvalidArgument
+from raftberry_grpc.errors import NoLeader as NoLeader
+from raftberry_grpc.errors import NotApplied as NotApplied
+from raftberry_grpc.errors import NotFound as NotFound
+from raftberry_grpc.errors import OutcomeUnknown as OutcomeUnknown
+from raftberry_grpc.errors import Overloaded as Overloaded
+from raftberry_grpc.errors import PermissionDenied as PermissionDenied
+from raftberry_grpc.errors import Quarantined as Quarantined
 
-
-class RaftberryError(Exception):
-    """Base of all errors of Raftberry. str(error) is complete: what failed, what was done, what to do."""
-
-    leaves_doubt: ClassVar[bool] = False
-    """Whether a write of the caller may have been applied, or may still be."""
-
-    @property
-    def message(self) -> str:
-        return str(self)
-
-
-class NotApplied(RaftberryError):
-    """The request had no effect and never will have."""
-
-
-class InvalidArgument(NotApplied):
-    """A field of the request is wrong; field is its path as in the proto (`readings[0].sensor`)."""
-
-    def __init__(self, field: str, message: str) -> None:
-        super().__init__(f"{field}: {message}")
-        self.field = field
-        self.description = message
-
-
-class NoLeader(NotApplied):
-    """This node reaches no leader or no majority."""
-
-
-class Overloaded(NotApplied):
-    """A queue, a quota or a disk is full. Retry later."""
+# Those that reach a client are defined in the SDK.
+from raftberry_grpc.errors import RaftberryError as RaftberryError
+from raftberry_grpc.errors import SequenceReused as SequenceReused
+from raftberry_grpc.errors import SequenceTooOld as SequenceTooOld
+from raftberry_grpc.errors import SeriesLimitReached as SeriesLimitReached
 
 
 class OutOfSpace(Overloaded):
     """The quota or a disk is full, and no space is about to be freed."""
 
 
-class SeriesLimitReached(Overloaded):
-    """The limit of series is reached. Existing series still accept readings."""
-
-
 class TextSeriesLimitReached(SeriesLimitReached):
     """The limit of series of text is reached. Series of numbers have their own."""
-
-
-class ConditionFailed(NotApplied):
-    """The condition of a Put or Delete does not hold, or a setting that can be made only once exists already."""
-
-
-class SequenceTooOld(NotApplied):
-    """The sequence's earlier use is forgotten. This request did nothing, but an earlier one with it may have."""
-
-    leaves_doubt = True
-
-
-class SequenceReused(NotApplied):
-    """The producer's sequence was applied before with other content."""
-
-
-class HistoryGone(NotApplied):
-    """A watch asked to resume before the earliest retained index."""
-
-    def __init__(self, message: str, earliest_index: int) -> None:
-        super().__init__(message)
-        self.earliest_index = earliest_index
-
-
-class IndexNotReached(NotApplied):
-    """A watch asked to resume after an index that the cluster's log does not have."""
-
-    def __init__(self, message: str, last_index: int) -> None:
-        super().__init__(message)
-        self.last_index = last_index
-
-
-class ClientStalled(NotApplied):
-    """The client of a read has accepted no data for too long."""
-
-
-class NotFound(NotApplied):
-    """The named thing does not exist."""
 
 
 class SeriesGone(NotApplied):
     """A series was deleted while a write referred to it by series ref. The node retries the write by name."""
 
 
-class Quarantined(NotApplied):
-    """This node does not trust its own data and does not serve."""
-
-
 class Unauthenticated(NotApplied):
     """The request has no token, or an unknown, revoked or expired one."""
-
-
-class PermissionDenied(NotApplied):
-    """The token does not allow this."""
 
 
 class RateLimited(Overloaded):
@@ -116,12 +52,6 @@ class RateLimited(Overloaded):
     def __init__(self, message: str, retry_ms: int) -> None:
         super().__init__(message)
         self.retry_ms = retry_ms
-
-
-class OutcomeUnknown(RaftberryError):
-    """The deadline passed, or the node lost track of the request, which may still be applied."""
-
-    leaves_doubt = True
 
 
 class Fatal(RaftberryError):
@@ -173,7 +103,3 @@ class OnOtherMachine(InDoubt):
 
 class WrittenByNewer(DataDirectoryRefused):
     """A later version wrote the data. It is sound, and that version can read it."""
-
-
-class ConfigurationError(RaftberryError):
-    """An option is missing, unknown or out of range."""

@@ -58,23 +58,32 @@ OUTSIDE = {
     "consensus": {"pysyncobj"},
     # cryptography checks the Argon2 hashes of Mosquitto's password files.
     "node": {"cryptography"},
-    "rpc": {"grpc"},
-    "api": {"grpc", "grpc_health", "grpc_reflection", "grpc_status", "google.rpc", "numpy"},
-    "peers": {"grpc"},
+    "rpc": {"grpc", "raftberry_grpc.channels"},
+    "api": {
+        "grpc",
+        "grpc_health",
+        "grpc_reflection",
+        "grpc_status",
+        "google.rpc",
+        "numpy",
+        "raftberry_grpc.channels",
+    },
+    "peers": {"grpc", "raftberry_grpc.channels"},
     "mqtt": {"numpy", "paho"},
     "notify": {"h11"},
     "security": {"cryptography"},
     # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
     "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy"},
     "ingest": {"starlette", "numpy"},
-    "tools": {"numpy", "openpyxl"},
+    "tools": {"numpy", "openpyxl", "raftberry_grpc"},
     "query": {"numpy", "re2", "starlette"},
     "host": {"systemd", "psutil", "starlette", "zeroconf"},
-    # It only preloads them.
-    "daemon": {"cryptography", "numpy"},
-    # The command line calls nodes through this package.
-    "client": {"grpc", "grpc_status", "google.rpc"},
-    "cli": {"click", "rich", "uvloop", "numpy"},
+    # It only preloads cryptography and numpy.
+    "daemon": {"raftberry_grpc", "cryptography", "numpy"},
+    "client": {"grpc", "raftberry_grpc"},
+    "container": {"raftberry_grpc"},
+    "errors": {"raftberry_grpc.errors"},
+    "cli": {"raftberry_grpc", "click", "rich", "uvloop", "numpy"},
     "__main__": {"click"},
 }
 
@@ -271,11 +280,10 @@ def test_grpc_stubs_are_used_only_at_the_edges() -> None:
 
 
 def test_channels_and_keepalive_options_are_made_in_one_place() -> None:
-    """If each caller had to set these options, one would forget them."""
+    """If each caller had to set these options, one would forget them. They are in raftberry_grpc.channels."""
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
-        if path != HOUSE / "rpc" / "channels.py"
         for node in nodes_of(path, "secure_channel", "keepalive_")
         if (isinstance(node, ast.Attribute) and node.attr in {"insecure_channel", "secure_channel"})
         or (isinstance(node, ast.Constant) and str(node.value).startswith("grpc.keepalive_"))

@@ -127,6 +127,9 @@ def _details(
         info.metadata["earliest_index"] = str(error.earliest_index)
     if isinstance(error, errors.IndexNotReached):
         info.metadata["last_index"] = str(error.last_index)
+    if isinstance(error, errors.SeriesLimitReached):
+        # Unlike other overloads, it lets a client go on with the series that exist.
+        info.metadata["limit"] = "series"
     if isinstance(error, errors.InvalidArgument):
         violation = error_details_pb2.BadRequest.FieldViolation(
             field=error.field, description=_shortened(error.description), reason=mapped.reason

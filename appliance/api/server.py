@@ -44,7 +44,7 @@ from appliance.node.access.access import Access
 from appliance.node.access.tokens import NO_FINGERPRINT
 from appliance.node.standby import AnyNode
 from appliance.rpc import Call, Server
-from appliance.rpc.channels import keepalive
+from raftberry_grpc.channels import keepalive
 
 CONCURRENT_CALLS_PER_CONNECTION_MAX: Final = 1_000
 """The most HTTP/2 streams of one connection. A client that wants more waits in its own library."""

@@ -8,13 +8,13 @@ from contextlib import suppress
 from typing import Final
 
 from appliance.cli.common import note
-from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
 from appliance.rpc.methods import LIST_DESCRIPTIONS
 from appliance.times.nanoseconds import SECOND_NS, TIME_MIN
 from appliance.times.text import format_time
 from raftberry.v1 import device_pb2
 from raftberry.v1.reading_pb2 import Caveat, QueryRequest, QueryResponse
+from raftberry_grpc.connection import Connection
 
 SERIES_MAX: Final = 5
 """The most series that are named for one reason. A policy may have dropped readings of thousands."""

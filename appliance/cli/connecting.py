@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import ssl
 from functools import wraps
@@ -17,19 +16,15 @@ from appliance.cli.common import (
     DurationType,
     given,
 )
-from appliance.client import dev_socket
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX, ClientCredentials
-from appliance.client.failures import Unreachable
-from appliance.client.reasons import NO_PLAINTEXT
 from appliance.errors import ConfigurationError, InvalidArgument
 from appliance.node.access.tokens import parse_token
 from appliance.util.addresses import split_address
 from appliance.util.units import Duration
-
-DEFAULT_ENDPOINT: Final = "127.0.0.1:7440"
-LOCAL_SOCKET: Final = Path("/run/raftberry/raftberry.sock")
-"""The socket of the node that runs as a service here. Root and the group raftberry need no token."""
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.credentials import ClientCredentials
+from raftberry_grpc.endpoints import DEFAULT_ENDPOINT, LISTED_ENDPOINT, UNIX_PREFIX, default_endpoint
+from raftberry_grpc.failures import Unreachable
+from raftberry_grpc.reasons import NO_PLAINTEXT
 
 USE_SUDO: Final = (
     "use sudo: the node on this machine is secured. Or give a token, with --token or RAFTBERRY_TOKEN"
@@ -64,18 +59,13 @@ _PARAMETERS_BY_FIELD: Final = {
 _FIELD_SUFFIX: Final = re.compile(r"((_time)?_unix_nano|_nano|_ms|_seconds)?(\[.*)?$")
 """The unit and the index of a field. No option has them in its name."""
 
-_WORD: Final = r"[^,\s]+"
-_NEXT_ENDPOINT: Final = rf"{UNIX_PREFIX}|{_WORD}:\d+(?!{_WORD})"
-_ENDPOINT: Final = re.compile(rf"{UNIX_PREFIX}{_WORD}(?:\s+(?!{_NEXT_ENDPOINT}){_WORD})*|{_WORD}")
-"""One endpoint of a list. Commas separate, and so do spaces. A path goes on over spaces, up to the next endpoint."""
-
 
 class _EndpointList(click.types.StringParamType):
     envvar_list_splitter = ","  # click's default is any space, also one within a path
 
 
 def _parse_endpoints(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    endpoints = tuple(part for value in values for part in _ENDPOINT.findall(value))
+    endpoints = tuple(part for value in values for part in LISTED_ENDPOINT.findall(value))
     try:
         for endpoint in endpoints:
             if not endpoint.startswith(UNIX_PREFIX):
@@ -83,12 +73,6 @@ def _parse_endpoints(_: click.Context, __: click.Parameter, values: tuple[str, .
     except ConfigurationError as error:
         raise click.BadParameter(str(error)) from error
     return tuple(dict.fromkeys(endpoints)) or (default_endpoint(),)
-
-
-def default_endpoint() -> str:
-    """Return the local service's socket if this user may use it, else that of `raftberry dev`, else loopback."""
-    path = LOCAL_SOCKET if os.access(LOCAL_SOCKET, os.W_OK) else dev_socket.find()
-    return f"{UNIX_PREFIX}{path}" if path else DEFAULT_ENDPOINT
 
 
 def _store_token(context: click.Context, _: click.Parameter, text: str | None) -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from appliance.cli.common import given, note
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.errors import NotFound, PermissionDenied
 from appliance.rpc.methods import Method, Request, Response
 from appliance.util.shell import shell_command
 from appliance.util.units import format_duration
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 Options = Mapping[str, bool | str | list[str] | list[tuple[str, str]]]
 """A stored object, as the command-line options that would create it.

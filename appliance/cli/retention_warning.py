@@ -6,13 +6,13 @@ import time
 
 from appliance import limits
 from appliance.cli.common import note
-from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
 from appliance.names.roll_ups import CalendarWidth, Width
 from appliance.rpc.methods import LIST_POLICIES
 from appliance.state.retention.policies import Policy, PolicyTable, RollUp
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
 from raftberry.v1 import policy_pb2
+from raftberry_grpc.connection import Connection
 
 
 def warn_if_dropped(connection: Connection, sensor: str, metric: str, time_unix_nano: int) -> None:

@@ -6,12 +6,12 @@ Names of sensors often contain slashes. So `zigbee2mqtt/Living room` may mean a 
 
 from __future__ import annotations
 
-from appliance.client.connection import Connection
 from appliance.limits import NAME_BYTES_MAX
 from appliance.names.globs import other_splits
 from appliance.names.roll_ups import is_roll_up
 from appliance.rpc.methods import LIST_SERIES
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
 
 
 def split_globs(series: str) -> tuple[str, str]:

@@ -6,11 +6,11 @@ from collections.abc import Iterable
 from typing import Any
 
 from appliance.cli.common import note
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed, Unanswered
 from appliance.errors import InvalidArgument, Overloaded, PermissionDenied
 from appliance.rpc.methods import LIST_WARNINGS
 from raftberry.v1.policy_pb2 import ChangeWarning
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed, Unanswered
 
 
 def warn_of(connection: Connection, **request: Any) -> bool:

@@ -1,5 +1,5 @@
-"""The gRPC client of the command line: fails over between endpoints, retries safely, and resumes streams.
+"""The calls that only commands and tools make, on the connections of raftberry_grpc.
 
 Invariant: a write is retried only if it is known not to be applied, or carries producer and sequence. gRPC's errors are
-translated here. Callers see only appliance.errors and appliance.client.failures.
+translated here. Callers see only appliance.errors and raftberry_grpc.failures.
 """

@@ -6,11 +6,11 @@ from typing import Final
 
 import grpc
 
-from appliance.client import failures
-from appliance.client.authority import WrongAuthority
-from appliance.client.credentials import ClientCredentials
 from appliance.errors import NoLeader, NotApplied, Overloaded, Quarantined, RaftberryError
 from raftberry.v1 import join_pb2
+from raftberry_grpc import failures
+from raftberry_grpc.authority import WrongAuthority
+from raftberry_grpc.credentials import ClientCredentials
 
 RESPONSE_TIMEOUT_S: Final = 20.0
 """Generous, because the answer waits for the cluster to commit the new member."""

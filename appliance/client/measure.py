@@ -16,10 +16,10 @@ import grpc
 from msgspec import Struct, field
 
 from appliance import errors, limits
-from appliance.client import failures
-from appliance.client.connection import Connection
 from appliance.rpc.methods import STREAM_WRITE, WATCH
 from raftberry.v1 import reading_pb2
+from raftberry_grpc import failures
+from raftberry_grpc.connection import Connection
 
 EVENT_TIMEOUT_S: Final = 30.0
 """Only ends a hang: far above any latency that is worth measuring."""

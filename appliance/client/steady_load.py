@@ -16,13 +16,13 @@ from typing import Final, TypeAlias
 import grpc
 from msgspec import Struct
 
-from appliance.client.connection import CONNECT_TIMEOUT_S
-from appliance.client.credentials import NO_CREDENTIALS, ClientCredentials
-from appliance.client.failures import NotServed, Unfinished
 from appliance.errors import RaftberryError
-from appliance.rpc.channels import Option, connect_timeout
 from appliance.rpc.methods import GET_STATUS, STREAM_WRITE, WRITE
 from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.channels import Option, connect_timeout
+from raftberry_grpc.connection import CONNECT_TIMEOUT_S
+from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
+from raftberry_grpc.failures import NotServed, Unfinished
 
 ATTEMPT_S: Final = 0.5
 """The timeout of one attempt. It is as long as an election, so a stopped node costs no more time than a dead one."""

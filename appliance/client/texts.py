@@ -9,11 +9,11 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE, ValueType
 from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 # Three seconds in all. A new cluster needs about one to agree on its feature level.
 ASKS_MAX: Final = 15

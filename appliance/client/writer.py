@@ -1,8 +1,8 @@
 """Writes numbered batches through StreamWrite. Each is applied once, even if nodes fail in between.
 
 Invariant: a batch leaves `_pending` only when it is acknowledged. Until then every new stream sends it again, with
-the same producer and sequence. A feeder thread takes batches from the source, so that a sensor can continue to
-measure while no node answers (up to `capacity` batches). gRPC's thread sends them, and the thread that iterates over
+the same producer and sequence. A feeder thread takes batches from the source, so that the source can prepare
+more of them meanwhile (up to `capacity` batches). gRPC's thread sends them, and the thread that iterates over
 `acknowledgements` reads the answers.
 """
 
@@ -18,11 +18,11 @@ import grpc
 from msgspec import Struct
 
 from appliance import errors, limits
-from appliance.client import failures
-from appliance.client.connection import Connection, may_try_elsewhere
 from appliance.rpc.methods import STREAM_WRITE
 from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import reading_pb2
+from raftberry_grpc import failures
+from raftberry_grpc.connection import Connection, may_try_elsewhere
 
 # The backoff between reconnects: fast for a simple failover, without spinning during a long outage.
 PAUSE_S_MIN: Final = 0.05

@@ -14,8 +14,6 @@ from typing import Final
 
 from appliance.cli.common import note
 from appliance.cli.main import EXIT_ERROR, EXIT_OK, EXIT_USAGE, run
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX
 from appliance.config.load import Config, load
 from appliance.daemon.joining import read_intent
 from appliance.errors import ConfigurationError, InvalidArgument, RaftberryError
@@ -26,6 +24,8 @@ from appliance.rpc.methods import LIST_LOGINS
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import REMOVED_FILE
 from raftberry.v1 import login_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import UNIX_PREFIX
 
 JOIN_VARIABLE: Final = "RAFTBERRY_JOIN"
 TIMEOUT_S: Final = 60

@@ -20,9 +20,9 @@ from msgspec import Struct
 from appliance.limits import ENTRY_BYTES_MAX, KIB, MESSAGE_BYTES_MAX, MIB, PEER_IN_FLIGHT_BYTES_MAX
 from appliance.model import MemberId
 from appliance.peers.credentials import PeerCredentials
-from appliance.rpc.channels import Option, connect_timeout, keepalive, open_aio_channel
 from appliance.util.addresses import join_address, read_address
 from raftberry.internal.v1 import peer_pb2
+from raftberry_grpc.channels import Option, connect_timeout, keepalive, open_aio_channel
 
 SERVICE: Final = "raftberry.internal.v1.PeerService"
 FOUND: Final = f"/{SERVICE}/Found"

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
-from appliance.client.credentials import ClientCredentials
+from raftberry_grpc.credentials import ClientCredentials
 from tests.process.support.nodes import CHANNEL_OPTIONS
 
 TLS: Final = "tls://"

@@ -25,7 +25,6 @@ from typing import Any, Final
 from msgspec import Struct
 
 from appliance.cli.machine.version import installed_version
-from appliance.client.connection import Connection
 from appliance.client.steady_load import SteadyLoad
 from appliance.host.machine_id import describe_machine
 from appliance.rpc.methods import QUERY, TRANSFER_LEADERSHIP
@@ -38,6 +37,7 @@ from benchmarks.harness.slow_disk import Stall
 from benchmarks.loads.drill_etcd import EtcdCluster, EtcdLoad, etcd_version
 from benchmarks.reports.drill import summary, table
 from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 WRITERS: Final = 6

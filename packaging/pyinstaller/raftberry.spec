@@ -11,6 +11,7 @@ from PyInstaller.archive.writers import ZlibArchiveWriter
 from PyInstaller.utils.hooks import collect_data_files, collect_submodules, copy_metadata
 
 SITE = os.environ["RAFTBERRY_SITE"]
+CLIENTS = f"{SITE}/appliance/_clients"
 
 # Swept in by the analysis and never imported by a node or a command. tests/packaging/test_left_out.py checks that.
 # Only libraries are unpacked, so a module in plain Python costs no memory: leave it in if in doubt. numpy itself imports
@@ -50,11 +51,11 @@ with zipfile.ZipFile("zones.zip", "w", zipfile.ZIP_DEFLATED) as zones:
 
 analysis = Analysis(
     ["main.py"],
-    pathex=[SITE],
+    pathex=[SITE, CLIENTS],
     binaries=[],
     # `raftberry version` reads the version from the metadata; the dashboard is files beside the modules.
-    datas=copy_metadata("raftberry") + collect_data_files("appliance", excludes=["**/*.py", "**/py.typed"])
-    + [("zones.zip", ".")],
+    datas=copy_metadata("raftberry") + collect_data_files("appliance", excludes=["**/*.py", "**/py.typed", "_clients"])
+    + [("zones.zip", "."), (f"{CLIENTS}/raftberry_grpc/messages.binpb", "raftberry_grpc")],
     hiddenimports=BY_NAME,
     runtime_hooks=["environment.py", "interrupt.py", "leftovers.py"],
     excludes=UNNEEDED,

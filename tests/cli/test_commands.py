@@ -11,10 +11,10 @@ import click
 import pytest
 
 from appliance.cli.main import COMMANDS, cli, run
-from appliance.client import connection
 from appliance.model import Role
 from appliance.rpc import methods
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc import connection
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 

@@ -16,10 +16,10 @@ import pytest
 from appliance import errors, limits
 from appliance.api.server import ClientServer
 from appliance.cli import connecting
-from appliance.client import connection, failures
 from appliance.errors import InvalidArgument
 from appliance.rpc.methods import GET_STATUS, PUT
 from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2
+from raftberry_grpc import connection, failures
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import Answer, ServedNode
 
@@ -32,7 +32,7 @@ def test_the_default_endpoint_is_the_local_socket_if_there_is_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setattr(connecting, "LOCAL_SOCKET", tmp_path / "socket")
+    monkeypatch.setattr("raftberry_grpc.endpoints.LOCAL_SOCKET", tmp_path / "socket")
     assert connecting.default_endpoint() == "127.0.0.1:7440"
     (tmp_path / "socket").touch()
     assert connecting.default_endpoint() == f"unix:{tmp_path}/socket"

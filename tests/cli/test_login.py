@@ -12,8 +12,8 @@ from appliance.cli.cluster import login
 from appliance.cli.cluster.login import asks_for_invite, asks_to_open
 from appliance.cli.main import run
 from appliance.cli.qr_code import qr_lines
-from appliance.client.connection import Connection
 from raftberry.v1 import login_pb2
+from raftberry_grpc.connection import Connection
 
 LINK = "https://raftberry-cluster.local:7442/#login=2oCTSUq4UJ-ALIQDtwdtaw"
 MODULES = [list(row) for row in segno.make_qr(LINK, error="l").matrix_iter(border=4)]

@@ -11,8 +11,8 @@ from typing import Final
 
 import pytest
 
-from appliance.client.connection import Connection
 from raftberry.v1 import maintenance_pb2
+from raftberry_grpc.connection import Connection
 from tests.cli.conftest import Raftberry, Result
 from tests.cli.served_node import ServedNode
 

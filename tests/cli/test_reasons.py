@@ -15,10 +15,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.cli import connecting
-from appliance.client.reasons import reason_of
 from appliance.model import ClusterId, MemberId
 from appliance.security.keyring import Authority
 from appliance.security.profile import pem_of, pem_of_key
+from raftberry_grpc.reasons import reason_of
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 

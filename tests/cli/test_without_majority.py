@@ -8,8 +8,8 @@ from unittest.mock import MagicMock
 import pytest
 from click.testing import CliRunner
 
-from appliance.client.connection import Connection
 from appliance.errors import NoLeader
+from raftberry_grpc.connection import Connection
 
 
 def test_a_read_without_a_majority_names_the_local_copy(monkeypatch: pytest.MonkeyPatch) -> None:

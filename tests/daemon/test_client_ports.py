@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from appliance.api.server import ClientServer
-from appliance.client.connection import Connection
 from appliance.config.load import load
 from appliance.daemon import standing_by
 from appliance.daemon.client_ports import local_socket, make_local_server
@@ -25,6 +24,7 @@ from appliance.node.standby import StandbyNode
 from appliance.node.status.status import NodeStatus, Problem, with_problems
 from appliance.rpc import Server
 from appliance.rpc.methods import GET_ADDRESS, GET_BACKUPS, GET_DASHBOARD, WRITE
+from raftberry_grpc.connection import Connection
 
 
 @pytest.mark.parametrize("method", [GET_DASHBOARD, GET_ADDRESS, GET_BACKUPS])

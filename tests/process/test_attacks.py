@@ -24,7 +24,6 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.client import joining
-from appliance.client.authority import WrongAuthority, fetch_authority
 from appliance.errors import ConditionFailed, RaftberryError
 from appliance.model import ClusterId, MemberId, hex_id, member_host
 from appliance.node.access.tokens import parse_invite
@@ -41,6 +40,7 @@ from raftberry.v1 import (
     reading_pb2,
     reading_pb2_grpc,
 )
+from raftberry_grpc.authority import WrongAuthority, fetch_authority
 from tests.process.support.client import write_request
 from tests.process.support.nodes import Cluster, Node, wait_for
 from tests.process.support.writers import PAUSE_S

@@ -18,9 +18,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance.api.server import HANDSHAKE_TIMEOUT_MS
-from appliance.client import authority, joining
+from appliance.client import joining
 from raftberry.internal.v1 import peer_pb2
 from raftberry.v1 import join_pb2
+from raftberry_grpc import authority
 from tests.process import test_attacks as attacks
 from tests.process import test_attacks_lanes as lanes
 from tests.process.support import weakened

@@ -72,7 +72,9 @@ def test_three_machines_form_a_cluster_and_a_used_invite_is_refused(start_cluste
     third.wait_voters(3)
 
 
-def test_the_first_invite_names_old_tokens_and_one_for_a_new_host_awaits_its_certificate(start_cluster) -> None:
+def test_the_first_invite_names_old_tokens_and_one_for_a_new_host_awaits_its_certificate(
+    start_cluster,
+) -> None:
     (first,) = start_cluster(size=1, secured=True)
     first.token("early-pump", "--write", "pump")
     assert "refused from now on: early-pump." in first.command("invite", "--host", "127.0.0.1").stderr

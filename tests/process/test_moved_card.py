@@ -10,7 +10,6 @@ import grpc
 import pytest
 from msgspec.structs import replace
 
-from appliance.client.failures import from_call
 from appliance.errors import Quarantined
 from appliance.storage.directory import IDENTITY_FILE
 from appliance.storage.identity import decode_identity, encode_identity
@@ -18,6 +17,7 @@ from appliance.storage.spool_file import SPOOL_FILE
 from appliance.storage.spool_frames import encode_frames
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 from raftberry.v1 import cluster_pb2, maintenance_pb2, maintenance_pb2_grpc, reading_pb2
+from raftberry_grpc.failures import from_call
 from tests.process.support.nodes import Cluster, Node, free_address, raftberry, wait_for
 
 

@@ -11,7 +11,13 @@ from grpc import aio
 
 from appliance.api import server as client_port
 from appliance.rpc import Call, Server
-from appliance.rpc.channels import KEEPALIVE_S, KEEPALIVE_TIMEOUT_S, keepalive, open_aio_channel, open_channel
+from raftberry_grpc.channels import (
+    KEEPALIVE_S,
+    KEEPALIVE_TIMEOUT_S,
+    keepalive,
+    open_aio_channel,
+    open_channel,
+)
 from tests.rpc.http2 import PREFACE, SETTINGS, FreezingServer, call, frame, frames
 
 NOTICED_S = 45.0

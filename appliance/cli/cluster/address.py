@@ -9,9 +9,9 @@ import click
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import emit_one
-from appliance.client.connection import Connection
 from appliance.rpc.methods import DELETE_ADDRESS, GET_ADDRESS, SET_ADDRESS
 from raftberry.v1 import address_pb2
+from raftberry_grpc.connection import Connection
 
 PROBING_S: Final = 6
 """How long the node probes by ARP whether the address is taken: three times for 2 s. See api/services/address.py."""

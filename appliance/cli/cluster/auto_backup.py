@@ -14,8 +14,6 @@ from appliance.cli.common import DurationType, note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import emit_one
 from appliance.cli.resets import duration_option, warn_of_resets
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX
 from appliance.errors import RaftberryError
 from appliance.limits import MIB
 from appliance.rpc.methods import GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
@@ -23,6 +21,8 @@ from appliance.storage.files import make_directory
 from appliance.times.text import Instant
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import backups_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import UNIX_PREFIX
 
 
 @click.group("auto-backup", cls=ConnectedGroup, invoke_without_command=True)

@@ -12,8 +12,6 @@ from appliance.cli.cluster.survey import copy_line
 from appliance.cli.common import DurationType, note, whole_seconds
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_OK
-from appliance.client.connection import Connection
-from appliance.client.failures import Unreachable
 from appliance.config.load import DEFAULT_PORTS
 from appliance.host import discovery
 from appliance.host.machine_id import primary_address
@@ -25,6 +23,8 @@ from appliance.util.addresses import split_address
 from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import access_pb2, cluster_pb2, local_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import Unreachable
 
 DISCOVERY_S: Final = 15.0
 """How long to look for the cluster by mDNS. A node answers within a second, but Wi-Fi loses some packets."""

@@ -22,10 +22,10 @@ from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
 from appliance.cli.output import Row, reading_rows
 from appliance.cli.standard_streams import unescaped_output
 from appliance.cli.tables import human_size, readable, render_table
-from appliance.client.connection import Connection
 from appliance.rpc.methods import GET_LATEST
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
 
 RESPONSE_TIMEOUT_S: Final = 1.0
 """The timeout of each call. It is short, so that a dead node does not freeze the view."""

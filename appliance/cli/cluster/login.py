@@ -17,8 +17,6 @@ from appliance.cli.output import Row, emit
 from appliance.cli.qr_code import qr_lines
 from appliance.cli.questions import ask, is_at_terminal
 from appliance.cli.standard_streams import unescaped_output
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX
 from appliance.config.load import load
 from appliance.config.sections import NodeOptions
 from appliance.errors import ConfigurationError, PermissionDenied
@@ -30,6 +28,8 @@ from appliance.rpc.methods import CREATE_LOGIN, END_LOGIN, GET_DASHBOARD, LIST_L
 from appliance.times.text import Instant
 from appliance.util.shell import shell_word
 from raftberry.v1 import login_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import UNIX_PREFIX
 
 COLUMNS: Final = ("id", "name", "may", "browser", "created", "last_used", "expires")
 

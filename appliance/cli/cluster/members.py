@@ -11,7 +11,6 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.warnings import warn_of
-from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     ADD_MEMBER,
     DEMOTE_MEMBER,
@@ -24,6 +23,7 @@ from appliance.rpc.methods import (
 from appliance.util.addresses import read_address
 from appliance.util.shell import shell_word
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("number", "name", "member_id", "peer_address", "voter", "promote", "connected")
 

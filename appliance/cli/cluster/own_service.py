@@ -9,15 +9,15 @@ import os
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
-from appliance.cli import common, connecting
+from appliance.cli import common
 from appliance.cli.questions import is_at_terminal
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX
 from appliance.config.load import RUNTIME_DIRECTORY, Config, load
 from appliance.errors import PermissionDenied, RaftberryError
 from appliance.host import container, service
 from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import LOCAL_SOCKET, UNIX_PREFIX
 
 STATUS_TIMEOUT_S: Final = 5.0
 """A node that takes longer for its status is treated as hung."""
@@ -30,7 +30,7 @@ def service_config() -> Config:
     """Load the configuration that this machine's service uses, regardless of the command's flags."""
     # The service gets neither this command's options nor its environment, but a container has one for both.
     environment = dict(os.environ) if container.volume() else {}
-    environment[RUNTIME_DIRECTORY] = str(connecting.LOCAL_SOCKET.parent)
+    environment[RUNTIME_DIRECTORY] = str(LOCAL_SOCKET.parent)
     return load(path=None, environment=environment, flags={})
 
 

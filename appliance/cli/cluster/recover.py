@@ -8,14 +8,11 @@ from typing import Final
 
 import click
 
-from appliance.cli import connecting
 from appliance.cli.cluster.own_service import OwnService, service_config
 from appliance.cli.common import note, output_option
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit_one
 from appliance.cli.questions import confirm, is_at_terminal
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX
 from appliance.config.load import Config, load
 from appliance.daemon.joining import read_intent
 from appliance.errors import ConditionFailed, PermissionDenied, RaftberryError
@@ -32,6 +29,8 @@ from appliance.storage.directory import DataDirectory
 from appliance.times.clock import system_random
 from appliance.times.text import format_local_time
 from raftberry.v1 import cluster_pb2, local_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import LOCAL_SOCKET, UNIX_PREFIX
 
 CONFIRM_TIMEOUT_S: Final = 30.0
 """Long enough for a node to start, and to call the other members twice."""
@@ -134,7 +133,7 @@ def recover(
 def _confirm_move(config: Config, output: str) -> None:
     """Confirm to the running node that its SD card was moved to this board, and print the resulting state."""
     service = service_config()
-    is_service = service.data.resolve() == config.data.resolve() and connecting.LOCAL_SOCKET.parent.exists()
+    is_service = service.data.resolve() == config.data.resolve() and LOCAL_SOCKET.parent.exists()
     socket = (service if is_service else config).client.socket
     if is_service and not os.access(config.data, os.W_OK):
         raise PermissionDenied(f"use sudo: {config.data} belongs to the service. Nothing was changed")

@@ -11,10 +11,10 @@ from appliance.cli.common import DurationType, given, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
 from appliance.cli.output import emit, emit_one
-from appliance.client.connection import Connection
 from appliance.rpc.methods import TRANSFER_LEADERSHIP
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
 
 interval_option = click.option(
     "--interval", type=DurationType(), default="1s", show_default=True, help="How often to refresh."

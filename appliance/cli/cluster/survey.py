@@ -18,12 +18,12 @@ from msgspec import Struct
 from appliance import errors
 from appliance.cli.cluster.silent_nodes import nodes_behind
 from appliance.cli.output import Row
-from appliance.client.connection import ROUND_PAUSE_S, Connection
-from appliance.client.failures import NodeAbsent, no_node_answers
 from appliance.problems import Severity, kind_of
 from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import ROUND_PAUSE_S, Connection
+from raftberry_grpc.failures import NodeAbsent, no_node_answers
 
 COLUMNS: Final = (
     "name",

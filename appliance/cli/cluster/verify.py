@@ -12,10 +12,10 @@ from appliance.cli.common import DurationType, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit
-from appliance.client.connection import Connection
 from appliance.rpc.methods import VERIFY
 from appliance.util.units import Duration
 from raftberry.v1 import maintenance_pb2
+from raftberry_grpc.connection import Connection
 
 SILENCE_S: Final = 60.0
 """The shortest time without progress after which to give up."""

@@ -21,8 +21,6 @@ from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.tables import Text
 from appliance.cli.time_options import zone_option
 from appliance.cli.warnings import warn_of
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
 from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.limits import TEXT_BYTES_MAX
@@ -32,6 +30,8 @@ from appliance.times.text import Instant
 from appliance.util.quoting import quoted
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 COLUMNS: Final = (
     "alarm",

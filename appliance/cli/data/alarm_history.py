@@ -10,12 +10,12 @@ import click
 from appliance.cli.common import output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.limits import ALARM_EVENTS_MAX
 from appliance.rpc.methods import LIST_ALARMS
 from appliance.times.text import Instant
 from raftberry.v1 import alarm_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 EPISODE_COLUMNS: Final = ("began", "ended", "alarm", "state", "text", "muted", "reminders", "messages")
 EVENT_COLUMNS: Final = ("time", "alarm", "text", "messages")

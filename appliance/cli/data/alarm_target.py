@@ -16,7 +16,6 @@ from appliance.cli.main import EXIT_ERROR
 from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.warnings import warn_of
-from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     DELETE_ALARM_TARGET,
     LIST_ALARMS,
@@ -26,6 +25,7 @@ from appliance.rpc.methods import (
 from appliance.util.shell import shell_command
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2, local_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("target", "kind", "address", "heartbeat", "waiting", "node_problems")
 TEST_TIMEOUT_S: Final = 75.0

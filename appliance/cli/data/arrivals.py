@@ -9,10 +9,10 @@ import click
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit
-from appliance.client.connection import Connection
 from appliance.rpc.methods import LIST_ARRIVALS
 from appliance.times.text import Instant
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("time", "node", "way", "name", "client", "address", "count", "result", "detail")
 WEAR_COLUMNS: Final = ("node", "way", "name", "client", "address", "last_hour_bytes")

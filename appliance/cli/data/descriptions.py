@@ -8,9 +8,9 @@ from typing import Final, TypeVar
 import click
 
 from appliance.cli.common import CONSISTENCIES
-from appliance.client.connection import Connection
 from appliance.rpc.methods import LIST_DESCRIPTIONS
 from raftberry.v1 import device_pb2
+from raftberry_grpc.connection import Connection
 
 Command = TypeVar("Command", bound=Callable[..., object])
 

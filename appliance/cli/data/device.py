@@ -11,9 +11,9 @@ from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.data.descriptions import given_fields, reset_fields, reset_option, search_option
 from appliance.cli.data.device_changes import COMMANDS
 from appliance.cli.output import Row, emit, emit_change
-from appliance.client.connection import Connection
 from appliance.rpc.methods import LIST_DEVICES, SET_DEVICE
 from raftberry.v1 import device_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("device", "name", "room", "series_count", "hidden")
 FIELDS: Final = ("name", "room", "hidden")

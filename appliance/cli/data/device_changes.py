@@ -11,7 +11,6 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm_at_terminal
 from appliance.cli.time_options import TimeType, zone_option
-from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     APPLY_DEVICE_CHANGE,
     LIST_DEVICE_CHANGES,
@@ -21,6 +20,7 @@ from appliance.rpc.methods import (
 )
 from appliance.times.text import Instant
 from raftberry.v1 import device_change_pb2 as messages
+from raftberry_grpc.connection import Connection
 
 PAIR_COLUMNS: Final = ("old", "new", "detail")
 CHANGE_COLUMNS: Final = ("id", "time", "kind", "state", "device", "text")

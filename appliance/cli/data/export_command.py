@@ -17,8 +17,6 @@ from appliance.cli.common import note
 from appliance.cli.connecting import pass_connection
 from appliance.cli.data.read_options import raw_option, text_option
 from appliance.cli.time_options import TimeType, require_order, zone_option
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
 from appliance.errors import NotFound
 from appliance.host.whole_file import whole_file
@@ -29,6 +27,8 @@ from appliance.tools.export.spreadsheet_locales import Marks, marks_of
 from appliance.tools.export.wide import write_wide_rows
 from appliance.tools.plural import counted
 from raftberry.v1 import correction_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 SHEET_ROWS_MAX: Final = 1_048_576
 """The highest number of rows that Excel and LibreOffice show."""

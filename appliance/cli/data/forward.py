@@ -14,7 +14,6 @@ from appliance import errors
 from appliance.cli.common import note
 from appliance.cli.connecting import pass_connection
 from appliance.cli.time_options import TimeType
-from appliance.client.connection import Connection
 from appliance.client.texts import require_text
 from appliance.tools.forward.delivery import LineDelivery
 from appliance.tools.forward.forwarding import Forwarding, Selection
@@ -26,6 +25,7 @@ from appliance.tools.forward.position import PositionStore, claim_name
 from appliance.tools.forward.receiver import Receiver, ReceiverConnection, parse_receiver
 from appliance.tools.forward.written_lines import WrittenLineFormat
 from appliance.tools.forward.written_origins import WrittenOrigins
+from raftberry_grpc.connection import Connection
 
 
 def _parse_tags(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:

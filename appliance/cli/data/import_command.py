@@ -22,7 +22,6 @@ from appliance.cli.data.import_source import ImportSource, SourceType, open_sour
 from appliance.cli.questions import confirm
 from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType
-from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
 from appliance.names.roll_ups import format_width
 from appliance.tools.importer.collected import Collected
@@ -33,6 +32,7 @@ from appliance.tools.importer.summary import describe_changes, describe_outcome,
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.writing import ImportWriter
 from appliance.tools.plural import counted
+from raftberry_grpc.connection import Connection
 
 
 @click.command("import")

@@ -12,7 +12,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.cli.retention_warning import keep_ns_of, read_policies
-from appliance.client.connection import Connection
 from appliance.errors import NotApplied
 from appliance.names.roll_ups import CalendarWidth, Width, roll_up_metric, rolled_from
 from appliance.rpc.methods import ADD_TIME_ZONE, QUERY
@@ -23,6 +22,7 @@ from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.importer.collected import Collected, CollectedSeries
 from appliance.tools.importer.readings import Readings
 from raftberry.v1 import policy_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
 
 _FOR_EVER: Final = -(1 << 63)
 

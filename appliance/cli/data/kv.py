@@ -29,13 +29,13 @@ from appliance.cli.common import (
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_change, emit_forever, emit_one
 from appliance.cli.resets import duration_option, read_earlier, warn_of_resets
-from appliance.client.connection import Connection
-from appliance.client.watcher import watch_log
 from appliance.errors import NotFound
 from appliance.rpc.methods import DELETE, GET, LIST, PUT, WATCH_KEYS
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.units import Duration
 from raftberry.v1 import key_value_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.watcher import watch_log
 
 COLUMNS: Final = ("key", "value", "mod_revision", "version", "ttl_seconds")
 EVENT_COLUMNS: Final = ("event", "key", "value", "mod_revision", "index")

@@ -21,7 +21,6 @@ from appliance.cli.questions import confirm, confirm_at_terminal
 from appliance.cli.resets import Options, duration_option, warn_of_resets
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.time_options import current_zone, zone_option
-from appliance.client.connection import Connection
 from appliance.errors import ConditionFailed, InvalidArgument, RaftberryError
 from appliance.limits import KEEP_MIN_NS
 from appliance.rpc.methods import (
@@ -35,6 +34,7 @@ from appliance.times.calendar_windows import parse_step
 from appliance.times.text import Instant, format_local_time
 from appliance.util.units import Duration, format_duration, parse_keep
 from raftberry.v1 import policy_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("sensor", "metric", "keep", "roll_ups")
 FOR_EVER: Final = "for ever"

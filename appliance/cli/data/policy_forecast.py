@@ -5,12 +5,12 @@ from __future__ import annotations
 from appliance.api.warnings.forecasts import READINGS_LOST, describe, policy_warnings
 from appliance.cli.common import note
 from appliance.cli.warnings import show_warnings
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed, Unanswered
 from appliance.errors import InvalidArgument, Overloaded
 from appliance.rpc.methods import GET_POLICY_FORECAST
 from raftberry.v1 import policy_pb2
 from raftberry.v1.policy_pb2 import GetPolicyForecastRequest, GetPolicyForecastResponse
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed, Unanswered
 
 
 def warn_of_setting(connection: Connection, wanted: policy_pb2.Policy) -> bool:

@@ -9,11 +9,11 @@ import click
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_change
-from appliance.client.connection import Connection
 from appliance.errors import NotFound
 from appliance.names.globs import check_name
 from appliance.rpc.methods import LIST_PRICES, SET_PRICES
 from raftberry.v1 import price_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("sensor", "metric", "from", "price", "currency", "per", "per_day", "connection")
 

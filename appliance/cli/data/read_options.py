@@ -6,10 +6,10 @@ from typing import Final
 
 import click
 
-from appliance.client.connection import Connection
 from appliance.errors import NotFound
 from appliance.rpc.methods import LIST_SERIES
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
 
 text_option: Final = click.option(
     "--text", "with_text", is_flag=True, help="Include series of text, and show the type of each value."

@@ -29,10 +29,7 @@ from appliance.cli.data.read_options import no_series, raw_option, text_option
 from appliance.cli.output import Row, emit, emit_forever, emit_one, reading_rows
 from appliance.cli.retention_warning import warn_if_dropped
 from appliance.cli.time_options import TimeType, parse_step_or_zero, zone_option
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
-from appliance.client.watcher import watch_log
 from appliance.errors import InvalidArgument, NotFound
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.model import ValueType
@@ -43,6 +40,9 @@ from appliance.times.text import format_time
 from appliance.util.text_cells import TYPE_COLUMN
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
+from raftberry_grpc.watcher import watch_log
 
 COLUMNS: Final = ("time", "sensor", "metric", "value")
 

@@ -17,8 +17,6 @@ from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType, require_order
 from appliance.cli.warnings import show_warnings, warn_of
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed, Unanswered
 from appliance.client.texts import require_text
 from appliance.errors import NotFound, Overloaded
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE
@@ -26,6 +24,8 @@ from appliance.rpc.methods import DELETE_READINGS, DELETE_SERIES, LIST_SERIES, P
 from appliance.times.text import Instant
 from appliance.util.text_cells import TYPE_COLUMN
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed, Unanswered
 
 COLUMNS: Final = (
     "sensor",

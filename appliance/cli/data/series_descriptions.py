@@ -12,12 +12,12 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.data.descriptions import given_fields, reset_fields, reset_option, search_option
 from appliance.cli.output import Row, emit, emit_change
 from appliance.cli.resets import Options, read_earlier, warn_of_resets
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.errors import ConditionFailed, InvalidArgument, NotFound
 from appliance.names.globs import is_pattern
 from appliance.rpc.methods import LIST_DESCRIPTIONS, LIST_SERIES, SET_DESCRIPTION, SET_SERIES
 from raftberry.v1 import device_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 COLUMNS: Final = ("sensor", "metric", "device_name", "room", "name", "unit", "kind", "flags")
 FLAGS: Final = ("diagnostic", "hidden", "pinned")

@@ -10,11 +10,11 @@ from appliance.cli.common import DurationType, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
-from appliance.client.connection import Connection
 from appliance.rpc.methods import DELETE_VIEW, LIST_VIEWS, SET_VIEW
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import view_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("name", "series", "period", "back", "span", "as", "compare", "side_by_side", "home")
 

@@ -11,10 +11,10 @@ from appliance.cli.cluster import survey
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit
-from appliance.client.connection import Connection
 from appliance.host import manual
 from appliance.times.text import Instant
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("node", "sensor", "chip", "reading", "problem")
 UNITS: Final = {"temperature": "°C", "humidity": "%", "pressure": "hPa", "illuminance": "lx", "co2": "ppm"}

@@ -19,7 +19,6 @@ import click
 from appliance.cli.common import CONSISTENCIES, DurationType, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit
-from appliance.client.connection import Connection
 from appliance.client.measure import Measured, measure_calls, measure_stream, measure_watch
 from appliance.errors import NoLeader, RaftberryError
 from appliance.host.disk import sync_latencies_s
@@ -27,6 +26,7 @@ from appliance.rpc.methods import DELETE_SERIES, GET_LATEST, GET_STATUS, QUERY, 
 from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
 
 COUNTED_S: Final = 5.2
 """How long to wait for a node's count of disk writes, which it updates every five seconds."""

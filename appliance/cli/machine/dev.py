@@ -13,10 +13,6 @@ from pathlib import Path
 import click
 
 from appliance.cli.common import note
-from appliance.cli.connecting import DEFAULT_ENDPOINT
-from appliance.client import dev_socket
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX
 from appliance.config.load import SOCKET_NAME
 from appliance.errors import ConfigurationError, RaftberryError
 from appliance.host.listening import listening_sockets
@@ -31,6 +27,8 @@ from appliance.tools.supervisor import (
 )
 from appliance.util.shell import shell_word
 from raftberry.v1 import login_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import DEFAULT_ENDPOINT, UNIX_PREFIX, dev_socket_linked
 
 DEFAULT_DATA = "~/.local/state/raftberry/dev"
 
@@ -73,7 +71,7 @@ def dev(nodes: int, data: Path, base_port: int) -> None:
     with ExitStack() as stack:
         if plans[0].client_address == DEFAULT_ENDPOINT:
             try:
-                stack.enter_context(dev_socket.linked(plans[0].data / SOCKET_NAME))
+                stack.enter_context(dev_socket_linked(plans[0].data / SOCKET_NAME))
             except OSError as error:
                 note(f"warning: commands will not find this cluster's local socket by themselves: {error}")
         click.echo(_introduction(plans, data))

@@ -28,11 +28,9 @@ from google.protobuf.json_format import MessageToDict
 from appliance import __version__
 from appliance.cli.arguments import OutputFile
 from appliance.cli.common import note, output_option
-from appliance.cli.connecting import LOCAL_SOCKET, pass_connection
+from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import Row, emit
-from appliance.client.connection import Connection
-from appliance.client.credentials import UNIX_PREFIX
 from appliance.config.load import CONFIGURATION_DIRECTORY, DEFAULT_PORTS, SECTIONS, Config, load
 from appliance.errors import ConfigurationError, RaftberryError
 from appliance.host import container, manual
@@ -46,6 +44,8 @@ from appliance.util.addresses import split_address
 from appliance.util.mqtt_address import parse_broker, without_login
 from appliance.util.shell import shell_command
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import LOCAL_SOCKET, UNIX_PREFIX
 
 COLUMNS: Final = ("harm", "what", "found", "advice")
 PEER_TIMEOUT_S: Final = 2.0

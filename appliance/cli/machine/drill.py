@@ -30,7 +30,6 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.machine.version import installed_version
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit
-from appliance.client.connection import Connection
 from appliance.client.steady_load import SteadyLoad
 from appliance.errors import NotFound, RaftberryError
 from appliance.host.machine_id import describe_machine
@@ -44,6 +43,7 @@ from appliance.tools.drill.report import render
 from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
 
 NODES: Final = ("3", "5")
 WRITES_PER_SECOND_MAX: Final = 2_000

@@ -12,11 +12,11 @@ from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, emit_one
 from appliance.cli.resets import Options, warn_of_resets
 from appliance.cli.warnings import warn_of
-from appliance.client.connection import Connection
 from appliance.errors import ConditionFailed
 from appliance.rpc.methods import GET_BROKER, SET_BROKER
 from appliance.util.addresses import is_loopback, split_address
 from raftberry.v1 import mqtt_pb2
+from raftberry_grpc.connection import Connection
 
 START_TIMEOUT_S: Final = 5.0
 """How long `on` waits for a node to serve."""

@@ -11,12 +11,12 @@ from appliance.cli.common import DurationType, note, output_option, whole_second
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
-from appliance.client.connection import Connection
 from appliance.errors import NotFound
 from appliance.rpc.methods import DELETE_MQTT_CLIENTS, LIST_MQTT_CLIENTS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
 from raftberry.v1 import mqtt_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = (
     "client_id", "user", "address", "connected", "persistent", "away_since", "subscriptions", "queued", "size_bytes",

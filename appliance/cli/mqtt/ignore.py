@@ -11,7 +11,6 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.warnings import warn_of
-from appliance.client.connection import Connection
 from appliance.rpc.methods import (
     ADD_IGNORE_RULE,
     DELETE_IGNORE_RULE,
@@ -20,6 +19,7 @@ from appliance.rpc.methods import (
     PREVIEW_IGNORE_RULE,
 )
 from raftberry.v1 import mqtt_ignore_pb2 as pb
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("filter", "exceptions")
 REGULARS_SHOWN_MAX: Final = 5

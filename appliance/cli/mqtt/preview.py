@@ -17,7 +17,6 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit_forever
 from appliance.cli.questions import ask_password
-from appliance.client.connection import Connection
 from appliance.config.load import load
 from appliance.errors import ConfigurationError, NotApplied, RaftberryError
 from appliance.mqtt.message import Publication
@@ -29,6 +28,7 @@ from appliance.rpc.methods import GET_MQTT_SOURCE
 from appliance.times.text import Instant
 from appliance.util.mqtt_address import BrokerAddress, check_topics, parse_broker
 from raftberry.v1 import mqtt_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("topic", "sensor", "metric", "value", "remark", "time", "time_from")
 RETAINED: Final = "an old value that the broker keeps: not stored"

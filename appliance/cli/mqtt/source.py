@@ -11,9 +11,9 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, emit_one
 from appliance.cli.resets import warn_of_resets
-from appliance.client.connection import Connection
 from appliance.rpc.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE
 from raftberry.v1 import mqtt_pb2
+from raftberry_grpc.connection import Connection
 
 
 @click.group(cls=ConnectedGroup, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")

@@ -16,10 +16,10 @@ from appliance.cli.mqtt.password_file import read_password_file
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import ask_password
 from appliance.cli.resets import Options, warn_of_resets
-from appliance.client.connection import Connection
 from appliance.errors import ConditionFailed, NotFound
 from appliance.rpc.methods import DELETE_MQTT_USER, LIST_MQTT_USERS, SET_MQTT_USERS
 from raftberry.v1 import mqtt_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("name", "all_topics", "publish", "subscribe")
 

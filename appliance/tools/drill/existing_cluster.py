@@ -5,11 +5,11 @@ Invariant: no method here changes a node. A drill changes such a cluster only th
 
 from __future__ import annotations
 
-from appliance.client.connection import Connection
 from appliance.errors import NoLeader, RaftberryError
 from appliance.host.relay import Relay
 from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
 
 
 class ExistingCluster:

@@ -12,10 +12,10 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from appliance.client.failures import Unfinished
 from appliance.client.steady_load import STATUS_INTERVAL_S, SteadyLoad
 from appliance.host.relay import Relay
 from appliance.tools.drill.measuring import Disturbance, catch_up_s, leader_at
+from raftberry_grpc.failures import Unfinished
 
 SLOW_LINK_S: Final = 0.05
 """The delay in each direction, like that of a bad radio link."""

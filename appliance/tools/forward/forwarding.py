@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance import errors
-from appliance.client.connection import Connection
 from appliance.names.roll_ups import is_roll_up
 from appliance.rpc.methods import GET_STATUS, LIST_SERIES, QUERY
 from appliance.times.nanoseconds import HOUR_NS
@@ -29,6 +28,7 @@ from appliance.tools.forward.node_outages import is_outage, wait_for_cluster
 from appliance.tools.forward.position import Position, PositionStore, SentTimes
 from appliance.tools.forward.progress import Progress, SeriesName
 from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
 
 OVERLAP_NS: Final = 24 * HOUR_NS
 """Readings may be stored late. Those that are at most a day older than the last one sent are sent again."""

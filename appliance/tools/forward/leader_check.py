@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance import errors
-from appliance.client.connection import Connection
 from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2
+from raftberry_grpc.connection import Connection
 
 CHECK_INTERVAL_S: Final = 5.0
 """How often leadership is checked.

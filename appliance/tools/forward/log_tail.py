@@ -11,11 +11,11 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from appliance import errors
-from appliance.client.connection import Connection
-from appliance.client.watcher import watch_log
 from appliance.rpc.methods import WATCH
 from appliance.tools.forward.node_outages import CONNECTED_AGAIN
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.watcher import watch_log
 
 ENTRIES_MAX: Final = 8
 """The most entries that wait here. One may have 8 MiB. Later entries stay on the nodes."""

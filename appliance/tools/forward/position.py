@@ -13,10 +13,10 @@ from typing import Final
 import msgspec
 
 from appliance import errors, limits
-from appliance.client.connection import Connection
 from appliance.rpc.methods import DELETE, GET, LIST, PUT
 from appliance.times.nanoseconds import HOUR_NS
 from raftberry.v1 import key_value_pb2
+from raftberry_grpc.connection import Connection
 
 PREFIX: Final = "forward/"
 

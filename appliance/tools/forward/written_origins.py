@@ -10,10 +10,10 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from appliance.client.connection import Connection
 from appliance.names.origins import FieldType, Origin
 from appliance.rpc.methods import LIST_SERIES
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
 
 CACHE_TTL_PER_LISTING_S: Final = 50.0
 """The cache lives this many times as long as its refresh took, which bounds the load on the cluster."""

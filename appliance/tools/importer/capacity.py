@@ -12,7 +12,6 @@ from typing import Final
 
 import numpy as np
 
-from appliance.client.connection import Connection
 from appliance.errors import PermissionDenied
 from appliance.limits import MIB, SERIES_MAX
 from appliance.rpc.methods import GET_STATUS
@@ -21,6 +20,7 @@ from appliance.tools.importer.refusal import FileRefused
 from appliance.tsdb.encoding.chunks import pack_chunk
 from appliance.tsdb.encoding.columns import Columns
 from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
 
 CHUNK_READINGS: Final = 4_096
 """The readings that are compressed together for the estimate."""

@@ -15,8 +15,6 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.errors import PermissionDenied
 from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
@@ -29,6 +27,8 @@ from appliance.tools.importer.refusal import quoted
 from appliance.tools.importer.text_spool import TextSpool
 from raftberry.v1 import correction_pb2, reading_pb2
 from raftberry.v1.reading_pb2 import Correction
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 Mask = NDArray[np.bool_]
 Key = tuple[str, str, bool]

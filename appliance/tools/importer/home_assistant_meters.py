@@ -15,8 +15,6 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.client.connection import Connection
-from appliance.client.failures import NotServed
 from appliance.client.texts import numbers_of
 from appliance.errors import PermissionDenied, RaftberryError
 from appliance.rpc.methods import ADD_CORRECTION, LIST_CORRECTIONS, QUERY
@@ -25,6 +23,8 @@ from appliance.tools.importer.collected import Collected, CollectedSeries
 from appliance.util.shell import shell_command
 from raftberry.v1.correction_pb2 import AddCorrectionRequest, ListCorrectionsRequest
 from raftberry.v1.reading_pb2 import Correction, QueryRequest
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
 
 Floats = NDArray[np.float64]
 

@@ -18,7 +18,6 @@ from typing import Final
 import numpy as np
 from msgspec import Struct
 
-from appliance.client.connection import Connection
 from appliance.client.texts import stores_text
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.errors import PermissionDenied
@@ -33,6 +32,7 @@ from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.text_spool import text_sizes
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
 
 BATCH_READINGS: Final = 8_000
 """The size of a batch. Only one is in flight, so the write of a sensor waits behind one at most."""

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import pytest
 
 from appliance.cli.cluster.verify import ProgressDeadline, compare
-from appliance.client.connection import Connection
 from raftberry.v1 import maintenance_pb2
+from raftberry_grpc.connection import Connection
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 

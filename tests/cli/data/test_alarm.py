@@ -7,10 +7,10 @@ import json
 import pytest
 
 from appliance.cli.data.alarm_target import TEST_TIMEOUT_S
-from appliance.client.connection import Connection
 from appliance.rpc.methods import TEST_ALARM_TARGET
 from appliance.state.alarms.operations import set_alarm_target
 from raftberry.v1 import alarm_pb2
+from raftberry_grpc.connection import Connection
 from tests.state.alarms.home import PHONE
 
 TAP = ("alarm", "set", "tap", "water/total")

@@ -9,12 +9,12 @@ from time import time_ns
 
 import pytest
 
-from appliance.client.connection import Connection
 from appliance.ingest.influx.responses import VERSION
 from appliance.names.origins import FieldType, Origin
 from appliance.tools.forward import delivery, forwarding, progress
 from appliance.tools.forward.written_origins import WrittenOrigins
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.connection import Connection
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 from tests.node.harness import put

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from appliance import errors
-from appliance.client import failures
-from appliance.client.connection import Connection
 from appliance.tools.forward import delivery, forwarding, progress
 from appliance.tools.forward.position import Position, PositionStore
+from raftberry_grpc import failures
+from raftberry_grpc.connection import Connection
 from tests.cli.conftest import Raftberry
 from tests.tools.forward.receiver import LineReceiver, line_receiver
 

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from appliance.cli.data.series_descriptions import _describe
-from appliance.client.failures import NotServed
 from appliance.errors import InvalidArgument
 from raftberry.v1 import device_pb2
+from raftberry_grpc.failures import NotServed
 
 
 def earlier_node(_method, request):

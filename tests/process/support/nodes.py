@@ -31,11 +31,11 @@ import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from msgspec import Struct
 
-from appliance.client.credentials import ClientCredentials
-from appliance.rpc.channels import connect_timeout
 from appliance.security.keyring import Keyring
 from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, maintenance_pb2, maintenance_pb2_grpc
+from raftberry_grpc.channels import connect_timeout
+from raftberry_grpc.credentials import ClientCredentials
 from tests.process.support.forks import FORKS, Fork
 
 ROOT: Final = Path(__file__).resolve().parents[3]

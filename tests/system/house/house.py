@@ -30,7 +30,7 @@ Suites: bookworm
 Components: main
 Signed-By: {REPOSITORY}/raftberry-archive-keyring.gpg
 """
-_INSTALLED_FOLDERS: Final = ("appliance", "proto", "packaging", "script")
+_INSTALLED_FOLDERS: Final = ("appliance", "clients", "proto", "packaging", "script")
 
 
 class House(ExitStack):

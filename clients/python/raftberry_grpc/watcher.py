@@ -8,21 +8,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from typing import Any, Final
 
-from appliance import errors
-from appliance.client import failures
-from appliance.client.connection import Connection, may_try_elsewhere
-from appliance.rpc.methods import GET_STATUS, Method
-from appliance.times.retry_delay import RetryDelay
-from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2
-
-WatchedResponse = TypeVar(
-    "WatchedResponse", reading_pb2.WatchResponse, key_value_pb2.KeyValueServiceWatchResponse
-)
-WatchedRequest = TypeVar(
-    "WatchedRequest", reading_pb2.WatchRequest, key_value_pb2.KeyValueServiceWatchRequest
-)
+from raftberry_grpc import errors, failures
+from raftberry_grpc.connection import Connection, Method, Response, may_try_elsewhere
+from raftberry_grpc.messages import GET_STATUS
 
 # The backoff between reconnects: fast for a simple failover, without spinning during a long outage.
 PAUSE_S_MIN: Final = 0.05
@@ -31,12 +21,12 @@ PAUSE_S_MAX: Final = 1.0
 
 def watch_log(
     connection: Connection,
-    method: Method[WatchedRequest, WatchedResponse],
-    request: WatchedRequest,
+    method: Method[Any, Response],
+    request: Any,
     *,
     on_trouble: Callable[[str], None],
     tells_progress: bool = False,
-) -> Iterator[list[WatchedResponse]]:
+) -> Iterator[list[Response]]:
     """Watch committed readings or keys for ever, failing over between nodes, and yield the messages of each log entry.
 
     `after_index` 0 starts at the earliest retained entry. After each yield, the request's `after_index` is the resume
@@ -45,15 +35,16 @@ def watch_log(
     is_from_now = not request.HasField("after_index")
     if is_from_now or request.after_index == 0:
         # Fix the start index once. Otherwise the watch would miss entries that arrive while it changes nodes.
-        status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
+        status = connection.call(GET_STATUS, GET_STATUS.request())
         request.after_index = status.applied_index if is_from_now else status.earliest_index
-    delay_s = RetryDelay(PAUSE_S_MIN, PAUSE_S_MAX)
+    delay_s = PAUSE_S_MIN
     while True:
         endpoint = connection.in_order()[0]
         try:
-            held: list[WatchedResponse] = []
-            for response in connection.stream_at(endpoint, method, request):
-                delay_s.reset()
+            held: list[Response] = []
+            responses: Iterator[Any] = connection.stream_at(endpoint, method, request)
+            for response in responses:
+                delay_s = PAUSE_S_MIN
                 if not response.progress:
                     held.append(response)
                 if response.index:
@@ -67,4 +58,5 @@ def watch_log(
                 raise
             on_trouble(f"{error}; resuming behind index {request.after_index}")
             connection.prefer_after(endpoint)
-            time.sleep(delay_s.take())
+            time.sleep(delay_s)
+            delay_s = min(2 * delay_s, PAUSE_S_MAX)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-_UNRESOLVED: Final = "the name does not resolve; check its spelling, or give an address"
+UNRESOLVED: Final = "the name does not resolve; check its spelling, or give an address"
 _OTHER_CLUSTER: Final = (
     "its certificate is not of the CA that --ca or the token names: it is of another cluster"
 )
@@ -31,9 +31,9 @@ _REASONS: Final = (
     ("No route to host", "no route to this host; check its power, its cable and the network"),
     ("Network is unreachable", "this machine has no network that leads there"),
     ("timed out", "the host does not answer; check its power, its cable and firewalls between"),
-    ("errors resolving", _UNRESOLVED),
-    ("DNS resolution failed", _UNRESOLVED),
-    ("Name or service not known", _UNRESOLVED),
+    ("errors resolving", UNRESOLVED),
+    ("DNS resolution failed", UNRESOLVED),
+    ("Name or service not known", UNRESOLVED),
     ("CERTIFICATE_VERIFY_FAILED", _OTHER_CLUSTER),
     ("Hostname Verification", _OTHER_CLUSTER),
     ("WRONG_VERSION_NUMBER", _NO_TLS),

@@ -1,0 +1,100 @@
+"""Finds nodes: the endpoints that a user names, the local service, or a running `raftberry dev`.
+
+Logins and alarm targets need a node's local socket, which lies in a data directory that the user chose. So `dev` keeps
+a symbolic link to it at a fixed place. It does that only for the node on the default port: a command then reaches the
+same node as without the link.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote, urlsplit
+
+from raftberry_grpc.errors import ConfigurationError
+from raftberry_grpc.failures import NodeAbsent
+from raftberry_grpc.reasons import UNRESOLVED
+
+UNIX_PREFIX: Final = "unix:"
+CLIENT_PORT: Final = 7440
+DEFAULT_ENDPOINT: Final = f"127.0.0.1:{CLIENT_PORT}"
+LOCAL_SOCKET: Final = Path("/run/raftberry/raftberry.sock")
+"""The socket of the node that runs as a service here. Root and the group raftberry need no token."""
+
+_WORD: Final = r"[^,\s]+"
+_NEXT_ENDPOINT: Final = rf"{UNIX_PREFIX}|{_WORD}:\d+(?!{_WORD})"
+LISTED_ENDPOINT: Final = re.compile(rf"{UNIX_PREFIX}{_WORD}(?:\s+(?!{_NEXT_ENDPOINT}){_WORD})*|{_WORD}")
+"""One endpoint of a list. Commas separate, and so do spaces. A path goes on over spaces, up to the next endpoint."""
+
+DEV_LINK: Final = "~/.local/state/raftberry/dev.sock"
+
+
+def default_endpoint() -> str:
+    """Return the local service's socket if this user may use it, else that of `raftberry dev`, else loopback."""
+    path = LOCAL_SOCKET if os.access(LOCAL_SOCKET, os.W_OK) else _find_dev_socket()
+    return f"{UNIX_PREFIX}{path}" if path else DEFAULT_ENDPOINT
+
+
+def host_and_port(endpoint: str) -> tuple[str, int]:
+    """Split `HOST`, `HOST:PORT` or `[IPV6]:PORT`. Raises ConfigurationError."""
+    with suppress(ValueError):
+        parts = urlsplit(f"//{endpoint}")
+        if parts.netloc == endpoint and parts.hostname and parts.port != 0:
+            return parts.hostname.encode("idna").decode(), parts.port or CLIENT_PORT
+    raise ConfigurationError(f"{endpoint!r} is not HOST or HOST:PORT, as in pi-1.local or [::1]:7440")
+
+
+def target_of(endpoint: str) -> str:
+    """Return an endpoint as the URI that gRPC reads. May block to resolve a name, and raise NodeAbsent.
+
+    gRPC's own resolver knows no mDNS. Only a variable for the whole process selects the system's, as the commands do.
+    A library cannot rely on that, so it hands gRPC the addresses.
+    """
+    if endpoint.startswith(UNIX_PREFIX) or os.environ.get("GRPC_DNS_RESOLVER") == "native":
+        # A bare `?` or `#` would end a socket's path.
+        return endpoint.replace("?", "%3F").replace("#", "%23")
+    host, port = host_and_port(endpoint)
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        # Unlike the address itself, its numeric name has the interface of a link-local address.
+        hosts = [socket.getnameinfo(one[4], socket.NI_NUMERICHOST)[0] for one in found]
+    except OSError as error:
+        raise NodeAbsent(f"{endpoint}: {UNRESOLVED}") from error
+    if hosts == [host]:
+        return endpoint
+    # A URI has one address family. gRPC reaches a mapped IPv4 address also on a machine without IPv6.
+    return "ipv6:" + ",".join(
+        f"[{quote(one, ':') if ':' in one else '::ffff:' + one}]:{port}" for one in hosts
+    )
+
+
+@contextmanager
+def dev_socket_linked(target: Path) -> Iterator[None]:
+    """Point the well-known symlink DEV_LINK at a socket for the duration of the block. Raises OSError."""
+    link = Path(os.path.expanduser(DEV_LINK))
+    link.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    link.unlink(missing_ok=True)
+    link.symlink_to(target)
+    try:
+        yield
+    finally:
+        with suppress(OSError):
+            link.unlink()
+
+
+def _find_dev_socket() -> str | None:
+    """Return the path of the symlink to `dev`'s socket if it accepts connections, else None.
+
+    Its existence proves nothing: a power cut leaves both link and socket behind.
+    """
+    path = os.path.expanduser(DEV_LINK)
+    with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)
+        probe.connect(path)
+        return path
+    return None

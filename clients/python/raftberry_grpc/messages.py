@@ -1,0 +1,51 @@
+"""The messages and methods of the SDK, from the descriptor set that script/generate writes.
+
+Generated stubs work only with a protobuf at least as new as their protoc. They also register their names for the whole
+process, where they would collide with a program's own stubs. These classes live in a private pool.
+"""
+
+from __future__ import annotations
+
+from importlib import resources
+from typing import Any, Final
+
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+
+_POOL: Final = descriptor_pool.DescriptorPool()
+_DESCRIPTORS: Final = resources.files("raftberry_grpc").joinpath("messages.binpb").read_bytes()
+for _file in descriptor_pb2.FileDescriptorSet.FromString(_DESCRIPTORS).file:
+    _POOL.AddSerializedFile(_file.SerializeToString())
+
+# GetMessageClass came with protobuf 4.22, and GetPrototype left with 6.
+_class_of: Final[Any] = (
+    getattr(message_factory, "GetMessageClass", None) or message_factory.MessageFactory(_POOL).GetPrototype  # type: ignore[attr-defined]
+)
+
+
+def message_class(full_name: str) -> Any:
+    return _class_of(_POOL.FindMessageTypeByName(full_name))
+
+
+class LoadedMethod:
+    """The method `Service/Name`. Its messages are called `NameRequest` and `NameResponse`, after a `prefix`."""
+
+    def __init__(self, name: str, *, is_read: bool = True, prefix: str = "") -> None:
+        stem = f"raftberry.v1.{prefix}{name.partition('/')[2]}"
+        self.name = name
+        self.path = f"/raftberry.v1.{name}"
+        self.is_read = is_read
+        self.request = message_class(f"{stem}Request")
+        self.response = message_class(f"{stem}Response")
+
+
+WRITE: Final = LoadedMethod("ReadingService/Write", is_read=False)
+GET_LATEST: Final = LoadedMethod("ReadingService/GetLatest")
+QUERY: Final = LoadedMethod("ReadingService/Query")
+WATCH: Final = LoadedMethod("ReadingService/Watch")
+PUT_KEY: Final = LoadedMethod("KeyValueService/Put", is_read=False)
+DELETE_KEY: Final = LoadedMethod("KeyValueService/Delete", is_read=False)
+GET_KEY: Final = LoadedMethod("KeyValueService/Get")
+LIST_KEYS: Final = LoadedMethod("KeyValueService/List")
+WATCH_KEYS: Final = LoadedMethod("KeyValueService/Watch", prefix="KeyValueService")
+GET_STATUS: Final = LoadedMethod("ClusterService/GetStatus")
+GET_AUTHORITY: Final = LoadedMethod("JoinService/GetAuthority")
