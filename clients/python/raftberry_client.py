@@ -6,6 +6,7 @@
         writer.write("greenhouse", temperature=21.5, humidity=61)
 
 Standard library only, Python 3.9 or newer. This file may be copied beside a program.
+The package raftberry_grpc sends the same `Outbox` by gRPC.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from __future__ import annotations
 import atexit
 import base64
 import binascii
+import contextlib
+import functools
 import hashlib
 import http.client
 import json
@@ -24,14 +27,14 @@ import re
 import signal
 import sqlite3
 import ssl
+import struct
 import threading
 import time
-import unicodedata
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import FrameType
-from typing import Any, NamedTuple, Union
-from urllib.parse import urlsplit
+from typing import Any, Union
+from urllib.parse import unquote, urlsplit
 
 __all__ = ["Writer"]
 __version__ = "0.4.0"
@@ -41,6 +44,9 @@ log = logging.getLogger("raftberry_client")
 WEB_PORT = 7442
 BATCH_READINGS = 5_000
 BATCH_BYTES = 1 << 20
+COLUMN_BYTES = 64 << 10
+"""The size at which a series begins a new column. Columns are sent, spooled and dropped whole."""
+
 RESPONSE_TIMEOUT_S = 10.0
 SPOOL_AFTER_S = 5.0
 RETRY_DELAY_S = 0.2
@@ -57,42 +63,416 @@ _NODE_NAME = "raftberry.internal"
 _OUTSIDE_OF_SCOPE = re.compile(r"may not write .*: it has --write ")
 """A node's answer to a token that may write, but only other series."""
 
-_NAMES = re.compile(rb".*?(?<!\\) .*?(?<!\\)=")
-"""Measurement, tags and field of a line. No name ends with a backslash."""
+_LINE = re.compile(rb"(.*?(?<!\\) .*?(?<!\\)=)(.*) (-?\d+)\n", re.DOTALL)
+"""Series, value and time of a line. A text may hold any character, but no name ends with a backslash."""
 
-_SPLIT_RETRIES = 4
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+
+FLOAT, INTEGER, BOOLEAN, TEXT = "float", "integer", "boolean", "text"
+ROW = {FLOAT: struct.Struct("=qd"), INTEGER: struct.Struct("=qq"), BOOLEAN: struct.Struct("=qq")}
+"""The time and the value of a number."""
 
 Number = Union[int, float, bool]
+Key = tuple[bytes, str]
+"""A series, as the beginning of its lines, and the type of its values."""
 
 
-class _Reading(NamedTuple):
-    """A line without its time, the time (0 while the clock is not set), and the `_steady_ns` of its arrival."""
+class Column:
+    """Readings of one series and type. A number takes 16 bytes, so that hours of them fit into memory.
 
-    stem: bytes
-    time_ns: int
-    steady_ns: int
+    A column that `is_undated` began before the clock was set, and its times are those of `_steady_ns`.
+    """
 
-    def line(self) -> bytes:
-        return b"%s %d\n" % (self.stem, self.time_ns)
+    __slots__ = ("began_s", "is_undated", "kind", "rows", "series", "size_bytes")
+
+    def __init__(
+        self, key: Key, readings: Iterable[tuple[int, Any]] = (), *, is_undated: bool = False
+    ) -> None:
+        self.series, self.kind = key
+        self.rows: Any = [] if self.kind == TEXT else bytearray()
+        # Python's objects for a column take about 300 bytes, and those for a text 150.
+        self.size_bytes = 300 + len(self.series)
+        self.is_undated = is_undated
+        self.began_s = time.monotonic()
+        for reading in readings:
+            self.append(*reading)
+
+    def append(self, time_ns: int, value: Any) -> int:
+        """Add a reading in one step, which no signal can divide, and return the bytes that it takes."""
+        is_text = self.kind == TEXT
+        self.rows += [(time_ns, value)] if is_text else ROW[self.kind].pack(time_ns, value)
+        size_bytes = 150 + len(value.encode()) if is_text else 16
+        self.size_bytes += size_bytes
+        return size_bytes
+
+    def __len__(self) -> int:
+        return len(self.rows) if self.kind == TEXT else len(self.rows) // 16
+
+    def __iter__(self) -> Iterator[tuple[int, Any]]:
+        return iter(self.rows) if self.kind == TEXT else ROW[self.kind].iter_unpack(self.rows)
 
 
-class _Unreachable(Exception):
+class Unreachable(Exception):
     """No node took the readings. They may be sent again as they are."""
 
 
-class _TooLarge(Exception):
-    """The node wants fewer readings at once."""
+class Refused(Exception):
+    """The node will never take these readings together: they are too many, or at least one is wrong."""
 
 
-class _Refused(Exception):
-    """The node will never take at least one of the readings. All others are stored."""
+class SeriesRefused(Refused):
+    """The node takes no reading of at least one of these columns."""
 
 
-class _Forbidden(_Refused):
-    """The token may write other series, but not these."""
+class Forbidden(SeriesRefused):
+    """The node refuses a series for a reason that the owner can remove, such as the scope of the token."""
 
 
-class Writer:
+class Outbox:
+    """Keeps readings in memory and in a spool until `_deliver` has stored them, oldest first. Thread-safe.
+
+    One thread sends. Another one spools, so that a node that hangs does not keep readings from the disk. Neither holds
+    the lock `_changed` during I/O, so a write never waits for them.
+
+    Invariant: a reading is in `_queue`, or counted in `_dequeued` (being sent, or in the spool), or in `_settled`
+    (stored, or reported to `_report`).
+    """
+
+    _log = log
+
+    def __init__(self, spool: _Spool | None, *, batch_readings: int, interval_s: float = 0.0) -> None:
+        """Start the threads. Requests are at least `interval_s` apart, unless a batch is full or somebody waits."""
+        self._spool = spool
+        self._batch_readings = batch_readings
+        self._interval_s = interval_s
+        self._changed = threading.Condition()
+        self._queue: deque[Column] = deque()
+        self._queue_bytes = 0
+        self._growing: dict[tuple[Key, bool], Column] = {}
+        self._dequeued = spool.count if spool else 0
+        self._settled = 0
+        self._flush_until = 0
+        self._batch: list[Column] = []
+        self._batch_ids: tuple[int, int] | None = None
+        """The first and last id of the batch's lines, if it is in the spool."""
+
+        self._parts: list[list[Column]] = []
+        """The requests that are left of the batch. The last is the next."""
+
+        self._last_clock_ns = self._last_time_ns = 0
+        self._next_send_s = self._spool_retry_s = 0.0
+        self._give_up_s = math.inf
+        self._is_moving = self._is_ended = False
+        self._must_spool = threading.Event()
+        self._next_complaint_s: dict[str, float] = {}
+        self._thread = threading.Thread(target=self._run_sender, name="raftberry-writer", daemon=True)
+        self._thread.start()
+        if spool:
+            threading.Thread(target=self._run_spooler, name="raftberry-spooler", daemon=True).start()
+        _open_writers.add(self)
+        if spool or interval_s:
+            _close_on_terminate()
+
+    def _deliver(self, part: list[Column]) -> None:
+        """Store readings on a majority, or raise Unreachable or Refused. A retry passes the same list."""
+        raise NotImplementedError
+
+    def _report(self, text: str, count: int, columns: Sequence[Column], cause: BaseException | None) -> None:
+        """Tell the program about `count` readings that this outbox will not store."""
+        self._log.error("%s", text)
+
+    def _disconnect(self) -> None:
+        raise NotImplementedError
+
+    def take(self, values: Sequence[tuple[Key, Any]], time_ns: int | None = None) -> None:
+        """Queue valid values with one time, by default that of this call."""
+        with self._changed:
+            self._check_open()
+            is_undated = False
+            if time_ns is None:
+                clock_ns = time.time_ns()
+                is_undated = clock_ns < CLOCK_SET_NS
+                # A coarse clock repeats its time, and a second reading with the same time would replace the first.
+                self._last_time_ns = self._last_time_ns + 1 if clock_ns == self._last_clock_ns else clock_ns
+                self._last_clock_ns = clock_ns
+                time_ns = _steady_ns() if is_undated else self._last_time_ns
+            for key, value in values:
+                column = self._growing.get((key, is_undated))
+                if column is not None and column.size_bytes < COLUMN_BYTES:
+                    self._queue_bytes += column.append(time_ns, value)
+                else:
+                    column = Column(key, [(time_ns, value)], is_undated=is_undated)
+                    self._enqueue(column)
+                    self._growing[key, is_undated] = column
+        if self._queue_bytes > MEMORY_BYTES_MAX // 2:
+            self._bound_memory()
+
+    @property
+    def waiting(self) -> int:
+        """Number of readings that are not yet on disk on a majority of the nodes."""
+        with self._changed:
+            return self._dequeued + sum(map(len, self._queue))
+
+    @property
+    def is_closed(self) -> bool:
+        return self._give_up_s < math.inf
+
+    def flush(self, timeout_s: float = 10.0) -> bool:
+        """Wait until every reading so far is on disk on a majority, or refused. Return False after timeout_s."""
+        with self._changed:
+            # Later readings begin new columns, so they are settled after these.
+            self._growing.clear()
+            until = self._flush_until = self._settled + self.waiting
+            self._changed.notify_all()
+
+            def is_done() -> bool:
+                # Readings pass a spool that has failed, and another writer may fill a shared one. The count then
+                # does not tell which readings are settled.
+                if self._spool and (self._spool_retry_s or not self._spool.is_exclusive):
+                    return not self.waiting
+                return self._settled >= until
+
+            self._changed.wait_for(lambda: is_done() or self._is_ended, min(timeout_s, threading.TIMEOUT_MAX))
+            return is_done()
+
+    def close(self, timeout_s: float = 5.0) -> None:
+        """Send waiting readings for at most timeout_s. The rest goes to the spool, or is dropped with a log line."""
+        if self._is_ended:
+            return
+        with self._changed:
+            self._give_up_s = min(self._give_up_s, time.monotonic() + min(timeout_s, threading.TIMEOUT_MAX))
+        try:
+            Outbox.flush(self, timeout_s)
+        finally:
+            self._keep_the_rest()
+            self._disconnect()
+            _open_writers.discard(self)
+            _end_if_terminated()
+
+    def _check_open(self) -> None:
+        if self.is_closed:
+            raise ValueError("this writer is closed")
+
+    # The queue. These are called with the lock held.
+
+    def _enqueue(self, column: Column) -> None:
+        self._queue.append(column)
+        self._queue_bytes += column.size_bytes
+        if len(self._queue) == 1 or self._queue_bytes >= BATCH_BYTES:
+            self._changed.notify_all()
+
+    def _pop(self) -> Column:
+        column = self._queue.popleft()
+        self._queue_bytes -= column.size_bytes
+        place = (column.series, column.kind), column.is_undated
+        if self._growing.get(place) is column:
+            del self._growing[place]
+        return column
+
+    def _is_datable(self) -> bool:
+        """Return whether there is a first reading that has a time, or can have one now."""
+        return bool(self._queue) and (not self._queue[0].is_undated or time.time_ns() >= CLOCK_SET_NS)
+
+    def _pop_batch(self, readings_max: int) -> list[Column]:
+        offset_ns = time.time_ns() - _steady_ns()
+        batch: list[Column] = []
+        count_end, bytes_end = self._dequeued + readings_max, self._queue_bytes - BATCH_BYTES
+        while self._is_datable() and self._dequeued < count_end and self._queue_bytes > bytes_end:
+            column = self._pop()
+            if column.is_undated:
+                column = Column(
+                    (column.series, column.kind), ((at + offset_ns, value) for at, value in column)
+                )
+            batch.append(column)
+            self._dequeued += len(column)
+        return batch
+
+    # The sender's thread.
+
+    def _run_sender(self) -> None:
+        delay_s = RETRY_DELAY_S
+        while self._wait_for_work():
+            try:
+                self._send_batch()
+                delay_s = RETRY_DELAY_S
+            except Unreachable as error:
+                self._complain("nodes", f"{error}; {self.waiting} readings wait")
+                self._pause(delay_s * random.uniform(0.7, 1.3))
+                delay_s = min(delay_s * 2, RETRY_DELAY_MAX_S)
+
+    def _pause(self, pause_s: float) -> None:
+        """Wait before a retry. A flush or a close cuts a long pause short, or it might end without one attempt."""
+        time.sleep(max(0.0, min(pause_s, 1.0, self._give_up_s - time.monotonic())))
+        with self._changed:
+            self._changed.wait_for(lambda: self._is_ended or self._flush_until > self._settled, pause_s - 1.0)
+
+    def _wait_for_work(self) -> bool:
+        """Wait until a batch is due. Return False once the outbox is closed and has no readings or no time left."""
+        with self._changed:
+            while not self.is_closed or (time.monotonic() < self._give_up_s and self.waiting):
+                wait_s = self._next_send_s - time.monotonic()
+                is_due = wait_s <= 0 or self._flush_until > self._settled or self._queue_bytes >= BATCH_BYTES
+                if self._parts or self._has_spooled() or (is_due and self._is_datable()):
+                    return True
+                # Nothing announces that the clock was set, or that the spool works again.
+                self._changed.wait((1.0 if is_due else wait_s) if self._queue or self._dequeued else None)
+        return False
+
+    def _has_spooled(self) -> bool:
+        return bool(self._spool and self._spool.count) and time.monotonic() >= self._spool_retry_s
+
+    def _send_batch(self) -> None:
+        """Send the rest of the batch, or else the next one. Raise Unreachable if no node takes it."""
+        if not self._parts:
+            with self._moving():
+                self._begin_batch()
+        while self._parts and not self._is_ended:
+            try:
+                self._deliver(self._parts[-1])
+                self._parts.pop()
+            except Refused as error:
+                self._parts[-1:] = self._divide(self._parts[-1], error)[::-1]
+        with self._moving():
+            ids, self._batch, self._batch_ids = self._batch_ids, [], None
+            if self._spool and ids:
+                self._spool.remove(ids[1], first=ids[0])
+
+    def _begin_batch(self) -> None:
+        if self._is_ended:
+            return
+        if self._spool and self._has_spooled():
+            last, lines = self._spool.first(BATCH_READINGS)
+            self._batch, self._batch_ids = _columns_of(lines), (1, last)
+            if lost := len(lines) - sum(map(len, self._batch)):
+                self._report(f"the spool {self._spool} is damaged: {lost} readings are lost", lost, (), None)
+        else:
+            with self._changed:
+                self._batch = self._pop_batch(self._batch_readings)
+        self._parts = [self._batch] if self._batch else []
+        self._next_send_s = time.monotonic() + self._interval_s
+
+    def _divide(self, part: list[Column], error: Refused) -> list[list[Column]]:
+        """Return the halves of a refused request. If the refused readings are found, report them and return none."""
+        if len(part) > 1:
+            return [part[: len(part) // 2], part[len(part) // 2 :]]
+        key, readings = (part[0].series, part[0].kind), list(part[0])
+        if (middle := len(readings) // 2) and not isinstance(error, SeriesRefused):
+            return [[Column(key, readings[:middle])], [Column(key, readings[middle:])]]
+        how = "for now" if isinstance(error, Forbidden) else "for good"
+        example = next(_lines_of(part)).decode().strip()
+        text = f"refused {how}: {len(readings)} readings such as {example}: {error}"
+        self._report(text, len(readings), part, error.__cause__)
+        if isinstance(error, Forbidden) and self._spool:
+            # The next program with this spool may have the right token.
+            with self._moving():
+                self._add_to_spool(part, is_held=True)
+        return []
+
+    # The spool.
+
+    @contextlib.contextmanager
+    def _moving(self) -> Iterator[None]:
+        """Let one thread at a time move readings between queue, batch and spool, and count them afterwards.
+
+        A second lock would not do. The handler of SIGTERM may interrupt a write, and only a wait releases its lock.
+        """
+        with self._changed:
+            self._changed.wait_for(lambda: not self._is_moving)
+            self._is_moving = True
+        try:
+            yield
+        except (sqlite3.Error, OSError) as error:
+            self._spool_retry_s = time.monotonic() + RETRY_DELAY_MAX_S
+            self._complain("spool", f"the spool {self._spool} cannot be used: {error}")
+        finally:
+            with self._changed:
+                left = self._spool.count if self._spool else 0
+                left += 0 if self._batch_ids else sum(map(len, self._batch))
+                self._settled += self._dequeued - left
+                self._dequeued, self._is_moving = left, False
+                self._changed.notify_all()
+
+    def _run_spooler(self) -> None:
+        while not self._is_ended:
+            is_urgent = self._must_spool.wait(max(SPOOL_AFTER_S / 10, 0.01))
+            self._must_spool.clear()
+            with self._changed:
+                unsaved = self._batch if self._batch and not self._batch_ids else self._queue
+                # Readings that only wait for their interval are not late.
+                is_late = (
+                    bool(self._parts and unsaved) and time.monotonic() - unsaved[0].began_s >= SPOOL_AFTER_S
+                )
+            if (is_urgent or is_late) and time.monotonic() >= self._spool_retry_s:
+                self._spool_all()
+
+    def _spool_all(self) -> None:
+        """Move the queue to the spool. The batch is copied, so that its retry stays the same request."""
+        with self._moving():
+            if self._batch and not self._batch_ids:
+                self._batch_ids = self._add_to_spool(self._batch)
+            # Readings that arrive meanwhile are left for the next time, or this might never end.
+            left = len(self._queue)
+            while left > 0:
+                with self._changed:
+                    columns = self._pop_batch(BATCH_READINGS)
+                left -= len(columns) or left
+                try:
+                    self._add_to_spool(columns)
+                except BaseException:
+                    with self._changed:
+                        self._queue.extendleft(reversed(columns))
+                        self._queue_bytes += sum(column.size_bytes for column in columns)
+                        self._dequeued -= sum(map(len, columns))
+                    raise
+
+    def _add_to_spool(self, columns: Sequence[Column], *, is_held: bool = False) -> tuple[int, int]:
+        """Return the first and the last id of the new lines."""
+        assert self._spool
+        last, lost = self._spool.add(_lines_of(columns), is_held=is_held)
+        if lost:
+            self._report(f"the spool is full: {lost} of the oldest readings are lost", lost, (), None)
+        return last - sum(map(len, columns)) + 1, last
+
+    def _bound_memory(self) -> None:
+        self._must_spool.set()
+        with self._changed:
+            if self._queue_bytes <= MEMORY_BYTES_MAX:
+                return
+            lost = []
+            # Make some room, so that not every further write has a loss to report.
+            while self._queue and self._queue_bytes > MEMORY_BYTES_MAX - COLUMN_BYTES:
+                lost.append(self._pop())
+            advice = "the spool does not keep up" if self._spool else "a spool would keep them"
+            self._lose(lost, f"memory is full, and they are the oldest; {advice}")
+            self._settled += sum(map(len, lost))
+
+    def _keep_the_rest(self) -> None:
+        """Spool what was not confirmed. It is sent when the next writer uses the same spool."""
+        if self._spool:
+            self._spool_all()
+        with self._moving(), self._changed:
+            lost = [column for part in self._parts for column in part if self._batch and not self._batch_ids]
+            lost += [self._pop() for _ in range(len(self._queue))]
+            self._batch, self._batch_ids, self._is_ended, self._give_up_s = [], None, True, 0.0
+            is_undated = any(column.is_undated for column in lost) and time.time_ns() < CLOCK_SET_NS
+            self._lose(
+                lost, "the clock was never set" if is_undated else "the cluster did not take them in time"
+            )
+            if self._spool:
+                self._spool.close()
+
+    def _lose(self, columns: Sequence[Column], why: str) -> None:
+        if count := sum(map(len, columns)):
+            self._report(f"{count} readings are lost: {why}", count, columns, None)
+
+    def _complain(self, subject: str, text: str) -> None:
+        """Log each subject at most once a minute: an outage may be long."""
+        if time.monotonic() >= self._next_complaint_s.get(subject, 0.0) and not self._is_ended:
+            self._next_complaint_s[subject] = time.monotonic() + 60
+            self._log.warning("%s", text)
+
+
+class Writer(Outbox):
     """Sends readings to a cluster in the background.
 
     nodes: `HOST`, `HOST:PORT` of the web port, or `http://HOST:PORT`. Any of them will do; name all.
@@ -110,20 +490,7 @@ class Writer:
         if not names:
             raise ValueError("name at least one node of the cluster")
         self._nodes = [_Node(name, token) for name in names]
-        self._spool = _Spool(os.path.abspath(os.path.expanduser(spool))) if spool else None
-        self._waiting: deque[_Reading] = deque()
-        self._waiting_bytes = 0
-        self._sending: list[_Reading] = []
-        self._last_time_ns = 0
-        self._changed = threading.Condition()
-        self._is_closing = False
-        self._give_up_s = math.inf
-        self._next_complaint_s: dict[str, float] = {}
-        self._thread = threading.Thread(target=self._run, name="raftberry-writer", daemon=True)
-        self._thread.start()
-        _open_writers.add(self)
-        if self._spool is not None:
-            _close_on_terminate()
+        super().__init__(_Spool(spool) if spool else None, batch_readings=BATCH_READINGS)
 
     def write(self, sensor: str, metrics: Mapping[str, Number] | None = None, **more: Number) -> None:
         """Take readings of a sensor and return at once.
@@ -132,9 +499,13 @@ class Writer:
         NaN is left out.
         """
         values = {**(metrics or {}), **more}
-        self._take(
-            [_stem(sensor, name, _number(value)) for name, value in values.items() if _is_reading(value)]
-        )
+        taken = []
+        for name, value in values.items():
+            if isinstance(value, int) and not -(2**63) <= value < 2**63:
+                log.error("refused for good: %s/%s: %d has more than 64 bits", sensor, name, value)
+            elif _is_reading(value):
+                taken.append(((series_of(sensor, name), _kind_of(value)), value))
+        self.take(taken)
 
     def write_text(
         self, sensor: str, metrics: Mapping[str, str | None] | None = None, **more: str | None
@@ -144,59 +515,13 @@ class Writer:
         A text stays text, also "21.5". It has at most TEXT_BYTES_MAX bytes of UTF-8.
         """
         values = {**(metrics or {}), **more}
-        self._take([_stem(sensor, name, _quoted(text)) for name, text in values.items() if text is not None])
-
-    def _take(self, stems: Sequence[bytes]) -> None:
-        steady_ns = _steady_ns()
-        with self._changed:
-            if self._is_closing:
-                raise ValueError("this writer is closed")
-            now_ns = time.time_ns()
-            if now_ns >= CLOCK_SET_NS:
-                # Times must differ: a second reading of a series with the same time would replace the first.
-                now_ns = self._last_time_ns = max(now_ns, self._last_time_ns + 1)
-            else:
-                now_ns = 0
-            for stem in stems:
-                self._waiting.append(_Reading(stem, now_ns, steady_ns))
-                self._waiting_bytes += len(stem)
-            self._bound_memory()
-            self._changed.notify_all()
-
-    @property
-    def waiting(self) -> int:
-        """Number of readings that are not yet on disk on a majority of the nodes."""
-        with self._changed:
-            return len(self._waiting) + len(self._sending) + (self._spool.count if self._spool else 0)
-
-    @property
-    def is_closed(self) -> bool:
-        return self._is_closing
-
-    def flush(self, timeout_s: float = 10.0) -> bool:
-        """Wait until every reading is on disk on a majority. Return False if that takes longer than timeout_s."""
-        ends_s = time.monotonic() + timeout_s
-        with self._changed:
-            while self.waiting:
-                left_s = ends_s - time.monotonic()
-                if left_s <= 0 or not self._thread.is_alive():
-                    return False
-                self._changed.wait(min(left_s, 0.5))
-        return True
-
-    def close(self, timeout_s: float = 5.0) -> None:
-        """Send waiting readings for at most timeout_s. The rest goes to the spool, or is dropped with a log line."""
-        with self._changed:
-            self._is_closing = True
-            self._give_up_s = min(self._give_up_s, time.monotonic() + timeout_s)
-            self._changed.notify_all()
-        # Readings in flight can go to the spool, as a repeat counts once. Without a spool, wait for their answer.
-        self._thread.join(timeout_s + (0 if self._spool else RESPONSE_TIMEOUT_S))
-        self._keep_the_rest()
-        for node in self._nodes:
-            node.close()
-        _open_writers.discard(self)
-        _end_if_terminated()
+        self.take(
+            [
+                ((series_of(sensor, name), TEXT), checked_text(text))
+                for name, text in values.items()
+                if text is not None
+            ]
+        )
 
     def __enter__(self) -> Writer:
         return self
@@ -204,196 +529,30 @@ class Writer:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    # The sender's thread.
-
-    def _run(self) -> None:
-        delay_s = RETRY_DELAY_S
-        while True:
-            if not self._wait_for_work():
-                return
-            try:
-                self._send_next()
-            except _Unreachable as error:
-                self._complain("nodes", f"{error}; {self.waiting} readings wait")
-                self._spool_what_is_old()
-                with self._changed:
-                    pause_s = min(
-                        delay_s * random.uniform(0.7, 1.3), max(0.0, self._give_up_s - time.monotonic())
-                    )
-                    self._changed.wait_for(
-                        lambda: self._is_closing and self._give_up_s <= time.monotonic(), pause_s
-                    )
-                delay_s = min(delay_s * 2, RETRY_DELAY_MAX_S)
-            except sqlite3.Error as error:
-                self._complain("spool", f"the spool {self._spool} cannot be used: {error}")
-                time.sleep(RETRY_DELAY_S)
-            else:
-                delay_s = RETRY_DELAY_S
-
-    def _wait_for_work(self) -> bool:
-        """Wait for readings to send. Return False once the writer is closed and has no readings or no time left."""
-        with self._changed:
-            while True:
-                has_work = bool(self._waiting) or bool(self._spool and self._spool.count)
-                if self._is_closing and (not has_work or time.monotonic() >= self._give_up_s):
-                    return False
-                if has_work and self._is_datable():
-                    return True
-                self._changed.wait(1.0 if has_work else None)
-
-    def _is_datable(self) -> bool:
-        """Return whether the first reading has a time, or can have one now."""
-        return not self._waiting or self._waiting[0].time_ns > 0 or time.time_ns() >= CLOCK_SET_NS
-
-    def _send_next(self) -> None:
-        """Send one batch of the readings in memory, which are the newest, then one batch from the spool."""
-        with self._changed:
-            self._sending = self._take_batch()
-        try:
-            self._keep_forbidden(self._send([reading.line() for reading in self._sending]))
-        except BaseException:
-            with self._changed:
-                self._waiting.extendleft(reversed(self._sending))
-                self._waiting_bytes += sum(len(reading.stem) for reading in self._sending)
-                self._sending = []
-            raise
-        with self._changed:
-            self._sending = []
-            self._changed.notify_all()
-        if self._spool and self._spool.count:
-            last, lines = self._spool.first(BATCH_READINGS)
-            self._keep_forbidden(self._send(lines))
-            with self._changed:
-                self._spool.remove(last)
-                self._changed.notify_all()
-
-    def _take_batch(self) -> list[_Reading]:
-        offset_ns = time.time_ns() - _steady_ns()
-        batch: list[_Reading] = []
-        size = 0
-        while self._waiting and len(batch) < BATCH_READINGS and size < BATCH_BYTES:
-            reading = self._waiting.popleft()
-            self._waiting_bytes -= len(reading.stem)
-            size += len(reading.stem)
-            batch.append(
-                reading if reading.time_ns else reading._replace(time_ns=reading.steady_ns + offset_ns)
-            )
-        return batch
-
-    def _send(self, lines: Sequence[bytes]) -> list[bytes]:
-        """Send lines until they are stored or refused, and return those that the token may not write.
-
-        Raise _Unreachable if no node takes them.
-        """
-        forbidden: list[bytes] = []
-        parts = [lines] if lines else []
-        while parts:
-            part = parts.pop()
-            try:
-                self._send_part(b"".join(part), 0 if part is lines else _SPLIT_RETRIES)
-            except (_TooLarge, _Refused) as error:
-                first = part[0].decode("utf-8", "replace").strip()
-                part = sorted(part, key=_series_of)
-                starts = [n for n in range(1, len(part)) if _series_of(part[n - 1]) != _series_of(part[n])]
-                if isinstance(error, _Forbidden) and not starts:
-                    log.error("refused for this token: %d readings such as %s: %s", len(part), first, error)
-                    forbidden += part
-                elif len(part) == 1:
-                    log.error("refused for good: %s: %s", first, error)
-                else:
-                    # Most refusals are of a whole series, so divide between series first.
-                    middle = starts[len(starts) // 2] if starts else len(part) // 2
-                    parts += [part[middle:], part[:middle]]
-        return forbidden
-
-    def _send_part(self, body: bytes, retries: int) -> None:
-        """Send a body. Retries let the search for a refused reading outlast a token's rate limit."""
-        for number in range(retries):
-            try:
-                return self._send_to_any(body)
-            except _Unreachable:
-                pause_s = RETRY_DELAY_S * 2**number
-                if time.monotonic() + pause_s >= self._give_up_s:
-                    raise
-                time.sleep(pause_s)
-        return self._send_to_any(body)
-
-    def _keep_forbidden(self, lines: Sequence[bytes]) -> None:
-        """Keep readings for the next writer, whose token may be the right one."""
-        if lines and self._spool is not None:
-            try:
-                self._spool.add(lines, is_held=True)
-            except (sqlite3.Error, OSError) as error:
-                self._complain("spool", f"the spool {self._spool} takes nothing: {error}")
-
-    def _send_to_any(self, body: bytes) -> None:
+    def _deliver(self, part: list[Column]) -> None:
         """Try each node once, beginning with the one that answered last."""
+        body = b"".join(_lines_of(part))
         reasons = []
         for _ in range(len(self._nodes)):
             try:
                 self._nodes[0].post(body)
                 return
-            except _Unreachable as error:
+            except Unreachable as error:
                 reasons.append(f"{self._nodes[0].name}: {error}")
                 self._nodes.append(self._nodes.pop(0))
-                self._spool_what_is_old()
-        raise _Unreachable("no node takes readings: " + "; ".join(reasons))
-
-    def _spool_what_is_old(self) -> None:
-        if self._spool is None:
-            return
-        before_ns = _steady_ns() - int(SPOOL_AFTER_S * 1e9)
-        with self._changed:
-            old = []
-            while self._waiting and self._waiting[0].time_ns and self._waiting[0].steady_ns <= before_ns:
-                old.append(self._waiting.popleft())
-                self._waiting_bytes -= len(old[-1].stem)
-            self._put_into_spool(old)
-
-    def _put_into_spool(self, readings: Sequence[_Reading]) -> None:
-        """Move readings to the disk, or back into memory if it does not take them. Called with the lock held."""
-        if not readings or self._spool is None:
-            return
-        try:
-            self._spool.add([reading.line() for reading in readings])
-        except (sqlite3.Error, OSError) as error:
-            self._waiting.extendleft(reversed(readings))
-            self._waiting_bytes += sum(len(reading.stem) for reading in readings)
-            self._complain("spool", f"the spool {self._spool} takes nothing: {error}")
-
-    def _bound_memory(self) -> None:
-        lost = 0
-        while self._waiting_bytes > MEMORY_BYTES_MAX:
-            self._waiting_bytes -= len(self._waiting.popleft().stem)
-            lost += 1
-        if lost:
-            self._complain(
-                "memory", f"memory is full: {lost} of the oldest readings are lost; a spool would keep them"
-            )
+        raise Unreachable("no node takes readings: " + "; ".join(reasons))
 
     def _keep_the_rest(self) -> None:
-        """Spool what was not confirmed. It is sent when the next writer uses the same spool."""
-        with self._changed:
-            readings = [reading for reading in (*self._sending, *self._waiting) if reading.time_ns]
-            undated = len(self._sending) + len(self._waiting) - len(readings)
-            self._sending = []
-            self._waiting.clear()
-            self._waiting_bytes = 0
-            self._put_into_spool(readings)
-            lost = undated + (len(readings) if self._spool is None else len(self._waiting))
-            if lost:
-                log.error("%d readings are lost: the cluster did not take them in time", lost)
-            self._waiting.clear()
-            self._changed.notify_all()
+        # Readings in flight can go to the spool, as a repeat counts once. Without a spool, wait for their answer.
+        self._thread.join(0 if self._spool else RESPONSE_TIMEOUT_S)
+        super()._keep_the_rest()
 
-    def _complain(self, subject: str, text: str) -> None:
-        """Log each subject at most once a minute: an outage may be long."""
-        if time.monotonic() >= self._next_complaint_s.get(subject, 0.0):
-            self._next_complaint_s[subject] = time.monotonic() + 60
-            log.warning("%s", text)
+    def _disconnect(self) -> None:
+        for node in self._nodes:
+            node.close()
 
 
-_open_writers: set[Writer] = set()
+_open_writers: set[Outbox] = set()
 _terminated_by: list[int] = []
 
 
@@ -417,7 +576,8 @@ def _terminate(number: int, _frame: FrameType | None) -> None:
     for writer in list(_open_writers):
         # If the signal interrupted a writer's `close` in this thread, that call continues and ends the process.
         if not writer.is_closed:
-            writer.close(timeout_s=0)
+            # Readings that only wait for their interval get a moment to be sent.
+            writer.close(timeout_s=2 if writer._interval_s else 0)
     _end_if_terminated()
 
 
@@ -450,18 +610,16 @@ class _Node:
         self._connection: http.client.HTTPConnection | None = None
 
     def post(self, body: bytes) -> None:
-        """Store a body of lines. Raise _Unreachable, _TooLarge, _Refused or _Forbidden."""
+        """Store a body of lines. Raise Unreachable or Refused."""
         status, text = self._exchange(body)
         if 200 <= status < 300:
             return
-        if status == 400:
-            raise _Refused(text)
-        if status == 413:
-            raise _TooLarge(text)
+        if status in (400, 413):
+            raise Refused(text)
         if status == 403 and _OUTSIDE_OF_SCOPE.search(text):
-            raise _Forbidden(text)
+            raise Forbidden(text)
         # This includes a token that is revoked or may write nothing: the readings are kept until it is replaced.
-        raise _Unreachable(f"{status} {text}")
+        raise Unreachable(f"{status} {text}")
 
     def close(self) -> None:
         connection = self._connection
@@ -481,7 +639,7 @@ class _Node:
             except (OSError, http.client.HTTPException) as error:
                 self.close()
                 if is_last:
-                    raise _Unreachable(str(error) or type(error).__name__) from error
+                    raise Unreachable(str(error) or type(error).__name__) from error
         raise AssertionError("the loop ends with an answer or an error")
 
     def _connect(self) -> http.client.HTTPConnection:
@@ -506,9 +664,9 @@ class _Node:
         try:
             found = hashlib.sha256(ssl.PEM_cert_to_DER_cert(pem)).digest()[: len(self._fingerprint)]
         except ValueError as error:
-            raise _Unreachable(f"it gives no CA: {response.status}") from error
+            raise Unreachable(f"it gives no CA: {response.status}") from error
         if found != self._fingerprint:
-            raise _Unreachable("it belongs to another cluster than the token, or somebody is in between")
+            raise Unreachable("it belongs to another cluster than the token, or somebody is in between")
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(cadata=pem)
         return context
@@ -527,20 +685,24 @@ class _EncryptedConnection(http.client.HTTPConnection):
 
 
 class _Spool:
-    """Lines in an SQLite file, oldest first. At most SPOOL_BYTES_MAX.
+    """Lines in an SQLite file, oldest first. One thread at a time may use it.
 
     Held lines have negative ids. They are not counted or sent until the spool is opened again, and are lost first.
     """
 
-    def __init__(self, path: str) -> None:
-        self._path = path
-        self._lock = threading.Lock()
+    def __init__(
+        self, path: str | os.PathLike[str], bytes_max: int = 0, *, is_exclusive: bool = False
+    ) -> None:
+        self._path = path = os.path.abspath(os.path.expanduser(path))
+        self.bytes_max = bytes_max or SPOOL_BYTES_MAX
+        self.is_exclusive = is_exclusive
         try:
             os.makedirs(os.path.dirname(path), exist_ok=True)
             self._open_or_replace()
         except (OSError, sqlite3.OperationalError) as error:
             raise sqlite3.OperationalError(
-                f"the spool {path} cannot be opened: {error}. Name a file in a folder that this user may write"
+                f"the spool {path} cannot be opened: {error}. Name a file in a folder that this user may write, "
+                "and that no other program uses"
             ) from error
 
     def __str__(self) -> str:
@@ -559,9 +721,13 @@ class _Spool:
 
     def _open(self) -> None:
         self._database = sqlite3.connect(
-            self._path, timeout=10, check_same_thread=False, isolation_level=None
+            self._path, timeout=RESPONSE_TIMEOUT_S, check_same_thread=False, isolation_level=None
         )
         self._database.execute("PRAGMA auto_vacuum = FULL")
+        # A queue is used at its two ends only, so SQLite's cache of 2 MB would be wasted.
+        self._database.execute("PRAGMA cache_size = 64")
+        if self.is_exclusive:
+            self._database.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT")
         self._database.execute(
             "CREATE TABLE IF NOT EXISTS readings (id INTEGER PRIMARY KEY AUTOINCREMENT, line BLOB NOT NULL)"
         )
@@ -570,52 +736,58 @@ class _Spool:
                 "BEGIN IMMEDIATE; INSERT INTO readings (line) SELECT line FROM readings WHERE id < 0 ORDER BY id DESC;"
                 "DELETE FROM readings WHERE id < 0; COMMIT"
             )
-        row = self._database.execute(
-            "SELECT count(*), coalesce(sum(length(line)), 0) FROM readings"
-        ).fetchone()
-        self.count: int = row[0]
-        self._bytes: int = row[1]
+        self.count, self.size_bytes = self._measure()
 
-    def add(self, lines: Iterable[bytes], *, is_held: bool = False) -> None:
-        """Store lines, durable when this returns."""
+    def _measure(self, first: int = -(2**63), last: int = 2**63 - 1) -> tuple[int, int]:
+        """Return the number of lines between these ids, without held ones, and the bytes of all."""
+        count, size_bytes = self._database.execute(
+            "SELECT total(id > 0), total(length(line)) FROM readings WHERE id BETWEEN ? AND ?", (first, last)
+        ).fetchone()
+        return int(count), int(size_bytes)
+
+    def close(self) -> None:
+        self._database.close()
+
+    def add(self, lines: Iterable[bytes], *, is_held: bool = False) -> tuple[int, int]:
+        """Store lines, durable when this returns. Return the last id, and the number of old lines that gave way."""
         rows = [(line,) for line in lines]
         size = sum(len(row[0]) for row in rows)
         number = "(SELECT min(coalesce(min(id), 0), 0) - 1 FROM readings)" if is_held else "NULL"
-        with self._lock:
-            self._database.execute("BEGIN IMMEDIATE")
-            try:
-                self._database.executemany(f"INSERT INTO readings (id, line) VALUES ({number}, ?)", rows)
-                lost, lost_held, lost_bytes = self._drop_oldest(self._bytes + size - SPOOL_BYTES_MAX)
-                self._database.execute("COMMIT")
-            except BaseException:
-                if self._database.in_transaction:
-                    self._database.execute("ROLLBACK")
-                raise
-            self.count += (0 if is_held else len(rows)) - lost
-            self._bytes += size - lost_bytes
-        if lost:
-            log.error("the spool is full: %d of the oldest readings are lost", lost)
+        self._database.execute("BEGIN IMMEDIATE")
+        try:
+            self._database.executemany(f"INSERT INTO readings (id, line) VALUES ({number}, ?)", rows)
+            (last,) = self._database.execute("SELECT last_insert_rowid()").fetchone()
+            lost, lost_held, lost_bytes = self._drop_oldest(self.size_bytes + size - self.bytes_max)
+            self._database.execute("COMMIT")
+        except BaseException:
+            if self._database.in_transaction:
+                self._database.execute("ROLLBACK")
+            raise
+        self.count += (0 if is_held else len(rows)) - lost
+        self.size_bytes += size - lost_bytes
         if lost_held:
             log.error("the spool is full: %d readings that the token may not write are lost", lost_held)
+        return last, lost
 
     def first(self, count: int) -> tuple[int, list[bytes]]:
-        """Return the oldest lines and the id of the last of them."""
-        with self._lock:
-            rows = self._database.execute(
-                "SELECT id, line FROM readings WHERE id > 0 ORDER BY id LIMIT ?", (count,)
-            ).fetchall()
-        return (rows[-1][0] if rows else 0), [bytes(row[1]) for row in rows]
+        """Return the oldest lines, up to about BATCH_BYTES, and the id of the last of them."""
+        last, lines, size_bytes = 0, [], 0
+        query = "SELECT id, CAST(line AS BLOB) FROM readings WHERE id > 0 ORDER BY id LIMIT ?"
+        with contextlib.closing(self._database.execute(query, (count,))) as rows:
+            while size_bytes < BATCH_BYTES and (row := rows.fetchone()):
+                last, size_bytes = row[0], size_bytes + len(row[1])
+                lines.append(row[1])
+        return last, lines
 
-    def remove(self, last: int) -> None:
-        """Remove the lines up to that id."""
-        with self._lock:
-            row = self._database.execute(
-                "SELECT count(*), coalesce(sum(length(line)), 0) FROM readings WHERE id BETWEEN 1 AND ?",
-                (last,),
-            ).fetchone()
-            self._database.execute("DELETE FROM readings WHERE id BETWEEN 1 AND ?", (last,))
-            self.count -= row[0]
-            self._bytes -= row[1]
+    def remove(self, last: int, *, first: int = 1) -> None:
+        """Remove the lines between these ids, and those with them."""
+        count, size_bytes = self._measure(first, last)
+        self._database.execute("DELETE FROM readings WHERE id BETWEEN ? AND ?", (first, last))
+        self.count -= count
+        self.size_bytes -= size_bytes
+        if self.count <= 0 or not count:
+            # Another writer with the same file may have added or removed lines.
+            self.count, self.size_bytes = self._measure()
 
     def _drop_oldest(self, too_many_bytes: int) -> tuple[int, int, int]:
         """Remove lines to free this many bytes. Return the numbers of other lines, held lines and bytes removed."""
@@ -635,54 +807,92 @@ class _Spool:
         return lost, lost_held, lost_bytes
 
 
-def _series_of(line: bytes) -> bytes:
-    """Return a line up to its value. A text may hold any character, so the names are read from the beginning."""
-    found = _NAMES.match(line)
-    return found[0] if found else line
+def _lines_of(columns: Iterable[Column]) -> Iterator[bytes]:
+    """Yield readings as InfluxDB's line protocol."""
+    for column in columns:
+        form = {FLOAT: b"%s%r %d\n", INTEGER: b"%s%di %d\n", BOOLEAN: b"%s%d %d\n", TEXT: b'%s"%s" %d\n'}[
+            column.kind
+        ]
+        for time_ns, value in column:
+            yield form % (
+                column.series,
+                _escaped(value, '"\\').encode() if column.kind == TEXT else value,
+                time_ns,
+            )
+
+
+def _columns_of(lines: Iterable[bytes]) -> list[Column]:
+    """Read what `_lines_of` wrote. Damaged lines are left out."""
+    columns: dict[Key, Column] = {}
+    value: float | str
+    for found in filter(None, map(_LINE.fullmatch, lines)):
+        series, text, time_ns = found.groups()
+        try:
+            if text.startswith(b'"'):
+                kind, value = TEXT, _unescaped(text[1:-1].decode(), '"\\')
+            else:
+                kind, value = (INTEGER, int(text[:-1])) if text.endswith(b"i") else (FLOAT, float(text))
+            if (series, kind) not in columns:
+                names_of(series)
+                columns[series, kind] = Column((series, kind))
+            columns[series, kind].append(int(time_ns), value)
+        except (ValueError, struct.error):
+            continue
+    return [column for column in columns.values() if column]
 
 
 def _is_reading(value: Any) -> bool:
     return value is not None and not (isinstance(value, float) and math.isnan(value))
 
 
-def _number(value: Number) -> str:
-    """Return a number as line protocol writes it."""
-    if isinstance(value, bool):
-        return "1" if value else "0"
+def _kind_of(value: Number) -> str:
     if isinstance(value, int):
-        return f"{value}i"
+        return BOOLEAN if isinstance(value, bool) else INTEGER
     # Accept any number that converts to a float, such as numpy's, but no text.
     if isinstance(value, (str, bytes)):
         raise ValueError(f"{value!r} is no number to store; write_text stores text")
     if not math.isfinite(value):
         raise ValueError(f"{value!r} is no number to store")
-    return repr(float(value))
+    return FLOAT
 
 
-def _quoted(text: str) -> str:
-    """Return a text as line protocol writes it."""
+def checked_text(text: str) -> str:
     if not isinstance(text, str):
         raise ValueError(f"{text!r} is no text to store; write stores numbers")
     if (size_bytes := len(text.encode())) > TEXT_BYTES_MAX:
         raise ValueError(f"a text of {size_bytes} bytes is too long; it may have {TEXT_BYTES_MAX}")
-    return '"' + _escaped(text, '"\\') + '"'
+    return text
 
 
-def _stem(sensor: str, metric: str, text: str) -> bytes:
-    """Return a line of InfluxDB's line protocol without its time. text: the value, as the line has it."""
+def series_of(sensor: str, metric: str) -> bytes:
+    """Return a line of InfluxDB's line protocol up to its value."""
     for what, name in (("sensor", sensor), ("metric", metric)):
-        if not isinstance(name, str) or not name or _has_controls(name) or name.endswith("\\"):
+        if not isinstance(name, str) or not name or _CONTROL.search(name) or name.endswith("\\"):
             raise ValueError(f"a {what} cannot be called {name!r}")
     if metric.startswith("#"):
         # A line that begins with # would be a comment. This spelling gives the same series.
         if sensor.startswith("#"):
             raise ValueError("a sensor and its metric cannot both begin with #")
-        return f"{_escaped(sensor, ', ')} {_escaped(metric, ',= ')}={text}".encode()
-    return f"{_escaped(metric, ', ')},sensor={_escaped(sensor, ',= ')} value={text}".encode()
+        return f"{_escaped(sensor, ', ')} {_escaped(metric, ',= ')}=".encode()
+    return f"{_escaped(metric, ', ')},sensor={_escaped(sensor, ',= ')} value=".encode()
 
 
-def _has_controls(name: str) -> bool:
-    return any(unicodedata.category(letter) == "Cc" for letter in name)
+@functools.lru_cache(maxsize=10_000)
+def names_of(series: bytes) -> tuple[str, str]:
+    """Return the sensor and the metric that `series_of` was given."""
+    if series.startswith(b"\0"):
+        # raftberry_grpc's spelling of names that line protocol cannot hold.
+        sensor, metric = series[1:-1].decode().split(" ")
+        return unquote(sensor), unquote(metric)
+    head, field = re.split(r"(?<!\\) ", series.decode()[:-1])
+    if field.startswith("#"):
+        return _unescaped(head, ", "), _unescaped(field, ",= ")
+    metric, sensor = re.split(r"(?<!\\),sensor=", head)
+    return _unescaped(sensor, ",= "), _unescaped(metric, ", ")
+
+
+def _unescaped(name: str, special: str) -> str:
+    return re.sub(rf"\\([{re.escape(special)}])", r"\1", name)
 
 
 def _escaped(name: str, special: str) -> str:

@@ -14,13 +14,11 @@ from pathlib import Path
 
 import pytest
 
+import raftberry_client
+from raftberry_client import Writer
 from tests.clients.fake_node import fake_node
 
 PACKAGE = Path(__file__).resolve().parents[2] / "clients" / "python"
-sys.path.insert(0, str(PACKAGE))
-
-import raftberry_client  # noqa: E402
-from raftberry_client import Writer  # noqa: E402
 
 
 @pytest.fixture(autouse=True)
@@ -100,9 +98,34 @@ def test_a_text_that_no_node_would_store_is_refused_at_once():
             writer.write_text("door", state=1)
 
 
-def test_texts_of_one_series_are_refused_together():
-    lines = [rb'a\ b,sensor=c\=d value="x=1 y=2" 5', rb"a\ b,sensor=c\=d value=3 6"]
-    assert {raftberry_client._series_of(line) for line in lines} == {rb"a\ b,sensor=c\=d value="}
+def test_readings_follow_a_clock_that_steps_back(monkeypatch):
+    with fake_node() as node, Writer(node.address) as writer:
+        times = [(1_800_000_000 + second) * 10**9 for second in (3_600, 1, 2)]
+        for time_ns in times:
+            monkeypatch.setattr(raftberry_client.time, "time_ns", lambda now=time_ns: now)
+            writer.write("boiler", temperature=60.5)
+        assert writer.flush()
+        assert [int(line.split()[-1]) for line in node.lines] == times
+
+
+def test_two_writers_with_one_spool_lose_nothing(tmp_path, monkeypatch):
+    monkeypatch.setattr(raftberry_client, "SPOOL_AFTER_S", 0)
+    spool = tmp_path / "spool.db"
+    with (
+        fake_node() as node,
+        Writer(node.address, spool=spool) as one,
+        Writer(node.address, spool=spool) as two,
+    ):
+        node.status = 503
+        for count in (1, 2, 3):
+            for writer in (one, two):
+                writer.write("door", open=1.0)
+                while writer._spool.count < count:
+                    time.sleep(0.005)
+        node.status = 204
+        assert one.flush(60)
+        assert two.flush(60)
+        assert len(node.lines) == 6
 
 
 def test_none_and_nan_are_left_out_and_text_is_refused():
@@ -188,18 +211,17 @@ def test_a_short_wait_does_not_touch_the_spool_and_a_long_one_does(tmp_path, mon
         writer.close(timeout_s=0)
 
 
-def test_a_full_spool_loses_the_oldest(tmp_path, monkeypatch, caplog):
+def test_a_full_spool_loses_the_oldest(tmp_path, monkeypatch):
     monkeypatch.setattr(raftberry_client, "SPOOL_BYTES_MAX", 1000)
     spool = raftberry_client._Spool(str(tmp_path / "spool.db"))
     spool.add([b"%09d\n" % number for number in range(60)])
-    spool.add([b"%09d\n" % number for number in range(60, 120)])
+    assert spool.add([b"%09d\n" % number for number in range(60, 120)]) == (120, 20)
     last, lines = spool.first(1000)
     assert lines == [b"%09d\n" % number for number in range(20, 120)]
     assert spool.count == 100
-    assert "20 of the oldest readings are lost" in caplog.text
     spool.remove(last)
     assert spool.count == 0
-    assert spool._bytes == 0
+    assert spool.size_bytes == 0
 
 
 def test_a_full_spool_loses_forbidden_readings_first(tmp_path, monkeypatch, caplog):
