@@ -10,16 +10,12 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.clients.test_raftberry_client import Writer
+from raftberry_client import Writer
 from tests.process.support.client import values_of
 from tests.process.support.nodes import Cluster, free_address
 from tests.process.support.sensor_programs import (
     READINGS,
-    addressed,
     board_program,
-    prepare,
-    program,
-    run_while_killing,
 )
 
 
@@ -29,19 +25,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         made.nodes[1].settings["RAFTBERRY_DEVICES__ADDRESS"] = free_address()
         made.form()
         yield made
-
-
-def test_the_python_sensor_continues_through_the_next_node(cluster: Cluster, tmp_path: Path) -> None:
-    victim = cluster.nodes[0]
-    (tmp_path / "sensor.py").write_text(addressed(program("sensor.py"), cluster))
-    environment = prepare(cluster, tmp_path, "python")
-    try:
-        lines = run_while_killing([sys.executable, "sensor.py"], tmp_path, environment, victim)
-    finally:
-        if not victim.is_running:
-            victim.serve()
-    assert len([line for line in lines if line.isdigit()]) == READINGS, lines
-    assert values_of(cluster.nodes[1], "greenhouse", "soil") == [41.0, 42.0, 43.0, 44.0, 45.0]
 
 
 def test_the_board_continues_through_the_next_node_and_repeats_no_reading(

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import secrets
 import time
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -13,13 +11,14 @@ import click
 
 from appliance.cli.common import DurationType, note
 from appliance.cli.connecting import pass_connection
-from appliance.client.connection import Connection
-from appliance.client.writer import Batch, ResumingWriter
+from appliance.errors import InvalidArgument
 from appliance.host.machine_id import host_name
 from appliance.host.sensors import read_sensors
 from appliance.util.shell import shell_word
 from appliance.util.units import Duration
-from raftberry.v1 import reading_pb2
+from raftberry_grpc.client import Client
+from raftberry_grpc.connection import Connection, may_try_elsewhere
+from raftberry_grpc.records import Undelivered
 
 NAME_FILE: Final = "~/.local/state/raftberry/sensor-name"
 
@@ -47,15 +46,41 @@ def sensor(connection: Connection, name: str | None, interval: Duration, count: 
     note(
         f"streaming as {name!r} every {interval / 1e9:g} s to {', '.join(connection.endpoints)}; ctrl-C ends it"
     )
-    # Each run has a new id, because writes of an earlier run may still arrive.
-    producer_id = f"sensor-{secrets.token_hex(8)}"
-    writer = ResumingWriter(connection, producer_id=producer_id, on_trouble=note)
-    acknowledged_at = ""
-    with closing(writer.acknowledgements(_measure(name, interval, count))) as acknowledgements:
-        for one in acknowledgements:
-            if one.endpoint != acknowledged_at:
-                acknowledged_at = one.endpoint
-                note(f"{acknowledged_at} acknowledges, at index {one.index}")
+    undelivered: list[Undelivered] = []
+    client = Client(
+        connection.endpoints,
+        connection.credentials.token,
+        ca=connection.credentials.authority_pem,
+        timeout_s=max(connection.timeout_s, 1.0),
+        flush_interval_s=0,
+        on_error=undelivered.append,
+    )
+
+    def check() -> None:
+        """End the command at an error that waiting does not mend. The client logs the others."""
+        while undelivered:
+            lost = undelivered.pop(0)
+            if lost.cause:
+                raise lost.cause
+            note(str(lost))
+        if (error := client.last_error) and not may_try_elsewhere(error, is_repeatable=True):
+            raise error
+
+    try:
+        for _ in _ticks(interval, count):
+            values = read_sensors()
+            try:
+                client.write(name, values)
+            except ValueError as error:
+                raise InvalidArgument("sensor", str(error)) from error
+            client.flush(timeout_s=min(interval / 2e9, 5.0))
+            check()
+        while client.waiting:
+            client.flush(timeout_s=0.2)
+            check()
+        check()
+    finally:
+        client.close(timeout_s=0)
 
 
 def usual_name(file: Path) -> str:
@@ -81,24 +106,17 @@ def usual_name(file: Path) -> str:
     return present
 
 
-def _measure(name: str, interval: Duration, count: int | None) -> Iterator[Batch]:
-    """Sample this machine's sensors every `interval` without drift, and yield numbered batches.
+def _ticks(interval: Duration, count: int | None) -> Iterator[None]:
+    """Yield every `interval`, without drift.
 
     A late sample does not delay the next, and missed ones are skipped.
     """
-    sequence = 0
+    done = 0
     due_ns = time.monotonic_ns()
-    while count is None or sequence < count:
+    while count is None or done < count:
         now_ns = time.monotonic_ns()
         if now_ns < due_ns:
             time.sleep((due_ns - now_ns) / 1e9)
         due_ns = max(due_ns, now_ns - interval) + interval
-        sequence += 1
-        yield Batch(sequence, _sample(name, time.time_ns()))
-
-
-def _sample(name: str, time_unix_nano: int) -> list[reading_pb2.Readings]:
-    return [
-        reading_pb2.Readings(sensor=name, metric=metric, time_unix_nano=[time_unix_nano], value=[value])
-        for metric, value in sorted(read_sensors().items())
-    ]
+        done += 1
+        yield

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from appliance import errors
 from appliance.cli.data import sensor
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
@@ -32,4 +33,22 @@ def test_the_sensor_streams_numbered_readings_of_this_machine(raftberry: Raftber
     result = raftberry("sensor", "--name", "pi-1", "--interval", "1ms", "--count", "3")
     assert result.status == 0
     assert len(node.series["pi-1", "load_1m"]) == 3
-    assert [one.sequence for one in node.writes] == [1, 2, 3]
+    assert all(one.sequence for one in node.writes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "error", [errors.Unauthenticated("no such token"), errors.PermissionDenied("no right")]
+)
+def test_the_sensor_ends_when_its_token_is_refused(
+    raftberry: Raftberry, node: ServedNode, error: Exception
+) -> None:
+    node.answers["Write"] = error
+    result = raftberry("sensor", "--name", "pi-1", "--interval", "10ms")
+    assert result.status == 1
+    assert str(error) in result.err
+
+
+def test_a_bad_name_is_a_mistake_of_the_command_line(raftberry: Raftberry) -> None:
+    result = raftberry("sensor", "--name", "a*", "--count", "1")
+    assert (result.status, "'--name'" in result.err) == (2, True)

@@ -1,0 +1,62 @@
+"""Write sensor readings to a Raftberry cluster by gRPC, and read them back.
+
+    from raftberry_grpc import Client
+
+    with Client(["pi-1.local", "pi-2.local"], token="rbt1_...", spool="spool.db") as client:
+        client.write("pump", {"bar": 3.1, "starts": 7})
+
+The names in `__all__` are the API. The modules are shared with Raftberry's commands, and may change.
+"""
+
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING
+
+from raftberry_grpc.errors import (
+    ConditionFailed,
+    HistoryGone,
+    InvalidArgument,
+    NoLeader,
+    NotApplied,
+    NotFound,
+    OutcomeUnknown,
+    Overloaded,
+    PermissionDenied,
+    RaftberryError,
+)
+
+if TYPE_CHECKING:
+    from raftberry_grpc.client import Client
+    from raftberry_grpc.records import Caveat, Change, Entry, Reading, Undelivered
+    from raftberry_grpc.results import Query, Watch
+else:
+
+    def __getattr__(name: str) -> object:
+        """Load gRPC on first use. Every command imports the errors, and sets gRPC's environment only later."""
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        module = {"Client": "client", "Query": "results", "Watch": "results"}.get(name, "records")
+        return getattr(importlib.import_module(f"{__name__}.{module}"), name)
+
+
+__all__ = [
+    "Caveat",
+    "Change",
+    "Client",
+    "ConditionFailed",
+    "Entry",
+    "HistoryGone",
+    "InvalidArgument",
+    "NoLeader",
+    "NotApplied",
+    "NotFound",
+    "OutcomeUnknown",
+    "Overloaded",
+    "PermissionDenied",
+    "Query",
+    "RaftberryError",
+    "Reading",
+    "Undelivered",
+    "Watch",
+]

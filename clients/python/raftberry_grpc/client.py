@@ -1,0 +1,351 @@
+"""The SDK's `Client`: its arguments, and the requests that its methods make."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import os
+import secrets
+import threading
+import time
+import weakref
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Any, Final, Literal, SupportsFloat, SupportsIndex, Union, get_args
+
+import raftberry_client as base
+from raftberry_grpc import endpoints, errors, messages
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.credentials import ClientCredentials
+from raftberry_grpc.failures import NotServed
+from raftberry_grpc.records import EPOCH, Change, Entry, Reading, Undelivered
+from raftberry_grpc.results import KeyWatch, Query, ReadingWatch, Watch, readings_of
+from raftberry_grpc.sending import (
+    GrpcOutbox,
+    checked_series,
+    checked_time,
+    columns_of,
+    typed,
+    without_command_advice,
+)
+
+Value = Union[SupportsFloat, str, None]
+Time = Union[int, datetime, timedelta]
+"""Nanoseconds since 1970, a datetime, or a timedelta before now."""
+
+Aggregate = Literal[
+    "min", "max", "mean", "sum", "count", "first", "last", "stddev", "percentile", "rate", "increase", "median",
+    "integral", "time_mean",
+]  # fmt: skip
+
+_CONSISTENCY: Final = {False: "CONSISTENCY_LINEARIZABLE", True: "CONSISTENCY_LOCAL"}
+
+
+class Client:
+    """Writes and reads the readings and keys of a cluster. Thread-safe. It connects when it is first used.
+
+    nodes: `HOST`, `HOST:PORT` or `unix:PATH`. Any of them will do; name all. By default those of RAFTBERRY_ENDPOINTS,
+        or else the node on this machine.
+    token: as `raftberry token create` prints it. By default that of RAFTBERRY_TOKEN.
+    spool: a file of at most `spool_bytes` that keeps readings through an outage and a restart of this program.
+    on_error: gets the readings that are refused or dropped, in place of the log. Any thread may call it. It must
+        return soon, and must not flush or close the client.
+    flush_interval_s: the time between two requests with readings. Each request is a write to the nodes' disks.
+    timeout_s: how long a read or a change of a key keeps trying.
+    ca: the cluster's CA as a file or as PEM. Needed only for an encrypted cluster without a token that names it.
+    """
+
+    def __init__(
+        self,
+        nodes: str | Sequence[str] | None = None,
+        token: str | None = None,
+        spool: str | os.PathLike[str] | None = None,
+        *,
+        on_error: Callable[[Undelivered], object] | None = None,
+        flush_interval_s: float = 1.0,
+        timeout_s: float = 10.0,
+        spool_bytes: int = base.SPOOL_BYTES_MAX,
+        ca: str | os.PathLike[str] | bytes | None = None,
+    ) -> None:
+        if not (0 <= flush_interval_s < math.inf and 0 < timeout_s < math.inf and spool_bytes > 0):
+            raise ValueError(
+                "timeout_s and spool_bytes are finite numbers above 0, and flush_interval_s may be 0 too"
+            )
+        token = (os.environ.get("RAFTBERRY_TOKEN", "") if token is None else token).strip()
+        base._fingerprint(token)  # raises for a token that was cut short
+        ca = os.environ.get("RAFTBERRY_CA") or b"" if ca is None else ca
+        credentials = ClientCredentials(token, ca if isinstance(ca, bytes) else Path(ca).read_bytes())
+        self._template = Connection(
+            _endpoints_of(nodes), timeout_s=timeout_s, credentials=credentials, is_unattended=True
+        )
+        self._lock = threading.Lock()
+        self._idle: list[Connection] = []
+        self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
+        self._producer_id = f"python-{secrets.token_hex(8)}"
+        self._sequences = itertools.count(1)
+        self._outbox = GrpcOutbox(
+            # A short timeout is meant for reads. With it, a large batch might never get through.
+            self._template.clone(timeout_s=max(timeout_s, base.RESPONSE_TIMEOUT_S)),
+            base._Spool(spool, spool_bytes, is_exclusive=True) if spool else None,
+            interval_s=flush_interval_s,
+            on_error=on_error,
+        )
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self, timeout_s: float = 10.0) -> None:
+        """Send waiting readings for at most `timeout_s`, and end all watches. The rest is spooled, or reported."""
+        self._outbox.close(timeout_s)
+        with self._lock:
+            for connection in self._connections:
+                connection.abort()
+
+    # Writing readings.
+
+    def write(self, sensor: str, metrics: Mapping[str, Value], time_ns: SupportsIndex | None = None) -> None:
+        """Queue numbers and texts by their metrics, and return at once. A value of None is left out.
+
+        They get the time of this call, or `time_ns`. Raises TypeError or ValueError, and then queues none of them.
+        """
+        if not hasattr(metrics, "items"):
+            raise TypeError(f'metrics is a mapping such as {{"temperature": 21.5}}, and not {metrics!r}')
+        self._outbox.take(
+            [
+                typed(checked_series(sensor, name), value)
+                for name, value in metrics.items()
+                if value is not None
+            ],
+            None if time_ns is None else checked_time(time_ns),
+        )
+
+    def write_many(
+        self, sensor: str, metric: str, times_ns: Collection[Any], values: Collection[Value]
+    ) -> None:
+        """Queue a copy of readings of one series, from sequences, numpy arrays or columns of pandas.
+
+        Unlike `write`, it waits while the program is faster than the cluster. Raises as `write` does.
+        """
+        for column in list(columns_of(checked_series(sensor, metric), times_ns, values)):
+            self._outbox.take_column(column)
+
+    def flush(self, timeout_s: float = 10.0) -> bool:
+        """Send now, and return True when all readings so far are on the disks of a majority.
+
+        Return False after `timeout_s`, or if a reading was refused or dropped since this thread's last flush.
+        """
+        return self._outbox.flush(timeout_s)
+
+    @property
+    def waiting(self) -> int:
+        """The number of readings in memory and spool that the cluster has not confirmed yet."""
+        return self._outbox.waiting
+
+    @property
+    def undelivered(self) -> int:
+        """The number of readings that were refused or dropped."""
+        return self._outbox.undelivered
+
+    @property
+    def last_error(self) -> errors.RaftberryError | None:
+        """Why readings are waiting, or None if the cluster has answered the last request."""
+        return self._outbox.last_error
+
+    # Reading them. `sensor` and `metric` are globs.
+
+    def latest(
+        self,
+        sensor: str = "*",
+        metric: str = "*",
+        *,
+        text: bool = True,
+        raw: bool = False,
+        local: bool = False,
+    ) -> list[Reading]:
+        """Return the latest reading of each series. The options are those of `query`."""
+        request = messages.GET_LATEST.request(
+            sensor=sensor, metric=metric, include_text=text, raw=raw, consistency=_CONSISTENCY[local]
+        )
+        with self._borrowed() as connection:
+            responses = connection.collect(messages.GET_LATEST, request)
+        return [reading for response in responses for reading in readings_of(response.readings)]
+
+    def query(
+        self,
+        sensor: str = "*",
+        metric: str = "*",
+        *,
+        start: Time | None = None,
+        end: Time | None = None,
+        aggregate: Aggregate | None = None,
+        step: str | timedelta | None = None,
+        time_zone: str = "",
+        quantile: float | None = None,
+        limit: int = 0,
+        descending: bool = False,
+        text: bool | None = None,
+        raw: bool = False,
+        local: bool = False,
+    ) -> Query:
+        """Return the readings from `start` to before `end`, or an `aggregate` of them.
+
+        step: the width of its windows, such as "15m", "1d" or "1mo", in `time_zone` or UTC. By default there is one.
+        quantile: 0 to 1, for "percentile".
+        limit: the most readings or windows of each series.
+        text: include series of text. By default they are left out only of aggregates.
+        raw: ignore corrections.
+        local: take what one node has, also without a majority. It may be behind.
+        """
+        if aggregate not in (None, *get_args(Aggregate)):
+            raise ValueError(f"{aggregate!r} is none of the aggregates {', '.join(get_args(Aggregate))}")
+        if (
+            (step and not aggregate)
+            or (time_zone and not step)
+            or (quantile is None) == (aggregate == "percentile")
+        ):
+            raise ValueError(
+                'step needs aggregate, time_zone needs step, and quantile goes with "percentile"'
+            )
+        request = messages.QUERY.request(
+            sensor=sensor,
+            metric=metric,
+            start_time_unix_nano=_time_ns(start),
+            end_time_unix_nano=_time_ns(end),
+            aggregations=[f"AGGREGATION_{aggregate.upper()}"] if aggregate else [],
+            step=f"{_duration_ns(step)}ns" if isinstance(step, timedelta) else step,
+            time_zone=time_zone,
+            quantile=quantile,
+            limit=limit,
+            descending=descending,
+            include_text=not aggregate if text is None else text,
+            raw=raw,
+            consistency=_CONSISTENCY[local],
+        )
+
+        def run() -> Iterator[Any]:
+            with self._borrowed() as connection:
+                for response in connection.stream(messages.QUERY, request):
+                    if step and response.readings and not response.calendar:
+                        raise NotServed("the node is of an earlier version, which ignores step: upgrade it")
+                    yield response
+
+        return Query(run)
+
+    def watch(
+        self, sensor: str = "*", metric: str = "*", *, after_index: int | None = None, text: bool = True
+    ) -> Watch[Reading]:
+        """Return the readings that are committed after this call, or after the `index` of an earlier watch.
+
+        It waits through outages, also in this call. It raises HistoryGone if the cluster's log no longer has its place.
+        """
+        request = messages.WATCH.request(
+            sensor=sensor, metric=metric, after_index=after_index, include_text=text
+        )
+        return ReadingWatch(self._connect(), request)
+
+    # Keys. A change returns when it is on the disks of a majority.
+
+    def put(self, key: str, value: bytes | str, *, ttl_s: int = 0, if_revision: int | None = None) -> int:
+        """Set a key, and return its new revision. With `ttl_s`, it expires that many seconds after its last put.
+
+        Raises ConditionFailed unless its revision is `if_revision`, where 0 means that it does not exist.
+        """
+        data = value.encode() if isinstance(value, str) else bytes(memoryview(value))
+        response = self._change(
+            messages.PUT_KEY, key=key, value=data, ttl_seconds=ttl_s, if_mod_revision=if_revision
+        )
+        return int(response.mod_revision)
+
+    def delete(self, key: str, *, if_revision: int | None = None) -> bool:
+        """Delete a key, and return whether it existed. Raises ConditionFailed as `put` does."""
+        return bool(self._change(messages.DELETE_KEY, key=key, if_mod_revision=if_revision).deleted)
+
+    def get(self, key: str, *, local: bool = False) -> Entry:
+        """Return a key with its value. Raises NotFound."""
+        request = messages.GET_KEY.request(key=key, consistency=_CONSISTENCY[local])
+        with self._borrowed() as connection:
+            return _entry_of(connection.call(messages.GET_KEY, request).key_value)
+
+    def entries(self, prefix: str = "", *, local: bool = False) -> list[Entry]:
+        """Return the keys that begin with `prefix`, in order."""
+        request = messages.LIST_KEYS.request(prefix=prefix, consistency=_CONSISTENCY[local])
+        with self._borrowed() as connection:
+            responses = connection.collect(messages.LIST_KEYS, request)
+        return [_entry_of(one) for response in responses for one in response.key_values]
+
+    def watch_keys(self, key: str, *, prefix: bool = False) -> Watch[Change]:
+        """Return the present value of a key, or of all with this `prefix`, and then each change.
+
+        It waits through outages, also in this call.
+        """
+        return KeyWatch(self._connect(), messages.WATCH_KEYS.request(key=key, is_prefix=prefix))
+
+    def _change(self, method: messages.LoadedMethod, **fields: Any) -> Any:
+        """Number a change, so that a retry cannot fail on the condition that its first attempt has used up."""
+        request = method.request(producer_id=self._producer_id, sequence=next(self._sequences), **fields)
+        with self._borrowed() as connection:
+            return connection.call(method, request)
+
+    def _connect(self, *, may_reuse: bool = False) -> Connection:
+        with self._lock:
+            if self._outbox.is_closed:
+                raise ValueError("this client is closed")
+            connection = self._idle.pop() if may_reuse and self._idle else self._template.clone()
+            self._connections.add(connection)
+            return connection
+
+    @contextmanager
+    def _borrowed(self) -> Iterator[Connection]:
+        """Lend a connection to one call. A failover closes channels, which would break the calls of other threads."""
+        connection = self._connect(may_reuse=True)
+        try:
+            yield connection
+        except errors.RaftberryError as error:
+            raise without_command_advice(error) from None
+        finally:
+            self._idle.append(connection)
+
+
+def _endpoints_of(nodes: str | Sequence[str] | None) -> list[str]:
+    if nodes is None:
+        nodes = os.environ.get("RAFTBERRY_ENDPOINTS") or [endpoints.default_endpoint()]
+    found = []
+    for node in endpoints.LISTED_ENDPOINT.findall(nodes) if isinstance(nodes, str) else nodes:
+        if not node.startswith(endpoints.UNIX_PREFIX):
+            try:
+                host, port = endpoints.host_and_port(node)
+            except errors.ConfigurationError as error:
+                raise ValueError(str(error)) from None
+            node = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        found.append(node)
+    if not found:
+        raise ValueError("name at least one node of the cluster")
+    return list(dict.fromkeys(found))
+
+
+def _entry_of(message: Any) -> Entry:
+    return Entry(message.key, message.value, message.mod_revision, message.ttl_seconds)
+
+
+def _duration_ns(duration: timedelta) -> int:
+    # Only the Timedelta of pandas has nanoseconds.
+    return duration // timedelta(microseconds=1) * 1_000 + getattr(duration, "nanoseconds", 0)
+
+
+def _time_ns(when: Time | None) -> int | None:
+    if isinstance(when, timedelta):
+        # Other clients spell "an hour ago" with a minus.
+        return time.time_ns() - abs(_duration_ns(when))
+    if isinstance(when, datetime):
+        # As everywhere in Python, a datetime without a zone is local time.
+        return _duration_ns((when if when.tzinfo else when.astimezone()) - EPOCH)
+    if when is not None and not hasattr(when, "__index__"):
+        raise TypeError(
+            f"start and end are a datetime, a timedelta before now, or nanoseconds, and not {when!r}"
+        )
+    return when

@@ -1,0 +1,283 @@
+"""Checks readings, and sends the outbox of raftberry_client by gRPC.
+
+Invariant: a request that is sent again has the same producer and sequence. Their times alone would make its readings
+count once in the store, but a watch would show them twice.
+"""
+
+from __future__ import annotations
+
+import functools
+import logging
+import operator
+import os
+import re
+import secrets
+import threading
+import time
+from array import array
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+from urllib.parse import quote
+
+import raftberry_client as base
+from raftberry_client import FLOAT, INTEGER, TEXT, Column, Key
+from raftberry_grpc import errors
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import ENDPOINT_ADVICE
+from raftberry_grpc.messages import WRITE
+from raftberry_grpc.records import Reading, Undelivered
+
+log: Final = logging.getLogger("raftberry_grpc")
+
+NAME_BYTES_MAX: Final = 200
+BATCH_READINGS: Final = 65_536
+EXACT_MAX: Final = 2**53
+"""Up to here, a float holds every integer."""
+
+PLAUSIBLE_NS: Final = 10**16
+"""April 1970. Today's time in seconds, milliseconds or microseconds is less."""
+
+_NOT_IN_NAMES: Final = re.compile(r"[*?[\x00-\x1f\x7f-\x9f]")
+_FIELDS: Final = {FLOAT: "value", INTEGER: "int_value", TEXT: "text_value"}
+
+
+@functools.lru_cache(maxsize=10_000)
+def checked_series(sensor: str, metric: str) -> bytes:
+    """Return the name of a series in the outbox."""
+    for name in (sensor, metric):
+        if (
+            not isinstance(name, str)
+            or not 0 < len(name.encode()) <= NAME_BYTES_MAX
+            or _NOT_IN_NAMES.search(name)
+        ):
+            raise ValueError(
+                f"{name!r}: a name is a text of 1 to {NAME_BYTES_MAX} bytes, without * ? [ or controls"
+            )
+    try:
+        return base.series_of(sensor, metric)
+    except ValueError:
+        return f"\0{quote(sensor)} {quote(metric)}=".encode()
+
+
+def checked_time(time_ns: Any) -> int:
+    if isinstance(time_ns, bool) or not hasattr(time_ns, "__index__"):
+        raise TypeError(f"a time is an integer of nanoseconds, as from time.time_ns(), and not {time_ns!r}")
+    if not -(2**63) < time_ns < 2**63 - 1:
+        raise ValueError(f"the time {time_ns} is outside the years 1677 to 2262")
+    if 0 < time_ns < PLAUSIBLE_NS:
+        _warn_once("a reading has a time in 1970: times are nanoseconds, as from time.time_ns()")
+    return operator.index(time_ns)
+
+
+_warn_once: Final = functools.cache(log.warning)
+
+
+def typed(series: bytes, value: Any) -> tuple[Key, Any]:
+    """Return the column of a value, and the value as a built-in type.
+
+    A series has one type for ever, and programs write `0` now and `0.5` later. So an integer becomes a float, as in
+    line protocol, unless that would round it.
+    """
+    if type(value) is float:
+        return (series, FLOAT), value
+    if isinstance(value, str):
+        return (series, TEXT), base.checked_text(value)
+    if hasattr(value, "__index__") and abs(int(value)) > EXACT_MAX:
+        if not -(2**63) <= int(value) < 2**63:
+            raise ValueError(f"{value} has more than 64 bits; write it as a float")
+        return (series, INTEGER), int(value)
+    if not hasattr(value, "__float__") or isinstance(value, (bytes, complex)):
+        raise TypeError(f"{'/'.join(base.names_of(series))}: {value!r} is neither a number nor a text")
+    return (series, FLOAT), float(value)
+
+
+def columns_of(series: bytes, times_ns: Any, values: Any) -> Iterator[Column]:
+    """Convert sequences or arrays, a slice at a time. Raises TypeError and ValueError."""
+    if isinstance(values, (str, bytes)) or getattr(getattr(values, "dtype", None), "kind", "") in ("M", "m"):
+        raise TypeError("values is a sequence of numbers or texts, with one for each time")
+    if len(times_ns) != len(values):
+        raise ValueError(f"{len(times_ns)} times and {len(values)} values: each value needs one time")
+    if getattr(getattr(times_ns, "dtype", None), "kind", "") == "M":
+        times_ns = times_ns.__array__("datetime64[ns]").view("int64")
+    for times, some in zip(_slices(times_ns), _slices(values)):
+        checked_time(min(times))
+        checked_time(max(times))
+        types = set(map(type, some))
+        if types == {float} or types == {int}:
+            # The extremes tell whether floats hold all integers.
+            is_large = types == {int} and INTEGER in [typed(series, end(some))[0][1] for end in (min, max)]
+            rows = array("q", bytes(16 * len(times)))
+            rows[0::2] = array("q", times)
+            rows[1::2] = array("q", some if is_large else array("d", some).tobytes())
+            column = Column((series, INTEGER if is_large else FLOAT))
+            column.rows += rows.tobytes()
+            column.size_bytes += len(column.rows)
+            yield column
+            continue
+        growing: dict[Key, Column] = {}
+        for time_ns, value in zip(array("q", times), some):
+            if value is not None:
+                key, value = typed(series, value)
+                column = growing[key] = growing.get(key) or Column(key)
+                column.append(time_ns, value)
+                if column.size_bytes >= base.COLUMN_BYTES:
+                    yield growing.pop(key)
+        yield from growing.values()
+
+
+def _slices(items: Any) -> Iterator[list[Any]]:
+    count, step = len(items), base.COLUMN_BYTES // 16
+    # A slice of a pandas Series may go by labels, and a deque has none.
+    items = getattr(items, "iloc", items) if hasattr(items, "tolist") else list(items)
+    for start in range(0, count, step):
+        some = items[start : start + step]
+        yield some if isinstance(some, list) else some.tolist()
+
+
+class GrpcOutbox(base.Outbox):
+    """An outbox that tells the program about each reading that it does not store."""
+
+    _log = log
+
+    def __init__(
+        self,
+        connection: Connection,
+        spool: base._Spool | None,
+        *,
+        interval_s: float,
+        on_error: Callable[[Undelivered], object] | None,
+    ) -> None:
+        self.last_error: errors.RaftberryError | None = None
+        self.undelivered = 0
+        self._connection = connection
+        self._on_error = on_error
+        self._producer_id = f"python-{secrets.token_hex(8)}"
+        self._sequence = 0
+        self._numbered: list[Column] | None = None
+        self._held_kinds: dict[bytes, str] = {}
+        """The types of the series that have refused the other one."""
+
+        self._last_flush = threading.local()
+        super().__init__(spool, batch_readings=BATCH_READINGS, interval_s=interval_s)
+
+    def take_column(self, column: Column) -> None:
+        """Queue a column. While the cluster or the spool is making room, wait for it rather than drop readings."""
+        with self._changed:
+            while not self.is_closed and self._is_congested():
+                self._changed.wait(base.RETRY_DELAY_S)
+            self._check_open()
+            # A later write of the same time must stay behind this column.
+            self._growing.pop(((column.series, column.kind), False), None)
+            self._enqueue(column)
+        if self._queue_bytes > base.MEMORY_BYTES_MAX // 2:
+            self._bound_memory()
+
+    def _is_congested(self) -> bool:
+        if self._queue and not self._is_datable():
+            return False
+        spool = self._spool if time.monotonic() >= self._spool_retry_s else None
+        if self.last_error is None:
+            is_spool_filling = (
+                spool is not None and spool.count > 0 and spool.size_bytes > spool.bytes_max // 2
+            )
+            return is_spool_filling or self._queue_bytes > base.MEMORY_BYTES_MAX // 8
+        return spool is not None and self._queue_bytes > base.MEMORY_BYTES_MAX // 2
+
+    def flush(self, timeout_s: float = 10.0) -> bool:
+        """Return whether all readings since this thread's last completed flush are stored.
+
+        Each thread has its own account, so that one cannot use up the failure of another.
+        """
+        with self._changed:
+            taken = self._settled + self.waiting
+            if not super().flush(timeout_s):
+                return False
+            taken_then, undelivered_then, was_stored = getattr(self._last_flush, "state", (0, 0, True))
+            is_stored = self.undelivered == undelivered_then and (was_stored or taken > taken_then)
+            self._last_flush.state = taken, self.undelivered, is_stored
+            return bool(is_stored)
+
+    def _deliver(self, part: list[Column]) -> None:
+        if part is not self._numbered:
+            self._numbered, self._sequence = part, self._sequence + 1
+        request = WRITE.request(producer_id=self._producer_id, sequence=self._sequence)
+        for column in part:
+            sensor, metric = base.names_of(column.series)
+            times, kind, values = self._converted(column)
+            request.readings.add(
+                sensor=sensor, metric=metric, time_unix_nano=times, **{_FIELDS[kind]: values}
+            )
+        try:
+            self._connection.call(WRITE, request)
+            self.last_error = None
+        except (errors.PermissionDenied, errors.SeriesLimitReached) as error:
+            raise base.Forbidden(error) from error
+        except (errors.InvalidArgument, errors.ConditionFailed) as error:
+            raise base.SeriesRefused(error) from error
+        except errors.RaftberryError as error:
+            if isinstance(error, (errors.SequenceTooOld, errors.SequenceReused)):
+                self._numbered = None
+            # This includes a revoked token: the readings are kept until it is replaced.
+            self.last_error = without_command_advice(error)
+            raise base.Unreachable(error) from error
+
+    def _converted(self, column: Column) -> tuple[Sequence[int], str, Sequence[Any]]:
+        """Return times, type and values. Numbers get the type that their series holds, if that changes none."""
+        if column.kind == TEXT:
+            return [row[0] for row in column], TEXT, [row[1] for row in column]
+        times = array("q", column.rows)[0::2].tolist()
+        values = array("d" if column.kind == FLOAT else "q", column.rows)[1::2].tolist()
+        # The spool of a Writer has small integers too.
+        is_large = column.kind == INTEGER and max(map(abs, values)) > EXACT_MAX
+        kind = self._held_kinds.get(column.series, INTEGER if is_large else FLOAT)
+        if kind != column.kind and all(map(_fits_both_types, values)):
+            return times, kind, list(map(int if kind == INTEGER else float, values))
+        return times, column.kind, values
+
+    def _divide(self, part: list[Column], error: base.Refused) -> list[list[Column]]:
+        """If a series holds the other type of numbers, send it those that convert exactly."""
+        self.last_error, column = None, part[0]
+        if len(part) == 1 and column.kind != TEXT and isinstance(error.__cause__, errors.ConditionFailed):
+            held = INTEGER if self._converted(column)[1] == FLOAT else FLOAT
+            if f" holds {held}s, this write has " in str(error):
+                self._held_kinds[column.series] = held
+                key = column.series, column.kind
+                fitting = Column(key, (row for row in column if _fits_both_types(row[1])))
+                others = Column(key, (row for row in column if not _fits_both_types(row[1])))
+                return [[fitting]] * bool(fitting) + (super()._divide([others], error) if others else [])
+        return super()._divide(part, error)
+
+    def _report(self, text: str, count: int, columns: Sequence[Column], cause: BaseException | None) -> None:
+        with self._changed:
+            self.undelivered += count
+        if self._on_error is None:
+            super()._report(text, count, columns, cause)
+            return
+        readings = (Reading(*base.names_of(one.series), *row) for one in columns for row in one)
+        try:
+            self._on_error(Undelivered(text, count, readings, cause))
+        except Exception:
+            log.exception("on_error has failed at: %s", text)
+
+    def _disconnect(self) -> None:
+        self._connection.abort()
+
+
+def _fits_both_types(number: float) -> bool:
+    return -(2**63) <= number < 2**63 and int(number) == float(number)
+
+
+def without_command_advice(error: errors.RaftberryError) -> errors.RaftberryError:
+    error.args = (str(error).replace(ENDPOINT_ADVICE, ""),)
+    return error
+
+
+def _end_inherited_outboxes() -> None:
+    """Make a forked child refuse writes. It has no threads to send them, and the queue and spool are its parent's."""
+    for outbox in [one for one in base._open_writers if isinstance(one, GrpcOutbox)]:
+        outbox._changed, outbox._give_up_s, outbox._is_ended = threading.Condition(), 0.0, True
+        base._open_writers.discard(outbox)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_end_inherited_outboxes)

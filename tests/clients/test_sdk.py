@@ -1,0 +1,423 @@
+"""The SDK, in front of nodes in memory."""
+
+from __future__ import annotations
+
+import math
+import random
+import runpy
+import socket
+import sqlite3
+import subprocess
+import sys
+import threading
+from collections import deque
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from itertools import islice
+from typing import get_args
+
+import numpy as np
+import pytest
+
+import raftberry_client as base
+from appliance import errors, limits, model
+from raftberry.v1 import reading_pb2
+from raftberry_grpc import Client, Reading, channels, connection, endpoints, sending
+from raftberry_grpc.client import Aggregate
+from tests.cli.served_node import served_cluster
+from tests.process.support.nodes import ROOT, free_address, wait_for
+
+T = 1_700_000_040 * 10**9
+LONG_S = 120
+NOWHERE = "unix:/dev/null/raftberry.sock"
+
+
+@pytest.fixture(autouse=True)
+def quick_retries(monkeypatch):
+    monkeypatch.setattr(base, "RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr(base, "RETRY_DELAY_MAX_S", 0.05)
+    monkeypatch.setattr(base, "_close_on_terminate", lambda: None)
+
+
+@pytest.fixture
+def node():
+    with served_cluster(1) as (served,):
+        yield served
+
+
+@pytest.fixture
+def reported():
+    return []
+
+
+@pytest.fixture
+def client(node, reported):
+    with Client(node.address, on_error=reported.append, flush_interval_s=3_600, timeout_s=LONG_S) as made:
+        yield made
+
+
+def values(readings):
+    return [one.value for one in readings]
+
+
+def test_the_sdk_has_the_messages_and_limits_of_the_node():
+    made = runpy.run_path(str(ROOT / "packaging/sdk_messages.py"))
+    assert made["TARGET"].read_bytes() == made["descriptor_set"](), "run script/generate"
+    assert [f"AGGREGATION_{one.upper()}" for one in get_args(Aggregate)] == reading_pb2.Aggregation.keys()[1:]
+    assert connection.MESSAGE_BYTES_MAX == limits.MESSAGE_BYTES_MAX
+    assert (sending.NAME_BYTES_MAX, base.TEXT_BYTES_MAX) == (limits.NAME_BYTES_MAX, limits.TEXT_BYTES_MAX)
+    assert channels.NODE_NAME_OPTION[1] == model.NODE_HOST
+
+
+def test_values_of_any_type_come_back(client):
+    written = {
+        "a": 3.1,
+        "b": 7,
+        "c": True,
+        "d": "21.5",
+        "e": 2**60 + 1,
+        "f": np.float32(0.5),
+        "g": Decimal("1.5"),
+        "h": np.bool_(True),
+        "i": math.inf,
+        "j": "",
+    }
+    client.write("pump", {**written, "absent": None}, T)
+    assert client.flush(LONG_S)
+    assert sorted(client.latest("pump")) == [
+        Reading("pump", name, T, value) for name, value in written.items()
+    ]
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ("", {"a": 1}),
+        ("p*", {"a": 1}),
+        ("p", {"a": 1, "ü" * 101: 1}),
+        ("p", {"a": 1, "b": b"1"}),
+        ("p", {"a": [1]}),
+        ("p", {"a": 2**63}),
+        ("p", {"a": "x" * 1_025}),
+        ("p", {"a": "\ud800"}),
+        ("p", {1: 1}),
+        ("p", "a"),
+        ("p", {"a": 1}, 1.7e9),
+        ("p", {"a": 1}, 2**63),
+        ("p", "a", [T], [1, 2]),
+        ("p", "a", [T], "x"),
+        ("p", "a", [1.7e9], [1]),
+        ("p", "a", [T], np.ones((1, 2))),
+        ("p", "a", np.array(["NaT"], "M8[s]"), [1]),
+        ("p", "a", range(T, T + 5_001), [1.0] * 5_000 + [b""]),
+    ],
+)
+def test_bad_arguments_raise_at_the_call_and_queue_nothing(arguments):
+    with Client(NOWHERE) as client:
+        with pytest.raises((TypeError, ValueError)):
+            (client.write_many if len(arguments) == 4 else client.write)(*arguments)
+        assert client.waiting == 0
+
+
+@pytest.mark.parametrize(
+    "arguments", [([],), ("http://pi-1",), ("pi-1:x",), ("a..b",), (NOWHERE, "rbt1_cut")]
+)
+def test_bad_nodes_and_tokens_raise_at_once(arguments):
+    with pytest.raises(ValueError):
+        Client(*arguments)
+
+
+def test_without_arguments_the_node_is_that_of_the_commands(node, monkeypatch):
+    monkeypatch.delenv("RAFTBERRY_ENDPOINTS", raising=False)
+    monkeypatch.setattr(endpoints, "default_endpoint", lambda: node.address)
+    with Client() as client:
+        client.write("pump", {"bar": 1}, T)
+    assert node.series == {("pump", "bar"): {T: 1}}
+
+
+def test_names_are_resolved_by_the_system(node, monkeypatch):
+    resolve = socket.getaddrinfo
+    monkeypatch.delenv("GRPC_DNS_RESOLVER", raising=False)
+    monkeypatch.setattr(
+        socket,
+        "getaddrinfo",
+        lambda _, port, **how: resolve("::1", port, **how) + resolve("127.0.0.1", port, **how),
+    )
+    with Client(node.address.replace("127.0.0.1", "pi-1.local")) as client:
+        assert client.latest() == []
+
+
+def test_writes_wait_for_their_interval_and_share_a_request(client, node):
+    for count in (1, 500):
+        for number in range(count):
+            client.write("pump", {"bar": number, "state": "on"})
+        assert client.flush(LONG_S)
+    assert (node.calls.count("Write"), len(node.series["pump", "bar"])) == (2, 501)
+
+
+def test_numbers_take_the_type_of_their_series_and_a_refusal_blocks_no_other(client, node, reported):
+    node.store("pump", "starts", {T: 1})
+    for offset, value in enumerate((2, 2.5, 3.0), 1):
+        client.write("pump", {"starts": value, "bar": value}, T + offset)
+    assert not client.flush(LONG_S)
+    assert not client.flush(LONG_S)
+    assert values(client.query("pump", "starts")) == [1, 2, 3]
+    assert values(client.query("pump", "bar")) == [2, 2.5, 3]
+    assert [one.readings for one in reported] == [[Reading("pump", "starts", T + 2, 2.5)]]
+    client.write("pump", {"starts": 4})
+    assert client.flush(LONG_S)
+    with ThreadPoolExecutor() as other_thread:
+        assert not other_thread.submit(client.flush, LONG_S).result()
+    assert (client.waiting, client.undelivered) == (0, 1)
+
+
+def test_the_limit_of_series_blocks_no_other_series(client, node, reported):
+    node.node.write_errors.extend([errors.SeriesLimitReached("too many")] * 2)
+    client.write("pump", {"new": 1, "old": 2}, T)
+    assert not client.flush(LONG_S)
+    assert (node.series, values(reported[0].readings)) == ({("pump", "old"): {T: 2}}, [1])
+
+
+def test_a_callback_that_raises_stops_nothing(node, caplog):
+    node.node.write_errors.append(errors.PermissionDenied("no right"))
+    with Client(node.address, on_error=lambda _: 1 / 0) as client:
+        for is_stored in (False, True):
+            client.write("pump", {"bar": 1})
+            assert client.flush(LONG_S) == is_stored
+    assert "no right" in caplog.text
+
+
+def test_readings_wait_for_a_token_that_works(client, node):
+    node.answers["Write"] = errors.Unauthenticated("revoked")
+    client.write("pump", {"bar": 1})
+    assert "revoked" in str(wait_for("the error", lambda: client.last_error))
+    assert not client.flush(0)
+    node.answers.clear()
+    assert client.flush(LONG_S)
+    assert client.last_error is None
+
+
+@pytest.mark.slow
+def test_a_request_whose_answer_is_lost_counts_once(client, monkeypatch):
+    call_at, seen = connection.Connection.call_at, set()
+
+    def lose_first_answer(self, endpoint, method, request, **how):
+        response = call_at(self, endpoint, method, request, **how)
+        if method.name not in seen:
+            seen.add(method.name)
+            raise errors.OutcomeUnknown("lost")
+        return response
+
+    watch = client.watch()
+    monkeypatch.setattr(connection.Connection, "call_at", lose_first_answer)
+    for value in (1, 2):
+        client.write("pump", {"bar": value})
+        assert client.flush(LONG_S)
+    assert values(islice(watch, 2)) == [1, 2]
+    assert client.put("lock", "mine", if_revision=0) == client.get("lock").revision
+
+
+@pytest.mark.slow
+def test_threads_share_a_client(client):
+    def work(name):
+        for number in range(300):
+            client.write(name, {"bar": number}, T + number)
+        assert client.flush(LONG_S)
+        return values(client.query(name))
+
+    with ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(work, "abcd")) == [list(range(300))] * 4
+
+
+@pytest.mark.slow
+def test_write_many_waits_for_room_and_keeps_requests_within_the_limits(client, monkeypatch):
+    monkeypatch.setattr(base, "MEMORY_BYTES_MAX", 8 << 20)
+    client.write_many("pump", "bar", np.arange(T, T + 700_000), np.ones(700_000, np.int16))
+    client.write_many("pump", "log", range(T, T + 5_000), deque(f"{n:01024}" for n in range(5_000)))
+    assert client.flush(LONG_S)
+    assert values(client.query(aggregate="count", text=True)) == [700_000, 5_000]
+
+
+@pytest.mark.slow
+def test_any_name_and_value_outlives_a_restart_in_the_spool(node, tmp_path):
+    draw = random.Random(1)
+
+    def word(*more):
+        return "".join(draw.choices([*'\\ ,="#üi', ",sensor=", " value=", *more], k=draw.randint(1, 4)))
+
+    expected = {}
+    with Client(NOWHERE, spool=tmp_path / "spool.db") as client:
+        for _ in range(500):
+            sensor, metric = word(), word()
+            if (sensor, metric) not in expected:
+                expected[sensor, metric] = draw.choice(
+                    [word("\n", "\0"), draw.random(), -(2**62) - 1, -math.inf]
+                )
+                client.write(sensor, {metric: expected[sensor, metric]}, -5)
+        client.close(0)
+    with Client(node.address, spool=tmp_path / "spool.db") as client:
+        assert client.flush(LONG_S)
+        assert {one[:2]: one.value for one in client.query(end=-4)} == expected
+
+
+def test_the_spool_of_a_writer_is_sent_and_a_damaged_line_is_reported(node, tmp_path, reported):
+    with base.Writer(free_address(), spool=tmp_path / "spool.db") as writer:
+        writer.write("pump", bar=3, on=True, spoilt=1.0)
+        writer.write("pump", bar=3.5)
+        writer.close(0)
+    with sqlite3.connect(tmp_path / "spool.db") as database:
+        database.execute("UPDATE readings SET line = 'x' WHERE CAST(line AS TEXT) LIKE 'spoilt%'")
+    with Client(node.address, spool=tmp_path / "spool.db", on_error=reported.append) as client:
+        assert not client.flush(LONG_S)
+        assert (values(client.query()), [one.count for one in reported]) == ([3, 3.5, 1], [1])
+
+
+def test_a_spool_serves_one_client(tmp_path, monkeypatch):
+    monkeypatch.setattr(base, "RESPONSE_TIMEOUT_S", 0)
+    with (
+        Client(NOWHERE, spool=tmp_path / "s"),
+        pytest.raises(sqlite3.OperationalError, match="other program"),
+    ):
+        Client(NOWHERE, spool=tmp_path / "s")
+
+
+def test_a_hanging_node_does_not_stop_the_spool_and_a_hanging_spool_stops_no_write(
+    node, tmp_path, monkeypatch
+):
+    add, is_adding, may_add = base._Spool.add, threading.Event(), threading.Event()
+
+    def hang(*arguments, **named):
+        is_adding.set()
+        may_add.wait()
+        return add(*arguments, **named)
+
+    monkeypatch.setattr(base, "SPOOL_AFTER_S", 0)
+    monkeypatch.setattr(base._Spool, "add", hang)
+    monkeypatch.setattr(connection, "_probe", lambda *_: may_add.wait() and None)
+    with Client(node.address, spool=tmp_path / "spool.db") as client:
+        client.write("pump", {"bar": 1}, T)
+        assert is_adding.wait(LONG_S)
+        client.write("pump", {"bar": 2}, T)
+        assert client.waiting == 2
+        may_add.set()
+        assert client.flush(LONG_S)
+    assert node.series == {("pump", "bar"): {T: 2}}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("spool", ["none", "full", "broken"])
+def test_the_oldest_readings_give_way_and_each_is_reported(node, tmp_path, monkeypatch, reported, spool):
+    monkeypatch.setattr(base, "MEMORY_BYTES_MAX", 300_000)
+    node.answers["Write"] = errors.Unauthenticated("revoked")
+    path = None if spool == "none" else tmp_path / "spool.db"
+    with Client(node.address, spool=path, spool_bytes=100_000, on_error=reported.append) as client:
+        if spool == "broken":
+            client._outbox._spool._database.execute("PRAGMA max_page_count = 1")
+        client.write_many("pump", "bar", range(T, T + 40_000), range(40_000))
+        node.answers.clear()
+        assert not client.flush(LONG_S)
+    stored = node.series["pump", "bar"]
+    assert T + 39_999 in stored
+    assert 0 < 40_000 - len(stored) <= sum(one.count for one in reported)
+
+
+def test_a_closed_client_reports_what_it_drops_and_takes_no_more(reported):
+    client = Client(NOWHERE, on_error=reported.append)
+    client.write("pump", {"bar": 1}, T)
+    with pytest.raises(errors.NoLeader, match="no node answers") as failure:
+        client.latest()
+    assert "--endpoint" not in str(failure.value)
+    client.close(0)
+    assert [one.readings for one in reported] == [[Reading("pump", "bar", T, 1)]]
+    assert not client.flush(0)
+    for call in (client.latest, lambda: client.write("pump", {"bar": 1})):
+        with pytest.raises(ValueError, match="closed"):
+            call()
+
+
+@pytest.mark.slow
+def test_a_forked_child_cannot_write_and_the_parent_sends_at_its_exit(node):
+    program = f"""if True:
+        import os, raftberry_grpc
+        client = raftberry_grpc.Client({node.address!r})
+        if os.fork():
+            os.wait()
+        client.write("pump", dict(bar=1))
+    """
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert "is closed" in done.stderr
+    assert len(node.series["pump", "bar"]) == 1
+
+
+def test_a_query_has_ranges_aggregates_and_caveats(client, node):
+    node.store(
+        "meter", "kwh", {T + n * 30 * 10**9: value for n, value in enumerate((100.0, 102.0, 1.0, 3.0, 5.0))}
+    )
+    start = datetime.fromtimestamp(T // 10**9 + 30, UTC)
+    assert [one.time for one in client.query(start=start, end=T + 60 * 10**9)] == [start]
+    assert values(client.query(start=timedelta(hours=1))) == []
+    assert values(client.query(limit=2, descending=True)) == [5, 3]
+    for step in ("1m", timedelta(minutes=1)):
+        assert values(client.query(aggregate="mean", step=step)) == [101, 2, 5]
+    assert values(client.query(aggregate="percentile", quantile=0)) == [1]
+    assert [one.reason for one in client.query(aggregate="increase").caveats] == ["restart"]
+    for wrong in ({"aggregate": "avg"}, {"step": "1m"}, {"aggregate": "percentile"}, {"start": 1.7e9}):
+        with pytest.raises((TypeError, ValueError)):
+            client.query(**wrong)
+
+
+@pytest.mark.slow
+def test_readings_go_to_pandas_and_back(client, node):
+    assert list(client.query().to_pandas()) == ["time", "sensor", "metric", "value"]
+    node.store("pump", "bar", {T + 1: 1.5, T + 2: 2.5})
+    frame = client.query("pump").to_pandas()
+    client.write_many("copy", "bar", frame["time"].dt.tz_convert("Asia/Tokyo"), frame["value"])
+    client.write("copy", {"starts": 2**60 + 1}, T + 2)
+    assert client.flush(LONG_S)
+    assert node.series["copy", "bar"] == node.series["pump", "bar"]
+    assert list(client.query("copy", start=frame["time"][1]).to_pandas()["value"]) == [2.5, 2**60 + 1]
+
+
+@pytest.mark.slow
+def test_a_watch_begins_at_its_call_resumes_elsewhere_and_ends_with_its_client():
+    with served_cluster(2) as (first, second), Client([second.address, first.address]) as client:
+        first.store("pump", "bar", {T: 0.0})
+        watch = client.watch("pump")
+        first.store("pump", "bar", {T + 1: 1.0})
+        assert next(watch).value == 1
+        index = watch.index
+        second.stop()
+        first.store("pump", "bar", {T + 2: 2.0})
+        assert next(watch).value == next(client.watch(after_index=index)).value == 2
+        with ThreadPoolExecutor() as thread:
+            rest = thread.submit(list, watch)
+            client.close()
+            assert rest.result() == []
+
+
+def test_keys_have_conditions_and_a_watch_begins_with_their_values(client):
+    revision = client.put("pump/limit", b"4", ttl_s=600)
+    client.put("pump/limits", "ü")
+    one, every = client.watch_keys("pump/limit"), client.watch_keys("pump/", prefix=True)
+    assert client.get("pump/limit") == ("pump/limit", b"4", revision, 600)
+    assert values(client.entries("pump/")) == [b"4", "ü".encode()]
+    with pytest.raises(errors.ConditionFailed):
+        client.put("pump/limit", b"5", if_revision=0)
+    with pytest.raises(TypeError):
+        client.put("pump/limit", 5)
+    assert client.delete("pump/limit", if_revision=revision)
+    with pytest.raises(errors.NotFound):
+        client.get("pump/limit")
+    assert values(islice(one, 2)) == [b"4", None]
+    assert [change.kind for change in islice(every, 3)] == ["put", "put", "delete"]
+
+
+def test_a_watch_of_keys_catches_up_when_the_log_is_gone(client, node):
+    for key in "abc":
+        client.put(key, "old")
+    watch = client.watch_keys("", prefix=True)
+    client.delete("a")
+    client.put("c", "new")
+    node.answers["Watch"] = errors.HistoryGone("trimmed", 99)
+    assert [change[:2] for change in islice(watch, 3, 5)] == [("a", None), ("c", b"new")]

@@ -1,0 +1,115 @@
+"""The SDK against three secured nodes, with Debian's own gRPC and protobuf, and with those of this project."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from raftberry_grpc import Client
+from tests.process.support.nodes import READY_TIMEOUT_S, ROOT, Cluster, wait_for
+
+PYTHONS = {"debian": "/usr/bin/python3", "newest": sys.executable}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("sdk"), secured=True) as made:
+        made.form()
+        yield made
+
+
+def environment(cluster: Cluster, sensor: str) -> dict[str, str]:
+    rights = [f"--{right}={sensor}/*" for right in ("write", "read", "key-write", "key-read")]
+    return {
+        "PYTHONPATH": str(ROOT / "clients/python"),
+        "RAFTBERRY_TOKEN": cluster.leader().token(sensor, *rights),
+    }
+
+
+@pytest.mark.parametrize("python", PYTHONS)
+def test_each_call_needs_only_a_token_and_host_names(cluster: Cluster, python: str) -> None:
+    nodes = [node.client_address.replace("127.0.0.1", "localhost") for node in cluster]
+    command = [PYTHONS[python], ROOT / "tests/process/support/sdk_tour.py", python, *nodes]
+    done = subprocess.run(
+        command, env=environment(cluster, python), capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, done.stdout) == (0, "done\n"), done.stderr
+
+
+def test_each_reading_of_the_manuals_sensor_is_stored_once_with_its_time(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    settings = environment(cluster, "greenhouse")
+    leader = cluster.leader()
+    order = [leader, *cluster.others(leader)]
+    nodes = [node.client_address for node in order]
+    stack = ExitStack()
+
+    def start(python: str) -> subprocess.Popen[bytes]:
+        (tmp_path / python).mkdir(exist_ok=True)
+        with (tmp_path / python / "measured").open("a") as output:
+            command = [PYTHONS[python], ROOT / "docs/programs/sensor.py", *nodes]
+            sensor = stack.enter_context(
+                subprocess.Popen(command, cwd=tmp_path / python, env=settings, stdout=output)
+            )
+        stack.callback(sensor.kill)
+        return sensor
+
+    def measured(python: str) -> set[tuple[int, float]]:
+        lines = (tmp_path / python / "measured").read_text().split("\n")[:-1]
+        return {(int(time_ns), float(value)) for time_ns, value in map(str.split, lines)}
+
+    def measure_more() -> set[tuple[int, float]]:
+        before = {python: measured(python) for python in PYTHONS}
+        wait_for("readings", lambda: all(measured(python) > before[python] for python in PYTHONS))
+        return set().union(*map(measured, PYTHONS))
+
+    def stored() -> set[tuple[int, float]]:
+        with Client(cluster.leader().socket, timeout_s=READY_TIMEOUT_S) as client:
+            return {reading[2:] for reading in client.query("greenhouse")}
+
+    def store_more() -> set[tuple[int, float]]:
+        wanted = measure_more()
+        wait_for("all readings so far to be stored", lambda: wanted <= stored())
+        return wanted
+
+    with stack:
+        watch = stack.enter_context(Client(nodes, settings["RAFTBERRY_TOKEN"])).watch("greenhouse")
+        sensors = [*map(start, PYTHONS)]
+        store_more()
+        watched = [next(watch)[2:]]
+
+        leader.kill()
+        store_more()
+        leader.serve()
+
+        # The sensors have moved to this node. Its connections stay open, and it says nothing.
+        order[1].signal(signal.SIGSTOP)
+        store_more()
+        order[1].signal(signal.SIGCONT)
+
+        for node in reversed(order):
+            assert node.terminate() == 0
+            node.serve()
+        wanted = store_more()
+        while not wanted <= set(watched):
+            watched.append(next(watch)[2:])
+        assert len(watched) == len(set(watched))
+
+        cluster.kill_all()
+        measure_more()
+        for sensor in sensors:
+            sensor.terminate()
+        assert [sensor.wait() for sensor in sensors] == [-signal.SIGTERM] * 2
+        sensors = [*map(start, PYTHONS)]
+        measure_more()
+        cluster.start()
+        store_more()
+        # Each SIGTERM may have come between a write and its line of output.
+        assert len(stored() - measure_more()) <= len(sensors)
