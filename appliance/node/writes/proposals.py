@@ -5,14 +5,17 @@ sent in term T, and is not applied when this node applies an entry of a later te
 log do not fall, and a leader proposes a forwarded operation only within the term of its frame. Such an operation is
 sent again, under a new number, until its deadline. Within a term a leader takes each number of a boot once, in order,
 so what was on a broken connection can be forwarded again (H9, H10). An operation that an installed snapshot may hold
-stays in doubt for good, and never ends as NotApplied. Sans-IO; loop thread only.
+stays in doubt for good, and never ends as NotApplied. A change of leader keeps the order in which operations were
+submitted. Sans-IO; loop thread only.
 """
 
 from __future__ import annotations
 
 import heapq
+from bisect import insort
 from collections import deque
 from collections.abc import Callable
+from operator import attrgetter
 
 from msgspec import Struct
 
@@ -41,6 +44,9 @@ class Proposal(Struct):
     is_idempotent: bool
     deadline_ns: int
     done: Done
+    order: int
+    """Its position among all submitted operations."""
+
     request: int = 0
     """The number under which it was last sent. The applied entry repeats it."""
 
@@ -61,6 +67,7 @@ class Proposals:
         self._origin = command_pb2.Operation(origin_member=member, origin_boot=boot_nonce)
         self._queue: deque[Proposal] = deque()
         self._sent: dict[int, Proposal] = {}
+        self._sent_term = 0
         self._again: deque[int] = deque()
         """The numbers of sent operations that must be forwarded again."""
 
@@ -93,7 +100,7 @@ class Proposals:
                 "send fewer at a time or retry later"
             )
         is_idempotent = bool(operation.sequence and operation.producer_id)
-        proposal = Proposal(body, is_idempotent, deadline_ns, done)
+        proposal = Proposal(body, is_idempotent, deadline_ns, done, self._order)
         self._bytes += len(body)
         self._queue.append(proposal)
         self._order += 1
@@ -104,8 +111,12 @@ class Proposals:
     def fill(self, entry: NextEntry, term: int, *, is_forwarded: bool) -> list[tuple[int, bytes]]:
         """Move queued operations into `entry` while they fit, and mark them as sent in this term.
 
-        Returns their request numbers and encodings.
+        Returns their request numbers and encodings. None are taken while operations of an earlier term are undecided:
+        those may have to be sent again, and must not be overtaken.
         """
+        if self._sent and self._sent_term != term:
+            return []
+        self._sent_term = term
         taken: list[tuple[int, bytes]] = []
         queue = self._queue
         while queue and entry.has_capacity(len(queue[0].body) + ORIGIN_BYTES):
@@ -263,12 +274,16 @@ class Proposals:
         self._sent.clear()
 
     def _requeue(self, requests: list[int]) -> None:
+        """Put sent operations back into the queue, which stays in the order of submission."""
         for request in reversed(requests):
             proposal = self._sent.pop(request)
             proposal.term = None
             proposal.was_forwarded = False
             proposal.is_resent = False
-            self._queue.appendleft(proposal)
+            if self._queue and self._queue[0].order < proposal.order:
+                insort(self._queue, proposal, key=attrgetter("order"))
+            else:
+                self._queue.appendleft(proposal)
 
     def _fail_unapplied(self, proposal: Proposal, error: NotApplied) -> None:
         """Fail an operation with `error`, or with OutcomeUnknown if an installed snapshot may hold an earlier try."""

@@ -446,7 +446,7 @@ class WritePath:
             return
         while self._proposals.has_queued:
             items = self._proposals.fill(NextEntry(), self._engine.term, is_forwarded=True)
-            if not self._send_forward(leader, items, wait_ns):
+            if not items or not self._send_forward(leader, items, wait_ns):
                 return
 
     def _send_forward(self, leader: MemberId, items: list[tuple[int, bytes]], wait_ns: int = 0) -> bool:

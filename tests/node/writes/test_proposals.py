@@ -58,6 +58,16 @@ def take(proposals: Proposals, term: int, *, is_forwarded: bool) -> tuple[int, b
     return taken
 
 
+def test_writes_that_are_refused_frame_by_frame_keep_their_order() -> None:
+    proposals, _ = make(*map(put, "abcd"))
+    first, second, _ = (take(proposals, 3, is_forwarded=True)[0] for _ in range(3))
+    proposals.refused([first], is_overload=False)
+    proposals.refused([second], is_overload=False)
+    proposals.entered_term(4)
+    sent = proposals.fill(NextEntry(), 4, is_forwarded=True)
+    assert [command_pb2.Operation.FromString(encoded).put.key for _, encoded in sent] == list("abcd")
+
+
 def test_an_operation_carries_its_origin() -> None:
     proposals, _ = make(put("a"))
     number, encoded = take(proposals, 1, is_forwarded=False)
