@@ -317,6 +317,7 @@ class Node:
             await asyncio.sleep(aligned_delay_s(period_ns / SECOND_NS))
 
     def _notify_quorum_change(self) -> None:
+        self.watches.end_if_cut_off()
         has_quorum = self.has_quorum()
         if has_quorum != self._had_quorum:
             self._had_quorum = has_quorum

@@ -290,6 +290,29 @@ async def test_a_watch_that_ends_by_a_bug_still_sends_its_waiting_messages(
     assert [type(error) for error in finished] == [AssertionError]
 
 
+@pytest.mark.parametrize("method", [WATCH, WATCH_KEYS], ids=["readings", "keys"])
+async def test_a_watch_ends_when_its_node_is_cut_off(api: Api, method: Any) -> None:
+    fields = {"key": "k"} if method is WATCH_KEYS else {}
+    call = api.stream(method, **fields)
+    await call.read()
+    await until(lambda: api.node.watches._waiting)
+    with api.node.without_majority():
+        await until(call.done)
+        assert await call.code() is grpc.StatusCode.UNAVAILABLE
+        assert (await api.refusal(method, **fields)).code() is grpc.StatusCode.UNAVAILABLE
+
+
+async def test_a_watch_outlasts_an_election(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    call = api.stream(WATCH_KEYS, key="k")
+    await call.read()
+    await until(lambda: api.node.watches._waiting)
+    monkeypatch.setattr(api.node.core.engine, "confirmed_ns", lambda: None)
+    api.node._notify_quorum_change()
+    await api.node.commit(put("k"))
+    assert (await call.read()).events
+    call.cancel()
+
+
 async def test_a_watch_that_ends_leaves_no_timer(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     made: list[Any] = []
 

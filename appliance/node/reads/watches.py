@@ -78,7 +78,7 @@ class Watches:
         """Yield the effects of every applied entry after after_index (None: after the last one), without end.
 
         Raises HistoryGone, IndexNotReached, Overloaded, Quarantined, and NoLeader if it can't be known whether the
-        log has reached after_index.
+        log has reached after_index, or whether it has more entries.
         """
         if self.count >= WATCHERS_MAX:
             raise Overloaded(
@@ -104,6 +104,11 @@ class Watches:
                     position += 1
         finally:
             self._change_count(-1)
+
+    def end_if_cut_off(self) -> None:
+        """End the waiting watches if this node has had no leader for longer than an election takes."""
+        if self._core.engine.silence():
+            self._wake_all()
 
     def _change_count(self, change: int) -> None:
         self.count += change
@@ -136,9 +141,12 @@ class Watches:
             )
 
     async def _wait_for(self, index: int) -> bool:
-        """Wait until an index is applied, and return whether it had to wait. Raises Quarantined."""
+        """Wait until an index is applied, and return whether it had to wait. Raises Quarantined and NoLeader."""
         has_waited = False
         while not self._core.quarantine_reason and self._core.state.position.index < index:
+            # The other nodes may be committing without this one, so the client should resume there.
+            if cut_off := self._core.engine.silence():
+                raise cut_off
             future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiting[future] = None
             has_waited = True
