@@ -81,10 +81,10 @@ class ReadingService(Service):
     def begin_write(self, raw: bytes, context: Context, done: Done) -> None:
         caller = present_caller()
         sender, connection = sender_of(context, caller)
-        operation = self._conversions.convert_now(raw, caller)
+        operation = self._conversions.convert_now(raw, caller, sender)
         if operation is None:
             self._conversions.convert_later(
-                raw, caller, partial(self._submit, context, done, sender, connection, raw)
+                raw, caller, partial(self._submit, context, done, sender, connection, raw), sender
             )
         else:
             self._node.submit(operation, done, deadline_ns=deadline_ns(context), connection=connection)

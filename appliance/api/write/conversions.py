@@ -18,6 +18,7 @@ from appliance.errors import ConditionFailed, Overloaded
 from appliance.node.access.access import Caller
 from appliance.node.membership import new_cluster
 from appliance.node.standby import AnyNode
+from appliance.node.status.arrivals import Sender
 from appliance.times.time_slice import Steps, begin_slice
 from raftberry.internal.v1 import command_pb2
 
@@ -37,6 +38,7 @@ class _Waiting(NamedTuple):
     raw: bytes
     caller: Caller
     converted: Converted
+    sender: Sender | None
     may_wait: bool
     """Whether the request may still wait for the feature level of a new cluster. It does so only once."""
 
@@ -50,17 +52,21 @@ class Conversions:
         self._waiting: deque[_Waiting] = deque()
         self._waiting_bytes = 0
 
-    def convert_now(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
+    def convert_now(
+        self, raw: bytes, caller: Caller, sender: Sender | None = None
+    ) -> command_pb2.Operation | None:
         """Convert a write request to its operation if that is quick. None: use `convert_later`. Raises NotApplied."""
         try:
-            operation = self._requests.at_once(raw, caller)
+            operation = self._requests.at_once(raw, caller, sender)
         except ConditionFailed:
             if self._is_new_cluster():
                 return None
             raise
         return None if operation is None else with_token(caller, operation)
 
-    def convert_later(self, raw: bytes, caller: Caller, converted: Converted) -> None:
+    def convert_later(
+        self, raw: bytes, caller: Caller, converted: Converted, sender: Sender | None = None
+    ) -> None:
         """Queue a write request for conversion in time slices, and call `converted` with the result.
 
         With an empty queue, the first slice runs at once. Raises Overloaded if the queue is full.
@@ -70,10 +76,14 @@ class Conversions:
                 f"large writes of {self._waiting_bytes} bytes wait on this node: nothing was written; retry later"
             )
         self._waiting_bytes += len(raw)
-        self._enqueue(raw, caller, converted, may_wait=True)
+        self._enqueue(raw, caller, converted, sender, may_wait=True)
 
-    def _enqueue(self, raw: bytes, caller: Caller, converted: Converted, *, may_wait: bool) -> None:
-        self._waiting.append(_Waiting(self._requests.steps(raw, caller), raw, caller, converted, may_wait))
+    def _enqueue(
+        self, raw: bytes, caller: Caller, converted: Converted, sender: Sender | None, *, may_wait: bool
+    ) -> None:
+        self._waiting.append(
+            _Waiting(self._requests.steps(raw, caller, sender), raw, caller, converted, sender, may_wait)
+        )
         if len(self._waiting) == 1:
             self._work()
 
@@ -89,7 +99,7 @@ class Conversions:
         if polls_left and self._is_new_cluster():
             asyncio.get_running_loop().call_later(LEVEL_POLL_S, self._wait_for_level, request, polls_left - 1)
         else:
-            self._enqueue(request.raw, request.caller, request.converted, may_wait=False)
+            self._enqueue(request.raw, request.caller, request.converted, request.sender, may_wait=False)
 
     def _work(self) -> None:
         """Convert the oldest queued request for one time slice, and schedule the next slice.

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
+from appliance.api.write.arrivals import note_time_in_1970
 from appliance.api.write.elements import Column, Elements, read_elements
 from appliance.api.write.known_requests import KnownRequests
 from appliance.api.write.layout import read_together
@@ -20,9 +21,11 @@ from appliance.api.write.message_parts import PART_BYTES
 from appliance.api.write.numbers import read_few, read_rest, read_single
 from appliance.api.write.series import WrittenSeries
 from appliance.errors import InvalidArgument
+from appliance.ingest.influx.values import YEAR_1970_NS
 from appliance.ingest.missing_times import earlier_counts
 from appliance.node.access.access import Caller
 from appliance.node.standby import AnyNode
+from appliance.node.status.arrivals import Sender
 from appliance.state.write_operations import one_operation
 from appliance.times.time_slice import Steps, finish
 from appliance.tsdb.encoding.batch import KIND_MASK, Batch
@@ -36,24 +39,29 @@ TEXTS_PER_STEP: Final = 4_096
 
 
 class WriteRequests:
-    """Converts the write requests of one node, each with the fastest reader that fits it."""
+    """Converts the write requests of one node, each with the fastest reader that fits it.
+
+    With a `sender`, a time in 1970 is reported in the arrivals.
+    """
 
     def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._series = WrittenSeries(node)
         self._known = KnownRequests(node)
 
-    def at_once(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
+    def at_once(
+        self, raw: bytes, caller: Caller, sender: Sender | None = None
+    ) -> command_pb2.Operation | None:
         """Convert a small or recognised write request to its operation. None: use `steps`. Raises NotApplied."""
-        if (operation := self._single(raw, caller)) is not None:
+        if (operation := self._single(raw, caller, sender)) is not None:
             return operation
         if (known := self._known.recognise(raw, caller)) is not None:
-            return finish(self._operation_steps(*known))
-        if (operation := self._few(raw, caller)) is not None:
+            return finish(self._operation_steps(sender, *known))
+        if (operation := self._few(raw, caller, sender)) is not None:
             return operation
-        return finish(self.steps(raw, caller)) if len(raw) <= PART_BYTES else None
+        return finish(self.steps(raw, caller, sender)) if len(raw) <= PART_BYTES else None
 
-    def steps(self, raw: bytes, caller: Caller) -> Steps[command_pb2.Operation]:
+    def steps(self, raw: bytes, caller: Caller, sender: Sender | None = None) -> Steps[command_pb2.Operation]:
         """Convert any write request to its operation, in steps of a few milliseconds. Raises NotApplied."""
         elements = (yield from read_together(raw)) or (yield from read_elements(raw))
         bits = elements.bits
@@ -65,11 +73,14 @@ class WriteRequests:
         batch = Batch(series, elements.times, bits, names, texts, (), elements.lengths)
         self._known.note(raw, batch, elements.keys, caller)
         return (
-            yield from self._operation_steps(batch, elements.untimed, elements.producer_id, elements.sequence)
+            yield from self._operation_steps(
+                sender, batch, elements.untimed, elements.producer_id, elements.sequence
+            )
         )
 
     def _operation_steps(
         self,
+        sender: Sender | None,
         batch: Batch,
         untimed: NDArray[np.intp] | None,
         producer_id: str,
@@ -81,6 +92,9 @@ class WriteRequests:
             # Each further reading of a series is a nanosecond later, so that none replaces another.
             times[untimed] = self._node.wall_ns() + earlier_counts(batch.series[untimed])
             batch = Batch(batch.series, times, batch.bits, batch.names, batch.texts, (), batch.lengths)
+        # Read as unsigned, the times before 1970 are the largest.
+        if sender and (earliest := batch.times.view(np.uint64).min(initial=YEAR_1970_NS)) < YEAR_1970_NS:
+            note_time_in_1970(self._node.arrivals, sender, int(earliest))
         has_sequence = sequence > 0 and fingerprint is None
         operation = yield from self._node.state.write_steps(batch, has_sequence=has_sequence)
         if producer_id:
@@ -94,7 +108,7 @@ class WriteRequests:
             operation.has_own_times = untimed is None
         return operation
 
-    def _single(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
+    def _single(self, raw: bytes, caller: Caller, sender: Sender | None) -> command_pb2.Operation | None:
         """Return the operation of a request with one number of a series that exists, or else None."""
         single = read_single(raw)
         if single is None:
@@ -107,6 +121,8 @@ class WriteRequests:
         producer_id = validate.producer(*rest)
         if caller.is_limited:
             caller.check_write(*names_of(key))
+        if sender and time is not None and 0 <= time < YEAR_1970_NS:
+            note_time_in_1970(self._node.arrivals, sender, time)
         operation = one_operation(series_id, self._node.wall_ns() if time is None else time, bits)
         if producer_id:
             operation.producer_id = producer_id
@@ -116,7 +132,7 @@ class WriteRequests:
             operation.has_own_times = True
         return operation
 
-    def _few(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
+    def _few(self, raw: bytes, caller: Caller, sender: Sender | None) -> command_pb2.Operation | None:
         """Return the operation of a request with a few elements of numbers whose series exist, or else None."""
         few = read_few(raw)
         if few is None or (rest := read_rest(raw, few[1])) is None:
@@ -135,7 +151,7 @@ class WriteRequests:
             series = series.repeat(lengths)
         batch = Batch(series, _column(times), _column(values), (), (), (), lengths)
         self._known.note(raw, batch, keys, caller)
-        return finish(self._operation_steps(batch, None, producer_id, rest[1]))
+        return finish(self._operation_steps(sender, batch, None, producer_id, rest[1]))
 
 
 def _column(pieces: Sequence[memoryview]) -> Column:

@@ -83,9 +83,11 @@ class StreamWriter:
         try:
             if self._caller.is_limited:
                 self._caller.check()
-            converted = self._conversions.convert_now(raw, self._caller)
+            converted = self._conversions.convert_now(raw, self._caller, self._sender)
             if converted is None:
-                self._conversions.convert_later(raw, self._caller, partial(self._converted, raw))
+                self._conversions.convert_later(
+                    raw, self._caller, partial(self._converted, raw), self._sender
+                )
                 return
         except RateLimited as error:
             # A refusal would let later requests overtake this one, until its retry is too old for the producer.

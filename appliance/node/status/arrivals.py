@@ -74,6 +74,7 @@ class Reason(StrEnum):
     NO_READING = auto()
     LIMIT = auto()
     UNAVAILABLE = auto()
+    WRONG_TIME = auto()
 
 
 class Sender(NamedTuple):

@@ -29,6 +29,7 @@ const REASONS = {
   no_reading: "No reading",
   limit: "Past a limit",
   unavailable: "No connection",
+  wrong_time: "Wrong time",
 };
 
 export const useArrivals = () => useAnswer(() => call("ClusterService/ListArrivals"), [], { every_ms: POLL_MS });
@@ -48,7 +49,7 @@ function entryOf({ node, time_unix_nano }, one) {
     detail,
     series,
     hasWritten,
-    isRefusal: reason !== "" && reason !== "no_reading",
+    isRefusal: !["", "no_reading", "wrong_time"].includes(reason),
     count: Number(one.count),
     age_ms: millisecondsOf(time_unix_nano) - millisecondsOf(one.last_unix_nano),
     first_age_ms: millisecondsOf(time_unix_nano) - millisecondsOf(one.first_unix_nano),
