@@ -295,7 +295,7 @@ class Outbox:
             try:
                 self._send_batch()
                 delay_s = RETRY_DELAY_S
-            except Unreachable as error:
+            except Exception as error:  # noqa: BLE001 - whatever went wrong, the readings are kept and retried
                 self._complain("nodes", f"{error}; {self.waiting} readings wait")
                 self._pause(delay_s * random.uniform(0.7, 1.3))
                 delay_s = min(delay_s * 2, RETRY_DELAY_MAX_S)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 import random
+import re
 import runpy
 import socket
 import sqlite3
 import subprocess
 import sys
 import threading
+import time
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
@@ -68,6 +70,26 @@ def test_the_sdk_has_the_messages_and_limits_of_the_node():
     assert connection.MESSAGE_BYTES_MAX == limits.MESSAGE_BYTES_MAX
     assert (sending.NAME_BYTES_MAX, base.TEXT_BYTES_MAX) == (limits.NAME_BYTES_MAX, limits.TEXT_BYTES_MAX)
     assert channels.NODE_NAME_OPTION[1] == model.NODE_HOST
+
+
+@pytest.mark.slow
+def test_the_examples_of_the_manual_run(client, node, monkeypatch, capsys):
+    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", node.address)
+    given = {"client": client, "time": time, "timedelta": timedelta, "times_ns": [T], "values": [1]}
+    for example in re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL):
+        # Those name other machines, or never end.
+        if "pi-1.local" not in example and ".watch" not in example:
+            exec(example, dict(given))
+    assert "value=3.1" in capsys.readouterr().out
+    assert client.get("pump/limit").value == b"5"
+
+
+def test_a_read_passes_a_node_that_has_fallen_silent(monkeypatch):
+    with served_cluster(2) as nodes, Client([one.address for one in nodes], timeout_s=LONG_S) as client:
+        answers = iter([None, "no answer", None])
+        monkeypatch.setattr(connection, "_probe", lambda *_: next(answers))
+        assert client.latest() == client.latest() == []
+        assert [one.calls.count("GetLatest") for one in nodes] == [1, 1]
 
 
 def test_values_of_any_type_come_back(client):

@@ -51,7 +51,6 @@ def sensor(connection: Connection, name: str | None, interval: Duration, count: 
         connection.endpoints,
         connection.credentials.token,
         ca=connection.credentials.authority_pem,
-        timeout_s=max(connection.timeout_s, 1.0),
         flush_interval_s=0,
         on_error=undelivered.append,
     )
@@ -67,13 +66,15 @@ def sensor(connection: Connection, name: str | None, interval: Duration, count: 
             raise error
 
     try:
-        for _ in _ticks(interval, count):
+        for number in _ticks(interval, count):
             values = read_sensors()
             try:
                 client.write(name, values)
             except ValueError as error:
                 raise InvalidArgument("sensor", str(error)) from error
-            client.flush(timeout_s=min(interval / 2e9, 5.0))
+            if number == 1:
+                # With a long interval, a wrong token would otherwise show late.
+                client.flush(timeout_s=min(interval / 2e9, 5.0))
             check()
         while client.waiting:
             client.flush(timeout_s=0.2)
@@ -106,8 +107,8 @@ def usual_name(file: Path) -> str:
     return present
 
 
-def _ticks(interval: Duration, count: int | None) -> Iterator[None]:
-    """Yield every `interval`, without drift.
+def _ticks(interval: Duration, count: int | None) -> Iterator[int]:
+    """Count from 1, every `interval`, without drift.
 
     A late sample does not delay the next, and missed ones are skipped.
     """
@@ -119,4 +120,4 @@ def _ticks(interval: Duration, count: int | None) -> Iterator[None]:
             time.sleep((due_ns - now_ns) / 1e9)
         due_ns = max(due_ns, now_ns - interval) + interval
         done += 1
-        yield
+        yield done

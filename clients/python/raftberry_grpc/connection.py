@@ -173,7 +173,8 @@ class Connection:
     ) -> Iterator[Response]:
         """Yield the responses of a server stream from one endpoint. Closing the iterator cancels the call."""
         with self._translating_errors(endpoint, method):
-            channel = self.ready_channel(endpoint)
+            # A stream has no deadline, so a node that has fallen silent would hold it until a keepalive fails.
+            channel = self.ready_channel(endpoint, must_probe=self.is_unattended)
             open_stream: grpc.UnaryStreamMultiCallable[Request, Response] = channel.unary_stream(
                 method.path, method.request.SerializeToString, method.response.FromString
             )
@@ -183,15 +184,15 @@ class Connection:
             finally:
                 call.cancel()
 
-    def ready_channel(self, endpoint: str) -> grpc.Channel:
+    def ready_channel(self, endpoint: str, *, must_probe: bool = False) -> grpc.Channel:
         """Return the cached channel to an endpoint, or open and probe one.
 
         Raises Unreachable before a request is sent.
         """
         channel = self._channels.get(endpoint)
-        if channel is None and not self.is_aborted:
+        if (channel is None or must_probe) and not self.is_aborted:
             try:
-                channel = self.credentials.channel(endpoint, _OPTIONS)
+                channel = channel or self.credentials.channel(endpoint, _OPTIONS)
             except WrongAuthority as error:
                 # One machine that was set up anew must not keep a sensor from the others.
                 if self.is_unattended and len(self.endpoints) > 1:
@@ -201,11 +202,11 @@ class Connection:
             timeout_s = (
                 CONNECT_TIMEOUT_S if len(self.endpoints) > 1 else max(CONNECT_TIMEOUT_S, self.timeout_s)
             )
+            self._channels[endpoint] = channel
             details = _probe(channel, timeout_s)
             if details is not None:
-                channel.close()
+                self.forget(endpoint)
                 raise self._unreachable(endpoint, details)
-            self._channels[endpoint] = channel
         if channel is None or self.is_aborted:
             self.close()
             raise failures.NotServed(_ABORTED)
