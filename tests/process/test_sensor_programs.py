@@ -12,8 +12,9 @@ import pytest
 
 from raftberry_client import Writer
 from tests.process.support.client import values_of
-from tests.process.support.nodes import Cluster, free_address
+from tests.process.support.nodes import THIS_TREE, Cluster, free_address, wait_for
 from tests.process.support.sensor_programs import (
+    PROGRAMS,
     READINGS,
     board_program,
 )
@@ -25,6 +26,24 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         made.nodes[1].settings["RAFTBERRY_DEVICES__ADDRESS"] = free_address()
         made.form()
         yield made
+
+
+def test_the_pump_follows_its_key(cluster: Cluster, tmp_path: Path) -> None:
+    node = cluster.nodes[0]
+    node.command("kv", "put", "pump/limit", "4.5")
+    token = node.token("pump", "--write", "pump/*", "--key-read", "pump/*")
+    command = [sys.executable, str(PROGRAMS / "pump.py"), node.client_address]
+    environment = THIS_TREE.environment | {"RAFTBERRY_TOKEN": token}
+    with subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True) as pump:
+        try:
+            assert pump.stdout.readline() == "the limit is 4.5 bar\n"
+            node.command("kv", "put", "pump/limit", "high")
+            assert "stays 4.5" in pump.stdout.readline()
+            node.command("kv", "delete", "pump/limit")
+            assert pump.stdout.readline() == "the limit is 4.0 bar\n"
+            wait_for("a reading", lambda: values_of(node, "pump", "limit"))
+        finally:
+            pump.kill()
 
 
 def test_the_board_continues_through_the_next_node_and_repeats_no_reading(

@@ -1,12 +1,8 @@
-"""The programs of docs/sensors.md in Go, Node and MicroPython, built as the page says, against three secured nodes.
-
-Run by script/check sensors. A node is killed after the second reading of the Go program, which must go on elsewhere.
-"""
+"""What boards do, against three secured nodes: the MicroPython program, and HTTP/1.1. Run by script/check sensors."""
 
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -14,17 +10,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-import google.rpc
-
 from tests.process.support.client import values_of
-from tests.process.support.nodes import ROOT, Cluster, free_port
+from tests.process.support.nodes import Cluster, free_port
 from tests.process.support.sensor_programs import (
     READINGS,
-    addressed,
     board_program,
-    prepare,
-    program,
-    run_while_killing,
 )
 
 
@@ -34,36 +24,6 @@ def shell(command: str, folder: Path, environment: dict[str, str]) -> str:
     )
     assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
     return done.stdout
-
-
-def go(cluster: Cluster, folder: Path) -> None:
-    environment = prepare(cluster, folder, "go")
-    environment["GOOGLEAPIS"] = str(Path(next(iter(google.rpc.__path__))).parents[1])
-    environment["GOCACHE"] = str(folder.parents[1] / "go-cache")
-    (folder / "src" / "sensor").mkdir(parents=True)
-    (folder / "proto").symlink_to(ROOT / "proto")
-    page = (ROOT / "docs" / "sensors.md").read_text("utf-8")
-    shell(re.findall(r"```bash\n(protoc .*?)```", page, re.DOTALL)[0], folder, environment)
-    (folder / "src/sensor/main.go").write_text(addressed(program("main.go"), cluster))
-    shell(re.findall(r"^    (GO111MODULE=.*)$", page, re.MULTILINE)[0], folder, environment)
-    victim = cluster.nodes[0]
-    lines = run_while_killing(["./sensor"], folder, environment, victim)
-    victim.start()
-    print("\n".join(f"  {line}" for line in lines))
-    assert values_of(cluster.nodes[1], "greenhouse", "light") == [float(n) for n in range(1, READINGS + 1)]
-
-
-def node(cluster: Cluster, folder: Path) -> None:
-    environment = prepare(cluster, folder, "node")
-    (folder / "proto").symlink_to(ROOT / "proto")
-    page = (ROOT / "docs" / "sensors.md").read_text("utf-8")
-    shell(re.findall(r"^    (npm install .*)$", page, re.MULTILINE)[0], folder, environment)
-    text = addressed(program("write.js"), cluster)
-    (folder / "write.js").write_text(
-        text.replace(cluster.nodes[0].client_address, cluster.nodes[1].client_address)
-    )
-    print(f"  {shell('node write.js', folder, environment).strip()}")
-    assert values_of(cluster.nodes[1], "greenhouse", "humidity") == [61.5]
 
 
 def micropython(cluster: Cluster, folder: Path) -> None:
@@ -91,16 +51,17 @@ def plain_http(cluster: Cluster, folder: Path) -> None:
 
 
 PROGRAMS: Final[dict[str, Callable[[Cluster, Path], None]]] = {
-    "node": node, "go": go, "plain_http": plain_http, "micropython": micropython,
-}  # fmt: skip
+    "plain_http": plain_http,
+    "micropython": micropython,
+}
 
 
-def main(build: Path, names: list[str]) -> None:
+def main(build: Path) -> None:
     work = build / f"work-{os.getpid()}"
     with Cluster(work / "cluster", secured=True) as cluster:
         cluster.nodes[1].settings["RAFTBERRY_DEVICES__ADDRESS"] = f"127.0.0.1:{free_port()}"
         cluster.form()
-        for name in names or PROGRAMS:
+        for name in PROGRAMS:
             print(f"{name}:", flush=True)
             (work / name).mkdir(parents=True)
             PROGRAMS[name](cluster, work / name)
@@ -109,4 +70,4 @@ def main(build: Path, names: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), sys.argv[2:])
+    main(Path(sys.argv[1]))

@@ -1,0 +1,26 @@
+"""RAFTBERRY_TOKEN=rbt1_… python3 pump.py [NODE...]"""
+
+import random, sys, threading, time
+
+from raftberry_grpc import Client
+
+DEFAULT_LIMIT = 4.0
+limit = DEFAULT_LIMIT
+
+
+def follow(client):
+    global limit
+    for change in client.watch_keys("pump/limit"):  # the present value, then each change
+        try:
+            limit = DEFAULT_LIMIT if change.value is None else float(change.value)
+            print(f"the limit is {limit} bar", flush=True)
+        except ValueError:
+            print(f"{change.value} is no number: the limit stays {limit} bar", flush=True)
+
+
+with Client(sys.argv[1:] or None, spool="pump.db") as client:
+    threading.Thread(target=follow, args=(client,), daemon=True).start()
+    while True:
+        bar = round(random.uniform(3, 5), 2)  # read your sensor here
+        client.write("pump", {"bar": bar, "limit": limit, "state": "off" if bar > limit else "on"})
+        time.sleep(1)
