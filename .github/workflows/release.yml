@@ -52,7 +52,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: packages
-          path: dist/raftberry_*.deb
+          path: dist/*raftberry_*.deb
       - uses: actions/upload-pages-artifact@v4
         with:
           path: dist/apt
