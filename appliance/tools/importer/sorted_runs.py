@@ -103,8 +103,9 @@ class SortedRuns:
             return
         if self._parts:
             self._spill()
-        piece = max(PIECE_READINGS_MIN, MERGED_READINGS // len(self._runs))
-        cursors = [_Cursor(run, piece) for run in self._runs]
+        chains = _chains(self._runs)
+        piece = max(PIECE_READINGS_MIN, MERGED_READINGS // max(len(chains), 1))
+        cursors = [_Cursor(chain, piece) for chain in chains]
         while cursors := [cursor for cursor in cursors if cursor.fill()]:
             bound = min(cursor.last for cursor in cursors)
             # Later runs come last here, so that `sort_and_deduplicate` keeps the reading that was added last.
@@ -174,26 +175,46 @@ class _SortedRun:
         return Readings(*columns)
 
 
-class _Cursor:
-    """The position in a run during a merge."""
+def _chains(runs: list[_SortedRun]) -> list[list[_SortedRun]]:
+    """Group each run with the one before, if it begins after that one's end.
 
-    def __init__(self, run: _SortedRun, piece: int) -> None:
-        self._run = run
-        self._piece = piece
-        self._next = 0
+    Each step of a merge visits every cursor, but advances only those that overlap. A cursor for each run would take
+    quadratic time for sorted input, such as a backup.
+    """
+    chains: list[list[_SortedRun]] = []
+    end = None
+    for run in (one for one in runs if one.count):
+        if end is None or _last_key(run.read(0, 1)) <= end:
+            chains.append([])
+        chains[-1].append(run)
+        end = _last_key(run.read(run.count - 1, 1))
+    return chains
+
+
+def _last_key(readings: Readings) -> tuple[int, int]:
+    return int(readings.series[-1]), int(readings.times[-1])
+
+
+class _Cursor:
+    """The position in a chain of runs during a merge."""
+
+    def __init__(self, chain: list[_SortedRun], piece: int) -> None:
+        self._pieces = (
+            run.read(first, min(piece, run.count - first))
+            for run in chain
+            for first in range(0, run.count, piece)
+        )
         self._buffer = NO_READINGS
 
     @property
     def last(self) -> tuple[int, int]:
         """The series and time of the last reading in memory."""
-        return int(self._buffer.series[-1]), int(self._buffer.times[-1])
+        return _last_key(self._buffer)
 
     def fill(self) -> bool:
-        """Read the next chunk of the run if the buffer is empty. Return False at the end of the run."""
-        if not self._buffer.size and self._next < self._run.count:
-            count = min(self._piece, self._run.count - self._next)
-            self._buffer = self._run.read(self._next, count)
-            self._next += count
+        """Read the next chunk if the buffer is empty. Return False at the end of the chain."""
+        if not self._buffer.size:
+            self._buffer = next(self._pieces, NO_READINGS)
         return self._buffer.size > 0
 
     def take(self, bound: tuple[int, int]) -> Readings:

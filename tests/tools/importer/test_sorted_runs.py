@@ -60,3 +60,17 @@ def peak_bytes(part_count: int) -> int:
 @pytest.mark.slow
 def test_ten_times_the_readings_need_no_more_memory() -> None:
     assert peak_bytes(40) < 1.2 * peak_bytes(4)
+
+
+def test_sorted_input_comes_back_in_large_pieces_however_many_runs_it_takes() -> None:
+    with closing(SortedRuns()) as runs:
+        for number in range(40):
+            # One run begins with the time that ended the one before.
+            times = np.arange(PART) + number * PART - (number >= 20)
+            runs.add(
+                Readings(np.zeros(PART, np.uint32), times, np.full(PART, number), np.ones(PART, np.bool_))
+            )
+        pieces = list(runs.merged())
+    assert len(pieces) <= 80
+    assert np.array_equal(np.concatenate([one.times for one in pieces]), np.arange(40 * PART - 1))
+    assert np.concatenate([one.bits for one in pieces])[20 * PART - 1] == 20
