@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -94,7 +94,12 @@ async def _logged(
 
 
 def _pairs(message: Message, prefix: str = "") -> Iterator[str]:
-    for field, value in message.ListFields():
+    # Protobuf omits false, so a request that switches something off would say nothing.
+    switches = [
+        (one, False) for one in message.DESCRIPTOR.fields if one.type == one.TYPE_BOOL and not one.is_repeated
+    ]
+    fields: Iterable[tuple[Any, Any]] = message.ListFields() or switches
+    for field, value in fields:
         for one in value if field.is_repeated else [value]:
             if isinstance(one, Message):
                 yield from _pairs(one, f"{field.name}_" if field.is_repeated else prefix)

@@ -39,6 +39,11 @@ async def test_a_line_names_kind_subject_and_caller(api: Api, caplog) -> None:
     assert " caller=token:anna " in deleted
 
 
+async def test_a_switch_to_off_is_named(api: Api, caplog) -> None:
+    await api.call(methods.SET_BROKER, settings={"on": False})
+    assert "action=SetBroker on=False " in caplog.text
+
+
 async def test_reads_writes_and_refusals_leave_no_line(api: Api, caplog) -> None:
     await api.call(methods.LIST_TOKENS)
     await api.call(methods.PUT, key="k")
