@@ -20,7 +20,8 @@ def warn_of(connection: Connection, **request: Any) -> bool:
     except (InvalidArgument, PermissionDenied):
         pass  # The request itself is refused too, and its error names the right method and field.
     except (NotServed, Overloaded, Unanswered) as error:
-        note(f"what else this affects is not known: {error}")
+        reason = "the node is of an earlier version" if isinstance(error, NotServed) else error
+        note(f"what else this affects is not known: {reason}")
         return False
     return True
 

@@ -68,6 +68,7 @@ VALID: Final[dict[str, dict[str, Any]]] = {
     "DeleteSeriesRequest": _SERIES,
     "DeleteReadingsRequest": _SERIES | {"start_time_unix_nano": 1},
     "PreviewDeleteRequest": _SERIES,
+    "ListWarningsRequest": {"deletes": [_SERIES]},
     "QueryRequest": _SERIES | {"aggregations": [3], "step": "1d"},
     "PutRequest": {"key": "k"},
     "DeleteRequest": {"key": "k"},

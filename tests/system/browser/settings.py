@@ -48,7 +48,7 @@ def keeping(tour: Tour) -> None:
         tour.shoot(page, "settings-keep-phone")
         press(page, "Continue")
         expect(page.get_by_role("dialog")).to_contain_text(
-            "1 reading of 1 series will be deleted, back to 2020-01-02"
+            "1 reading of 1 series will be deleted, back to January 2, 2020"
         )
         expect(page.get_by_role("dialog")).to_contain_text("every ten minutes")
         expect(page.get_by_role("dialog")).to_contain_text("up to 6 days longer")

@@ -17,9 +17,18 @@ export const warningsOf = (request) =>
     (error) => [{ code: "", text: `what else this affects is not known: ${error.message}` }],
   );
 
+/** The node knows neither the reader's zone nor language. @param {string} text */
+const withLocalDates = (text) =>
+  text.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:[\d.]+Z/g, (time) =>
+    new Date(time).toLocaleDateString(undefined, { dateStyle: "long" }),
+  );
+
 /** @param {string} text */
 const withCommands = (text) => text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 
 /** @param {{ warnings?: Proto.ChangeWarning[] }} props */
 export const Warnings = ({ warnings = [] }) =>
-  warnings.map(({ text }) => html`<${Warning} key=${text}><p>${withCommands(sentence(text))}</p><//>`);
+  warnings.length > 0 &&
+  html`<${Warning}><div class="form">
+    ${warnings.map(({ text }) => html`<p key=${text}>${withCommands(withLocalDates(sentence(text)))}</p>`)}
+  </div><//>`;
