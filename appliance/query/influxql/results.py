@@ -16,6 +16,9 @@ Row = Sequence[str | int | float | bool | None]
 VALUES_AT_ONCE: Final = 2_000
 """The number of values that are encoded at once. Meanwhile no other thread runs."""
 
+CHUNK_ROWS: Final = 10_000
+"""InfluxDB's default. Its Python client takes time with the square of a line's length."""
+
 BEGINNING: Final = b'{"results":['
 END: Final = b"]}\n"
 
@@ -42,15 +45,26 @@ def batches_of(rows: Iterable[Item], column_count: int) -> Iterator[list[Item]]:
     return batched(rows, 1 + VALUES_AT_ONCE // column_count)
 
 
-def encode_result(number: int, tables: Iterable[Table], warnings: Sequence[str] = ()) -> Iterator[bytes]:
-    """Yield in pieces the JSON result of the statement with index `number`: its warnings and its tables."""
+def encode_result(
+    number: int, tables: Iterable[Table], warnings: Sequence[str] = (), *, is_chunked: bool = False
+) -> Iterator[bytes]:
+    """Yield in pieces the JSON result of the statement with index `number`: its warnings and its tables.
+
+    `is_chunked` ends the document after each CHUNK_ROWS or so, and goes on in another on the next line.
+    """
     piece = bytearray(b'%s{"statement_id":%d' % (b"," if number else b"", number))
     if warnings:
         piece += b',"messages":' + _encode([{"level": "warning", "text": text} for text in warnings])
     has_tables = False
+    row_count = 0
     for table in tables:
         has_rows = False
         for batch in batches_of(table.rows, len(table.columns)):
+            if is_chunked and row_count >= CHUNK_ROWS:
+                piece += b'],"partial":true}' if has_rows else b"]}"
+                piece += b'],"partial":true}%b%b{"statement_id":%d' % (END, BEGINNING, number)
+                has_tables, has_rows, row_count = False, False, 0
+            row_count += len(batch)
             if has_rows:
                 piece += b","
             else:

@@ -50,7 +50,7 @@ async def answer(
     def encode(
         number: int, tables: Iterable[Table], warnings: Sequence[str] = (), *, streams: bool = False
     ) -> None:
-        for piece in encode_result(number, tables, warnings):
+        for piece in encode_result(number, tables, warnings, is_chunked=parameters.get("chunked") == "true"):
             budget.charge(RESPONSE_BYTES, 0 if streams else len(piece))
             buffer.add(piece)
             if streams:

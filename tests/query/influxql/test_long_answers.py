@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 import pytest
 
 from appliance.node.budget import Limit
-from appliance.query.influxql import answer_buffer, costs, stored
+from appliance.query.influxql import answer_buffer, costs, results, stored
 from tests.query.influxql.server import LINES
 from tests.query.influxql.test_budget import request, stay
 
@@ -66,3 +67,11 @@ async def test_an_error_leaves_a_long_answer_without_its_end(long, monkeypatch, 
     await (await long.queries.respond(request(ALL, stay)))({}, stay, sent.put)
     assert {sent.get_nowait().get("more_body") for _ in range(sent.qsize())} == {None, True}
     assert "broke off: too much" in caplog.text
+
+
+async def test_a_chunked_answer_has_a_document_on_each_line(long, monkeypatch) -> None:
+    monkeypatch.setattr(results, "CHUNK_ROWS", 2_000)
+    answer = await long._http.get("/query", params={"q": ALL, "epoch": "s", "chunked": "true"})
+    chunks = [json.loads(line)["results"][0] for line in answer.text.splitlines()]
+    assert [one.get("partial") for one in chunks] == [True, True, None]
+    assert [row[0] for one in chunks for row in one["series"][0]["values"]] == list(range(5_000))
