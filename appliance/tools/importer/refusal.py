@@ -48,6 +48,10 @@ class Unreadable(FileRefused):
     """A cell or a line has no meaning. If the last line has no line end, a power cut may be the cause."""
 
 
+class TextBeyondHeader(Unreadable):
+    """A row has text to the right of the last column with a name."""
+
+
 class NoTable(FileRefused):
     """The text has no row that can be read."""
 
@@ -63,8 +67,8 @@ def column_label(name: str) -> str:
 
 
 def option_name(names: Sequence[str], index: int) -> str:
-    """Return a column's name as --time takes it: its header, or `column N` if that is empty."""
-    return names[index] or f"column {index + 1}"
+    """Return a column's name as --time takes it: its header, or `column N` if that is empty or an earlier one's."""
+    return names[index] if names[index] and names.index(names[index]) == index else f"column {index + 1}"
 
 
 def listed(names: Iterable[str]) -> str:

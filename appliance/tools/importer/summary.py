@@ -141,7 +141,7 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     columns = plan.columns
 
     def names(indexes: Iterable[int]) -> list[str]:
-        return [option_name(plan.layout.names, index) for index in indexes]
+        return [plan.layout.names[index] or option_name(plan.layout.names, index) for index in indexes]
 
     form = times.time_format or _UNITS.get(times.unit, times.unit)
     unit = f", as {form}" if form else ""

@@ -21,6 +21,7 @@ _IN_BRACKETS: Final = re.compile(r"(.+?)\s*[(\[\uff08]\s*([^()\[\]]{1,10}(?:\(A\
 _BEHIND_COMMA: Final = re.compile(r"(.+?),\s*([^\s,()]{1,10})(?:\s*\(.*\))?")
 """The column names of HOBO loggers: `Temp, °C (LGR S/N: 1, SEN S/N: 1)`."""
 
+_AFTER_IN: Final = re.compile(r"[ (\[]in ([^\s()\[\]]{1,10})[)\]]?$")
 _IN_SQUARE_BRACKETS: Final = re.compile(r"(.+?)\s*\[\s*([^\[\]]{1,24}?)\s*\]")
 _SIGNS_OF_UNITS: Final = re.compile(r"[/^*°%²³·µ]|[a-zA-Z]-[123]\b")
 _FOLDED_UNITS: Final = frozenset(unit.casefold() for unit in _UNITS if len(unit) > 1)
@@ -73,6 +74,12 @@ def split_unit(name: str) -> tuple[str, str]:
         unit = _POWERS.sub(lambda power: "²" if power[1] == "2" else "³", match[2])
         return match[1], unit.replace("\u03bc", "µ")
     return name, ""
+
+
+def unit_after_in(name: str) -> str:
+    """Return the unit of a name such as `Use in kWh`, or "". It stays in the name, which existing series have."""
+    match = _AFTER_IN.search(name)
+    return known_unit(match[1]) if match else ""
 
 
 def split_units(names: Sequence[str]) -> list[tuple[str, str]]:

@@ -31,6 +31,7 @@ from appliance.tools.importer.comparison import Comparison
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.text_spool import text_sizes
+from appliance.tools.importer.units_of_measure import unit_after_in
 from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection
 
@@ -317,7 +318,12 @@ def _value_type(series: CollectedSeries, known: reading_pb2.Series | None, *, is
     if known is None:
         needs_integers = series.needs_integers and series.is_whole
         return ValueType.INTEGER if is_integer or needs_integers else ValueType.FLOAT
-    if series.unit and known.unit and not is_same_unit(series.unit, known.unit):
+    # A file with the unit in the series' name matches its earlier ones, whatever the owner has converted them to.
+    if (
+        series.unit not in ("", unit_after_in(series.metric))
+        and known.unit
+        and not is_same_unit(series.unit, known.unit)
+    ):
         raise FileRefused(
             f"{series.name} is kept in {known.unit}, and the file has {series.unit}: convert it first"
         )

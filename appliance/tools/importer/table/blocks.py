@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from appliance.tools.importer.cells import Distinct, distinct_cells, repeated_cell
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, OpenText
-from appliance.tools.importer.refusal import FileRefused, Unreadable, another_table
+from appliance.tools.importer.refusal import FileRefused, TextBeyondHeader, Unreadable, another_table
 from appliance.tools.importer.table.cutting import cut_columns
 
 BLOCK_CHARACTERS: Final = 1 << 20
@@ -42,6 +42,7 @@ QUOTED_CHARACTERS_MAX: Final = 1 << 20
 """The greatest length of a cell in quotes. In a longer one the closing quote is missing."""
 
 _CLOCK_OR_EPOCH: Final = re.compile(r"\d:\d\d|\d{10}")
+_NUMBER: Final = re.compile(r"[-+]?\d[\d.,]*")
 
 Row = tuple[int, list[str]]
 """The number of the line in which a row ends, and its cells."""
@@ -182,7 +183,9 @@ def _shortened(row: list[str], width: int, line: int, separator: str) -> list[st
     if any(cell.strip() for cell in row[width:]) and not row[0].startswith("#"):
         if all(cell.strip()[:1].isalpha() for cell in row):
             raise another_table(line)
-        raise Unreadable(
+        # A number is no remark: it is a reading, or the decimals that a comma has split off.
+        is_text = not any(_NUMBER.fullmatch(cell.strip()) for cell in row[width:])
+        raise (TextBeyondHeader if is_text else Unreadable)(
             f"line {line}: {len(row)} columns, the header has {width}; {_why_long(row, separator)}"
         )
     return row[:width]

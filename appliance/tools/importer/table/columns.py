@@ -24,7 +24,7 @@ from appliance.tools.importer.refusal import (
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.influx_columns import Role, roles_of_version_1, roles_of_version_2
 from appliance.tools.importer.table.layout import Layout, TableForm
-from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.options import ImportOptions, column_indexes
 from appliance.tools.importer.table.time_plan import TimePlan, may_be_epoch
 from appliance.tools.importer.table.unit_columns import UNIT_NAMES, UnitColumn, find_unit_columns
 from appliance.tools.importer.table.written_times import time_shape
@@ -195,7 +195,7 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
 
 def check_named_columns(names: Sequence[str], options: ImportOptions) -> None:
     """Raise FileRefused if --leave-out or --sensor-column names a column that does not exist."""
-    folded = {name.casefold() for name in names}
+    folded = column_indexes(names)
     for option, wanted in (("--leave-out", options.left_out), ("--sensor-column", options.sensor_columns)):
         for name in wanted:
             if name.casefold() not in folded:
@@ -211,10 +211,8 @@ def plan_wide_columns(
     """
     if options.sensor_columns:
         raise FileRefused("its first row names the sensors: leave out --sensor-column")
-    folded = [name.casefold() for name in names]
-    ignored = {name.casefold() for name in options.left_out}
-    left_out = tuple(index for index in range(1, len(names)) if folded[index] in ignored)
-    indexes = [index for index in range(1, len(names)) if folded[index] not in ignored]
+    left_out = tuple(index for index in range(1, len(names)) if options.leaves_out(names[index], index))
+    indexes = [index for index in range(1, len(names)) if not options.leaves_out(names[index], index)]
     if not indexes:
         raise FileRefused("--leave-out names all its columns")
     values = tuple(
@@ -240,7 +238,8 @@ def _why_not_read(name: str, table: TableStats, index: int) -> str:
 
 def _named_columns(folded: Sequence[str], names: Sequence[str]) -> set[int]:
     """Return the indexes of the named columns in the case-folded header `folded`."""
-    return {folded.index(name.casefold()) for name in names if name.casefold() in folded}
+    indexes = column_indexes(folded) if names else {}
+    return {indexes[name.casefold()] for name in names if name.casefold() in indexes}
 
 
 def _naming(layout: Layout, folded: Sequence[str], options: ImportOptions) -> Naming:

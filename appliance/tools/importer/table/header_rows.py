@@ -72,7 +72,7 @@ def units_in(row: Sequence[str]) -> dict[int, str]:
     units = {
         column_index: unit
         for column_index, cell in filled.items()
-        if (unit := known_unit(cell.strip("[]()")))
+        if (unit := known_unit(cell.strip("[]()").removeprefix("in ")))
     }
     certain = set(units.values()) - _ALSO_NAMES - {"A", "B"}
     if len(units) < len(filled):

@@ -110,6 +110,9 @@ class Layout(Struct, frozen=True):
     note: str = ""
     """The notes for the user about the rows above the header."""
 
+    header_width: int = 0
+    """The number of cells in the header's line, with the empty ones at its end."""
+
     def __post_init__(self) -> None:
         if len(self.names) > COLUMNS_MAX:
             raise FileRefused(f"it has {len(self.names)} columns, more than a cluster has series")
@@ -153,13 +156,42 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
             else _with_header(filled, header, separator)
         )
     )
+    layout = _instead_of_legend(filled, layout, options) or layout
     skipped = [row for row in filled if row[0] <= layout.skipped_lines and row[0] != layout.header_line]
     above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
     return replace(
         layout,
+        header_width=len(dict(filled).get(layout.header_line, ())),
         stated_zone=find_stated_zone(above, skipped[len(above) :]),
         note=layout.note or note_left_out(above, filled[len(above) :], separator),
     )
+
+
+def _instead_of_legend(rows: Sequence[Row], found: Layout, options: ImportOptions) -> Layout | None:
+    """Return the layout by another header, if the one found is a line of a legend, such as `Date;day of the reading`.
+
+    That shows if it lacks the column of --time, or a name for a number of the first reading.
+    """
+    for first, (line, reading) in enumerate(rows):  # noqa: B007
+        if (
+            line > found.skipped_lines
+            and has_time(reading)
+            and _has_number(reading)
+            and not is_title(reading)
+        ):
+            break
+    else:
+        return None
+
+    def fits(names: Sequence[str]) -> bool:
+        has_chosen = not options.time_column or bool(options.time_columns(names))
+        return has_chosen and not _has_number(reading[len(names) :])
+
+    for index in () if fits(found.names) else range(first - 1, max(first - TITLES_MAX, -1), -1):
+        names = _trimmed(rows[index][1])
+        if names[0] and fits(names) and _names_columns(names, reading) and not _has_number(list(names)):
+            return _with_header(rows, index, found.separator)
+    return None
 
 
 def _with_usual_times(rows: Sequence[Row], options: ImportOptions) -> list[Row]:
@@ -352,7 +384,7 @@ def _is_number_time(cell: str, unit: str) -> bool:
 
 
 def _has_number(cells: list[str]) -> bool:
-    return any(value_shape(shape).kind is Kind.NUMBER for shape in shapes_of(cells))
+    return bool(cells) and any(value_shape(shape).kind is Kind.NUMBER for shape in shapes_of(cells))
 
 
 def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_index: int | None) -> Layout:

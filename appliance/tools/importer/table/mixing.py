@@ -97,7 +97,7 @@ class MixingGuard:
         self._sample_cells = {
             index: np.empty(0, object)
             for index in plan.columns.left_out
-            if not options.leaves_out(self._names[index])
+            if not options.leaves_out(self._names[index], index)
         }
 
     def check(
@@ -224,7 +224,7 @@ class DeviceGuard:
         for column_index in (*plan.columns.left_out, *(one.column_index for one in plan.columns.values)):
             name = plan.layout.names[column_index]
             word = _NO_LETTERS.sub("", name.casefold())
-            if options.leaves_out(name):
+            if options.leaves_out(name, column_index):
                 continue
             if _NAMES_DEVICES.fullmatch(word):
                 # NO is also a gas, which is often measured beside NO2.

@@ -67,17 +67,16 @@ class ImportOptions(Struct, frozen=True):
         allowed = {name: getattr(self, name) for name in (*names, "keeps_last")}
         return self != ImportOptions(**allowed)
 
-    def leaves_out(self, name: str) -> bool:
-        """Return whether --leave-out names this column."""
-        return name.casefold() in map(str.casefold, self.left_out)
+    def leaves_out(self, name: str, index: int) -> bool:
+        """Return whether --leave-out names this column, by its name or as `column 3`."""
+        return not {name.casefold(), f"column {index + 1}"}.isdisjoint(map(str.casefold, self.left_out))
 
     def time_columns(self, names: Sequence[str]) -> tuple[int, ...]:
         """Return the columns that --time names, by name or as `column 3`. Empty if one of them is missing.
 
         A plus joins two columns, or with --time-format any number.
         """
-        index_by_name = {f"column {index + 1}": index for index in range(len(names))}
-        index_by_name |= {name.casefold(): index for index, name in reversed(list(enumerate(names)))}
+        index_by_name = column_indexes(names)
         whole = self.time_column.strip().casefold()
         parts = [whole] if whole in index_by_name else [part.strip() for part in whole.split("+")]
         is_known = all(part in index_by_name for part in parts) and (len(parts) <= 2 or self.time_format)
@@ -88,3 +87,9 @@ class ImportOptions(Struct, frozen=True):
         count.
         """
         return bool(self.sensor and self.metric) and {*PLAIN_FORM} <= {name.casefold() for name in names}
+
+
+def column_indexes(names: Sequence[str]) -> dict[str, int]:
+    """Return the column that an option means by each case-folded name, and by `column 1` and so on."""
+    numbered = {f"column {index + 1}": index for index in range(len(names))}
+    return numbered | {name.casefold(): index for index, name in reversed(list(enumerate(names)))}

@@ -17,7 +17,15 @@ from msgspec.structs import replace
 
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
-from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
+from appliance.tools.importer.refusal import (
+    ON_OFF,
+    FileRefused,
+    NoTable,
+    Remedy,
+    TextBeyondHeader,
+    Unreadable,
+    quoted,
+)
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block, read_blocks
 from appliance.tools.importer.table.columns import check_named_columns
@@ -216,6 +224,17 @@ class _TableReader:
         with self._open() as text:
             self._encoding = text.encoding
             first = _first_layout(text, self._source.options, self._source.grid)
+        try:
+            return self._read(first)
+        except TextBeyondHeader:
+            if first.header_width <= len(first.names):
+                raise
+        # Separators at the end of a header mostly mean nothing. Here they stand for columns of remarks.
+        self._collected.undo_source()
+        self._surveys.clear()
+        return self._read(replace(first, names=first.names + ("",) * (first.header_width - len(first.names))))
+
+    def _read(self, first: Layout) -> TableReport:
         conversion = _Conversion(self._source, self._collected)
         plans, failure = self._read_speculatively(first, conversion)
         is_guess_right = all(

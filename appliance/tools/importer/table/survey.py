@@ -20,6 +20,7 @@ from appliance.tools.importer.refusal import (
     Remedy,
     Unreadable,
     another_table,
+    listed,
     option_name,
     quoted,
 )
@@ -27,7 +28,7 @@ from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import ColumnPlan, ValueColumn, plan_columns, plan_wide_columns
 from appliance.tools.importer.table.date_order import DateEvidence
-from appliance.tools.importer.table.header_rows import names_time, units_in
+from appliance.tools.importer.table.header_rows import names_time, units_in, words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
@@ -41,7 +42,7 @@ from appliance.tools.importer.table.time_plan import (
 from appliance.tools.importer.table.written_times import is_clock, time_shape
 from appliance.tools.importer.table.zones import zone_remedies
 from appliance.tools.importer.time_format import format_remedies
-from appliance.tools.importer.units_of_measure import is_same_unit
+from appliance.tools.importer.units_of_measure import is_same_unit, unit_after_in
 
 DAY_HOURS_MAX: Final = 25
 """The hours of the day on which clocks are put back."""
@@ -135,6 +136,9 @@ class Survey:
         self._units: dict[int, dict[str, int]] = {}
         """The units that rows without a time give to each column, each with its first line."""
 
+        self._namesakes: dict[int, bool] = {}
+        """The columns that are named like that of the times, and whether each has had other times."""
+
         self._dates = DateEvidence(now_unix_nano)
 
     def only_readings(self, block: Block, *, is_unfinished: bool) -> Block:
@@ -148,6 +152,9 @@ class Survey:
             stats.add(whole)
             self._time_columns = find_time_columns(self._layout, stats, whole, self._options)
             self._stats = self._empty_stats(frozenset(self._time_columns[:1]))
+            words = list(map(words_of, self._layout.names))
+            if self._layout.header_line and (own := words[self._time_columns[0]]):
+                self._namesakes = {index: False for index, one in enumerate(words) if one == own}
         if self._layout.form is TableForm.PLAIN:
             index = [name.casefold() for name in self._layout.names].index("value")
             block.columns[index] = with_usual_digits(block.columns[index])
@@ -175,6 +182,8 @@ class Survey:
     def add(self, block: Block) -> None:
         """Update the column statistics and the evidence on the date order with the next block."""
         self._stats.add(block)
+        for index, differs in self._namesakes.items():
+            self._namesakes[index] = differs or self._has_other_times(block, index - self._time_columns[0])
         self._first_row = self._first_row or tuple(cell.strip() for cell in block.row(0))
         shapes = map(time_shape, self._stats.columns[self._time_columns[0]].shapes)
         if not (self._options.dates or self._options.time_format) and any(
@@ -198,8 +207,8 @@ class Survey:
         else:
             columns = plan_columns(self._layout, self._stats, times, self._options)
         if self._layout.form is TableForm.OTHER:
-            columns = replace(columns, values=tuple(map(self._with_unit, columns.values)))
-        notes = [note]
+            columns = replace(columns, values=tuple(self._with_unit(one, columns) for one in columns.values))
+        notes = [note, self._check_side_by_side(columns)]
         if self._untimed_count:
             notes.append(
                 f"warning: {self._untimed_count} rows have numbers and no time, the first in line "
@@ -224,6 +233,68 @@ class Survey:
             )
         return replace(plan, note="; ".join(filter(None, notes)))
 
+    def _has_other_times(self, block: Block, shift: int) -> bool:
+        """Return whether the columns that lie `shift` beside those of the times have other cells, apart from gaps."""
+        return bool(shift) and any(
+            other.strip() not in ("", own.strip())
+            for index in self._time_columns
+            if index + shift < len(block.columns)
+            for own, other in zip(
+                block.columns[index].by_row(), block.columns[index + shift].by_row(), strict=True
+            )
+        )
+
+    def _check_side_by_side(self, columns: ColumnPlan) -> str:
+        """Return a warning if readings follow a column with other times, which may be theirs.
+
+        Raises FileRefused if that is named like the column of the times. Else it may be a note, such as `Time of max`.
+        """
+        names, own = self._layout.names, self._time_columns[0]
+        values = {one.column_index for one in columns.values}
+        starts = {own} | {
+            index
+            for index, reason in zip(columns.left_out, columns.reasons, strict=False)
+            if reason and self._namesakes.get(index, reason == "times")
+        }
+        # Numbers that an option leaves out still stand between two tables.
+        numbers = {
+            index for index, stats in enumerate(self._stats.columns) if stats.shapes_of_kind(Kind.NUMBER)
+        }.difference(self._time_columns)
+        tables: list[list[int]] = []
+        for index in sorted(starts | values | numbers):
+            # Times without numbers between them, such as `From` and `To`, belong to one table.
+            if not tables or (index in starts and tables[-1][-1] not in starts):
+                tables.append([])
+            tables[-1].append(index)
+        others = [one for one in tables if own not in one and one[0] in starts and values.intersection(one)]
+        foreign = [index for table in others for index in table if index in values]
+        if not foreign or self._options.takes_plain_form(names):
+            return ""
+        foreign_names = [names[index] for index in foreign]
+        text = f"{listed(map(quoted, foreign_names))} may belong to the times in column {others[0][0] + 1}"
+        rivals = [
+            index for table in others for index in table if index in starts and index in self._namesakes
+        ]
+        if not rivals:
+            return f"warning: {text}; if so, import each table by itself, with --time and --leave-out"
+        shares_names = not {names[one] for one in values.difference(foreign)}.isdisjoint(foreign_names)
+        raise FileRefused(
+            f"it has tables side by side: {text}. Import one after the other",
+            Remedy(
+                "give each table its own --sensor, because their columns have the same names"
+                if shares_names
+                else "",
+                left_out=tuple(f"column {index + 1}" for index in foreign),
+            ),
+            *(
+                Remedy(
+                    time_column="+".join(f"column {index + rival - own + 1}" for index in self._time_columns)
+                )
+                for rival in rivals
+                if not self._options.time_column
+            ),
+        )
+
     def check_has_times(self) -> None:
         """Raise FileRefused if rows with numbers were skipped for lack of a time.
 
@@ -232,7 +303,7 @@ class Survey:
         if self._untimed_count:
             raise FileRefused(f"its {self._untimed_count} rows with numbers have no time")
 
-    def _with_unit(self, column: ValueColumn) -> ValueColumn:
+    def _with_unit(self, column: ValueColumn, columns: ColumnPlan) -> ValueColumn:
         """Return the column with its unit taken from unit rows within the table.
 
         Raises Unreadable if the unit changes.
@@ -246,7 +317,8 @@ class Survey:
                     f"line {line}: the unit of column {name} changes from {first} to {unit}: make a file of each part",
                     Remedy(left_out=(self._layout.names[column.column_index],)),
                 )
-        return replace(column, unit=column.unit or first)
+        in_name = "" if columns.unit_columns or self._layout.sensors else unit_after_in(column.name)
+        return replace(column, unit=column.unit or first or in_name)
 
     def _leave_out(self, block: Block, index: int) -> None:
         """Count a row without a reading. Raise FileRefused if it is the header of another table."""
@@ -268,6 +340,13 @@ class Survey:
         if not any(value_shape(shape.strip()).kind is Kind.NUMBER for shape in shapes_of(block.row(index))):
             for column_index, unit in units_in([cell.strip() for cell in block.row(index)]).items():
                 self._units.setdefault(column_index, {}).setdefault(unit, block.lines[index])
+            return
+        if self._options.left_out and not any(
+            value_shape(shape.strip()).kind is Kind.NUMBER and not self._options.leaves_out(name, column)
+            for column, (name, shape) in enumerate(
+                zip(self._layout.names, shapes_of(block.row(index)), strict=True)
+            )
+        ):
             return
         clock = block.cell(index, self._time_columns[-1]).strip()
         if not self._options.skips_bad_cells:

@@ -329,6 +329,7 @@ def _refuse_cell(example: Example, name: str, table: TableStats) -> None:
             f"{text}; if the line belongs to the header, make one line of names with their units, such as Power (W), "
             "and name a zone with --timezone; else delete the line",
             *format_remedies(example.cell),
+            Remedy(f"takes line {example.line} for the header", time_column=example.cell),
         )
     raise Unreadable(text, *format_remedies(example.cell), SKIP_BAD, hint=FORMAT_HINT)
 
