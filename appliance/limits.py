@@ -331,6 +331,9 @@ REMOVED_MEMBERS_MAX: Final = 256
 TOKENS_MAX: Final = 1_000
 """All tokens are kept in memory, each with the state of its rate limit."""
 
+REVOKED_TOKENS_MAX: Final = 10_000
+"""The revoked tokens whose hashes are kept. Beyond it, a text may be a forgotten one, so no new one gets rights."""
+
 SCOPES_MAX: Final = 32
 """The number of globs of one kind in a token. Each is compared with every new series."""
 

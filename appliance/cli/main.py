@@ -74,6 +74,7 @@ COMMANDS: Final = {
         "Let another machine join; prints what to type there.",
     ),
     "join": ("appliance.cli.cluster.forming:join", "Join this machine to a cluster."),
+    "secret": ("appliance.cli.cluster.secret:secret", "Make the secret from which devices form a cluster."),
     "token": ("appliance.cli.cluster.token:token", "Create, list and revoke the tokens of programs."),
     "policy": ("appliance.cli.data.policy:policy", "Set how long readings and their roll-ups are kept."),
     "alarm": ("appliance.cli.data.alarm:alarm", "Get a notification when a reading is wrong or missing."),
@@ -115,7 +116,10 @@ COMMANDS: Final = {
     "version": ("appliance.cli.machine.version:version", "Show the version."),
 }
 
-HIDDEN_COMMANDS: Final = {"check-host-backup": "appliance.cli.cluster.backup:check_host_backup"}
+HIDDEN_COMMANDS: Final = {
+    "check-host-backup": "appliance.cli.cluster.backup:check_host_backup",
+    "pass-secret": "appliance.cli.cluster.secret:pass_secret",
+}
 """Commands for the project's own scripts. The help does not list them."""
 
 EPILOG: Final = """\b

@@ -89,6 +89,9 @@ class Config(msgspec.Struct, frozen=True):
     is_service: bool = False
     """Whether systemd runs this process as the service, which may write only to some folders."""
 
+    runtime_directory: str = ""
+    """The service's folder in /run, or empty."""
+
     def named(self, name: str) -> Config:
         """Return the configuration with this node name, or unchanged if the name is empty."""
         if not name:
@@ -103,13 +106,19 @@ class Config(msgspec.Struct, frozen=True):
         """
         auto_host = "0.0.0.0" if advertised_host and not self.security.insecure else "127.0.0.1"
         resolved: dict[str, Section] = {}
-        for section, port in DEFAULT_PORTS.items():
+        listed = self.listed_address
+        ports = DEFAULT_PORTS | (
+            {"peer": split_address(listed, what="cluster.initial_members")[1]} if listed else {}
+        )
+        for section, port in ports.items():
             options = getattr(self, section)
             if options.address == AUTO:
                 options = msgspec.structs.replace(options, address=f"{auto_host}:{port}")
             if section == "peer" and advertised_host and not options.advertise:
                 _, peer_port = split_address(options.address, what="peer.address")
-                options = msgspec.structs.replace(options, advertise=join_address(advertised_host, peer_port))
+                options = msgspec.structs.replace(
+                    options, advertise=listed or join_address(advertised_host, peer_port)
+                )
             resolved[section] = options
         config = msgspec.structs.replace(self, **resolved)
         host, _ = split_address(config.client.address, what="client.address")
@@ -135,6 +144,16 @@ class Config(msgspec.Struct, frozen=True):
     def founders(self) -> dict[str, str]:
         """The peer address of each initial member, by name. Without configured ones, this node alone."""
         return dict(self.cluster.initial_members) or {self.node.name: self.advertised_peer_address}
+
+    @property
+    def fixed_founders(self) -> list[str]:
+        """The names to which the data directory is bound. None with a secret, whose list may follow the members."""
+        return [] if self.cluster.secret_file else sorted(self.founders)
+
+    @property
+    def listed_address(self) -> str:
+        """This node's address among the initial members of a cluster with a secret, or empty."""
+        return self.cluster.initial_members.get(self.node.name, "") if self.cluster.secret_file else ""
 
     @property
     def advertised_peer_address(self) -> str:
@@ -177,8 +196,9 @@ def load(
     is_named = bool(values.get(("node", "name")))
     new_name = str(values.get(("node", "name")) or host_name())
     values["node", "name"] = new_name
-    if not values.get(("client", "socket")) and environment.get(RUNTIME_DIRECTORY):
-        values["client", "socket"] = f"{environment[RUNTIME_DIRECTORY].partition(':')[0]}/{SOCKET_NAME}"
+    runtime_directory = environment.get(RUNTIME_DIRECTORY, "").partition(":")[0]
+    if not values.get(("client", "socket")) and runtime_directory:
+        values["client", "socket"] = f"{runtime_directory}/{SOCKET_NAME}"
     config = _build(values)
     if not config.client.socket:
         values["client", "socket"] = str(config.data / SOCKET_NAME)
@@ -186,7 +206,10 @@ def load(
         # A machine whose host name changed is still the same node with the same readings.
         values["node", "name"] = stored_name(config.data) or new_name
     config = msgspec.structs.replace(
-        _build(values), new_name=new_name, is_service=bool(environment.get(RUNTIME_DIRECTORY))
+        _build(values),
+        new_name=new_name,
+        is_service=bool(runtime_directory),
+        runtime_directory=runtime_directory,
     )
     _check(config)
     return config
@@ -320,9 +343,12 @@ def _check(config: Config) -> None:
         # An automatic port that is taken must not keep a node from starting.
         if getattr(config.broker, key) not in ("", AUTO):
             addresses[f"broker.{key}"] = getattr(config.broker, key)
-    _check_addresses(
-        addresses, is_plaintext_allowed=config.security.insecure or not config.cluster.initial_members
-    )
+    if config.cluster.secret_file and config.security.insecure:
+        raise ConfigurationError(
+            "cluster.secret_file encrypts the cluster, and security.insecure (--insecure) forbids that: remove one"
+        )
+    has_authority = bool(config.cluster.secret_file) or not config.cluster.initial_members
+    _check_addresses(addresses, is_plaintext_allowed=config.security.insecure or has_authority)
     _check_members(config)
     _check_times(config.cluster)
     _check_sizes(config)
@@ -387,7 +413,7 @@ def _check_shared_name(name: str) -> None:
 def _check_addresses(addresses: Mapping[str, str], *, is_plaintext_allowed: bool) -> None:
     """Reject duplicate listen addresses, and non-loopback ones unless `is_plaintext_allowed`.
 
-    Nodes that bootstrap from initial_members have no common CA, and so cannot use TLS.
+    Nodes that bootstrap from initial_members without a secret have no common CA, and so cannot use TLS.
     """
     seen: dict[str, str] = {}
     for what, address in addresses.items():
@@ -399,7 +425,8 @@ def _check_addresses(addresses: Mapping[str, str], *, is_plaintext_allowed: bool
             raise ConfigurationError(
                 f"{what}: {address} can be reached from other machines, and founders named by initial_members have no "
                 "encryption and no identity check; start one node alone and let the others join (`raftberry invite`), "
-                "or allow it with --insecure (security.insecure = true), or listen on 127.0.0.1"
+                "or allow it with --insecure (security.insecure = true), or listen on 127.0.0.1, or set "
+                "cluster.secret_file"
             )
 
 
@@ -415,6 +442,9 @@ def _check_members(config: Config) -> None:
             both = f"{name} and {owners[address]} both have {address}"
             raise ConfigurationError(f"cluster.initial_members: {both}")
         owners[address] = name
+    if config.cluster.secret_file:
+        # A node that is not listed may start anew under its host name, or be invited.
+        return
     if members and config.node.name not in members:
         names = ", ".join(sorted(members))
         raise ConfigurationError(
@@ -430,7 +460,7 @@ def _check_members(config: Config) -> None:
         raise ConfigurationError(
             f"cluster.initial_members: this node is {own}, but listens for the others on "
             f"{config.listening('').peer.address} only; set peer.address (--peer-address 0.0.0.0:PORT), and "
-            "client.address where clients are on other machines"
+            "client.address where clients are on other machines, or set cluster.secret_file"
         )
 
 

@@ -37,6 +37,9 @@ class ClusterOptions(Section, frozen=True):
     initial_members: dict[str, str] = {}
     """Each founder's name and peer address. If empty, this node founds a cluster of one."""
 
+    secret_file: str = ""
+    """The file of the cluster's secret, which gives the CA. If empty, a node that founds alone makes a random CA."""
+
     rebuild_after_ns: Duration = msgspec.field(default=Duration(30_000 * _MS), name="rebuild_after")
     """How long a quarantined node waits before it is rebuilt from its peers. 0: it waits for an operator."""
 

@@ -1,12 +1,13 @@
 """Creates invites and admits machines: the cluster's side of a join.
 
-Invariant: a machine becomes a member only after a log entry has used up its invite, so a replay on another node
-fails. The same machine with the same key gets the same answer again, so a join can continue after a power cut. Called
-by the client API; loop thread.
+Invariant: a machine is added only after a log entry has used up its invite, so a replay on another node fails.
+Without an invite, it can only succeed a member. The same machine with the same key gets the same answer again, so a
+join can continue after a power cut. Called by the client API; loop thread.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import secrets
 from typing import Final
@@ -15,11 +16,13 @@ from zlib import crc32
 from appliance.api.services.join import Applicant, Welcome, welcome_message
 from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.port_security import Trust
-from appliance.errors import ConditionFailed, InvalidArgument, NotFound, RaftberryError
+from appliance.errors import ConditionFailed, InvalidArgument, NoLeader, NotFound, RaftberryError
 from appliance.model import MemberId, Position, hex_id
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_invite
 from appliance.node.core import NodeCore
+from appliance.node.membership.vacancies import Vacancies, still_running
 from appliance.node.runtime import Node
+from appliance.peers.founding_exchange import ask_founder
 from appliance.peers.replacing import successor_of
 from appliance.security.keyring import Authority
 from appliance.security.proof import JoinClaim, check_claim, invite_public_key, key_of_request
@@ -52,6 +55,7 @@ class MemberAdmission:
         self._core = core
         self._node = node
         self._trust = trust
+        self._vacancies = Vacancies(core, config.cluster.rebuild_after_ns)
 
     @property
     def authority_pem(self) -> bytes:
@@ -157,6 +161,8 @@ class MemberAdmission:
 
         The peer port has checked the member's certificate.
         """
+        if request.blank_id:
+            return await self._replace_by_blank(request)
         old = MemberId(request.member_id)
         successor = successor_of(old, request.certificate_request)
         change = ReplaceMember(old, successor, request.peer_address)
@@ -182,6 +188,39 @@ class MemberAdmission:
         log.warning("took a member back that gave its data up: old=%s new=%s", hex_id(old), hex_id(successor))
         welcome = Welcome(certificate, self._core.me.cluster_id, configuration)
         return peer_pb2.ReplaceResponse(welcome=welcome_message(welcome).SerializeToString())
+
+    async def _replace_by_blank(self, request: peer_pb2.ReplaceRequest) -> peer_pb2.ReplaceResponse:
+        """Give a dead member's place to a blank node that has the secret, if this node leads."""
+        try:
+            if request.cluster_id != self._core.me.cluster_id or not self._trust.is_secured:
+                raise NoLeader("this node is of another cluster")
+            _host_of(request.peer_address)
+            old = self._vacancies.check(MemberId(request.member_id))
+            at_old, at_new = await asyncio.gather(*map(self._id_at, (old.peer_address, request.peer_address)))
+            # A member that stands by has no link, and may hold the only copy of some readings.
+            if old.member_id in (at_old, at_new):
+                raise still_running(old.name)
+            if at_new != request.blank_id:
+                raise ConditionFailed(f"the leader does not reach this device at {request.peer_address}")
+            # The member may have returned during the calls.
+            self._vacancies.check(old.member_id)
+            change = ReplaceMember(old.member_id, MemberId(request.blank_id), request.peer_address)
+            await self._node.change_members(
+                change, deadline_ns=system_clock.monotonic_ns() + REPLACE_TIMEOUT_NS
+            )
+        except RaftberryError as error:
+            return peer_pb2.ReplaceResponse(
+                refusal=str(error), from_leader=isinstance(error, ConditionFailed)
+            )
+        log.warning(
+            "a blank device took a member's place: name=%s new=%s", old.name, hex_id(request.blank_id)
+        )
+        return peer_pb2.ReplaceResponse(from_leader=True)
+
+    async def _id_at(self, address: str) -> MemberId | None:
+        """Return the member id of the node with this CA that answers at a peer address."""
+        found = await ask_founder(address, peer_pb2.FoundRequest(), self._trust.peer_credentials)
+        return None if isinstance(found, str) else found.member_id
 
     def _lacks_committed(self, request: peer_pb2.ReplaceRequest) -> bool:
         """Return whether the asking node has committed an entry that this node's log lacks (H49).

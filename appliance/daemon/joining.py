@@ -309,7 +309,7 @@ def _open(config: Config, intent: Intent, machine_id: str) -> DataDirectory:
         config.data,
         name=config.node.name,
         machine_id=machine_id,
-        founders=sorted(config.founders),
+        founders=config.fixed_founders,
         draw_member_id=lambda: intent.member_id,
     )
 

@@ -118,6 +118,7 @@ class Lifecycle:
         self._may_have_sent_join = True
         """False if this process began the present join, and no request of it can have reached a cluster."""
 
+        self.secret_problems: list[Problem] = []
         self._discarded: list[Path] = []
         self._board_changed_ns: int | None = None
         self.rebuild_refusal = ""
@@ -172,9 +173,10 @@ class Lifecycle:
         return True
 
     def problems(self) -> list[Problem]:
-        """Return a status problem for each folder of set-aside data, and one for a recent change of the board."""
+        """Return the status problems about set-aside data, the secret, and a recent change of the board."""
         self._discarded = [folder for folder in self._discarded if folder.exists()]
         found = [Problem("discarded_data", _set_aside_text(folder)) for folder in self._discarded]
+        found += self.secret_problems
         changed_ns = self._board_changed_ns
         is_new = changed_ns is not None and system_clock.monotonic_ns() - changed_ns < BOARD_CHANGE_SHOWN_NS
         return [*found, Problem("board_changed", BOARD_CHANGED)] if is_new else found
@@ -466,7 +468,11 @@ class Lifecycle:
                 f"{name} is already a member of the cluster that made this line: nothing was changed; the line is "
                 "for a new machine"
             )
-        if invite.fingerprint == self.serving.trust.fingerprint and not is_discarding:
+        identity = self.serving.directory.identity
+        # Clones of one image share its CA. The line is another clone's if this node is alone and has made none.
+        is_alone = len(identity.members) == 1 and not identity.superseded
+        is_clone = is_alone and (identity.has_changed_board or not self.parts.core.state.access.invites)
+        if invite.fingerprint == self.serving.trust.fingerprint and not (is_discarding or is_clone):
             raise ConditionFailed(
                 f"{name} is already a member of the cluster that made this line, unless `recover` has split that in "
                 'two: nothing was changed; after a split, see "After a recovery" in '
@@ -474,8 +480,8 @@ class Lifecycle:
             )
 
     def _check_expendable(self, *, is_discarding: bool) -> None:
-        """Raise ConditionFailed unless --discard-data was given, or the node is alone with only wired readings."""
-        if is_discarding:
+        """Raise ConditionFailed without --discard-data, unless the node is blank, or alone with wired readings."""
+        if is_discarding or (self.serving is not None and not self.serving.directory.identity.cluster_id):
             return
         if self.parts is None:
             raise ConditionFailed(

@@ -102,9 +102,9 @@ def _foreign_address(config: Config, keyring: Keyring, addresses: OwnAddresses) 
 
 
 def _is_configured(config: Config, keyring: Keyring) -> bool:
-    """Return whether the configuration fixes the peer address, by peer.advertise or by binding to one address."""
+    """Return whether the configuration fixes the peer address, by naming it or by binding to one address."""
     bound, _ = split_address(config.listening(keyring.advertised_host).peer.address, what="peer.address")
-    return bool(config.peer.advertise) or bound not in WILDCARDS
+    return bool(config.peer.advertise or config.listed_address) or bound not in WILDCARDS
 
 
 class AddressFollower:

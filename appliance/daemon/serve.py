@@ -1,7 +1,7 @@
 """Runs a node from start to stop, for `raftberry serve`.
 
 0. An unfinished join is completed first, also after a power cut (joining.py).
-1. The data directory is opened and locked, or refused.
+1. The data directory is opened and locked, or refused. An unused node may start anew first (founding/).
 2. The peer port opens. In a new cluster, the founders find each other.
 3. Journal and store are recovered. A node that finds damage serves only its status.
 4. The web and the client port open, and peers are dialled. systemd gets READY=1 when the committed log is applied.
@@ -36,6 +36,8 @@ from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
+from appliance.daemon.founding.preparing import give_up_if_expendable, take_secret
+from appliance.daemon.founding.waiting import wait_for_cluster
 from appliance.daemon.joining import Intent, complete, forget_intent, read_intent, save_wired_readings
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.daemon.own_addresses import AddressFollower, move_advertised
@@ -79,7 +81,7 @@ from appliance.peers.founding import Founder, FoundingDesk, decide_founding
 from appliance.peers.founding_exchange import found_cluster
 from appliance.peers.server import PeerServer
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import DataDirectory, finish_restore
+from appliance.storage.directory import DataDirectory, finish_restore, stored_name
 from appliance.times.clock import system_clock, system_random
 from appliance.web.devices_port import open_devices
 from appliance.web.process_info import ProcessInfo
@@ -188,11 +190,21 @@ async def _save_wired(lifecycle: Lifecycle, intent: Intent) -> bool:
 
 async def _serve_own_directory(lifecycle: Lifecycle, failpoints: Failpoints | None) -> None:
     """Run one serving phase, from opening the data directory to closing the ports. Raises as `_open_own` does."""
-    config, keyring = await _follow_machine(lifecycle)
-    with _open_own(lifecycle, config) as directory:
+    with more_time(lifecycle.notifier, "looking whether this node is unused"):
+        give_up_if_expendable(lifecycle.config, machine_id())
+    if not stored_name(lifecycle.config.data):
+        lifecycle.config = lifecycle.config.named(lifecycle.config.new_name)
+    with _open_own(lifecycle, lifecycle.config) as directory:
+        lifecycle.secret_problems = take_secret(lifecycle.config, directory.identity)
+        for problem in lifecycle.secret_problems:
+            log.error("%s", problem.text)
+        config, keyring = await _follow_machine(lifecycle)
         _found_alone(config, directory, keyring)
         async with _serving(lifecycle, config, keyring, directory) as serving:
-            await _serve_or_stand_by(lifecycle, serving, failpoints)
+            if config.cluster.secret_file and not directory.identity.cluster_id:
+                await wait_for_cluster(lifecycle, serving)
+            else:
+                await _serve_or_stand_by(lifecycle, serving, failpoints)
 
 
 async def _serve_moved_card(lifecycle: Lifecycle, moved: OnOtherMachine) -> None:
@@ -231,6 +243,9 @@ async def _serving(
     trust = Trust(config, keyring, identity)
     trust.prepare(identity.members)
     desk = FoundingDesk(config.node.name, identity.member_id, sorted(config.founders))
+    if identity.cluster_id:
+        # Also in standby: blank nodes would found a rival cluster with a member that answers as if it had none.
+        desk.joined(identity.cluster_id, identity.members, identity.members_version)
     serving = Serving(
         config,
         lifecycle.config,
@@ -258,7 +273,7 @@ def _open_own(lifecycle: Lifecycle, config: Config) -> DataDirectory:
         config.data,
         name=config.node.name,
         machine_id=machine_id(),
-        founders=sorted(config.founders),
+        founders=config.fixed_founders,
         draw_member_id=lambda: lifecycle.rng.getrandbits(64) or 1,
     )
     intent = read_intent(config.data)
@@ -274,10 +289,10 @@ def _found_alone(config: Config, directory: DataDirectory, keyring: Keyring) -> 
     This happens before a port opens.
     """
     identity = directory.identity
-    if identity.cluster_id == 0 and len(config.founders) == 1:
+    if identity.cluster_id == 0 and set(config.founders) == {config.node.name}:
         founding = decide_founding(Founder(config.node.name, identity.member_id, config.founders), {})
         assert founding is not None
-        if not config.security.insecure:
+        if not (config.security.insecure or config.cluster.secret_file):
             keyring.found(founding.cluster_id)
         directory.set_cluster(founding.cluster_id, founding.members, founding.version)
         log.info("founded cluster=%s members=1", hex_id(founding.cluster_id))
@@ -345,8 +360,7 @@ async def _join_cluster(lifecycle: Lifecycle, serving: Serving) -> bool:
             return False
         directory.set_cluster(founding.cluster_id, founding.members, founding.version)
         log.info("founded cluster=%s members=%d", hex_id(founding.cluster_id), len(founding.members))
-    identity = directory.identity
-    serving.desk.joined(identity.cluster_id, identity.members, identity.members_version)
+        serving.desk.joined(founding.cluster_id, founding.members, founding.version)
     return True
 
 
@@ -355,7 +369,12 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
     config = serving.config
     trust = serving.trust
     core = parts.core
-    access = Access(lambda: core.state.access, core.cluster_clock, is_token_required=trust.is_token_required)
+    access = Access(
+        lambda: core.state.access,
+        core.cluster_clock,
+        is_token_required=trust.is_token_required,
+        knows_tokens=lambda: core.state.configuration.member(core.me.member_id) is not None,
+    )
     admission = MemberAdmission(config, core, parts.node, trust)
     client = ClientServer(
         parts.node,

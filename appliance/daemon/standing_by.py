@@ -95,7 +95,10 @@ async def stand_by(
     backups = StandbyBackups(config.data, lifecycle.serving.directory if lifecycle.serving else None)
     trust = lifecycle.serving.trust if lifecycle.serving else None
     access = Access(
-        lambda: node.state.access, system_clock, is_token_required=bool(trust and trust.is_token_required)
+        lambda: node.state.access,
+        system_clock,
+        is_token_required=bool(trust and trust.is_token_required),
+        knows_tokens=lambda: status.role is not Role.FOUNDING,
     )
     # A joining node has closed its old ports and does not know the new ones yet. It answers on loopback.
     settled = config.listening("")
@@ -128,6 +131,7 @@ async def stand_by_during(
     role: Role,
     reason: str,
     hints: Hints | None = None,
+    advice: Callable[[], str] | None = None,
 ) -> Result | None:
     """Run `work` while standing by in `role`. Return its result, or None if the phase ends first.
 
@@ -135,7 +139,7 @@ async def stand_by_during(
     """
     working = asyncio.create_task(work)
     standing = asyncio.create_task(
-        stand_by(lifecycle, config, standby_status(lifecycle, role, reason), hints=hints)
+        stand_by(lifecycle, config, standby_status(lifecycle, role, reason), advice, hints=hints)
     )
     await asyncio.wait({working, standing}, return_when=asyncio.FIRST_COMPLETED)
     for task in (working, standing):

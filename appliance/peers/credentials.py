@@ -93,7 +93,13 @@ class PeerCredentials:
         only if it is a superseded one.
         """
         cluster_id = claimed if claimed and claimed in self._superseded else self._cluster_id
-        wanted = member_uri(cluster_id, member_id)
+        self._check_uri(context, member_uri(cluster_id, member_id))
+
+    def check_blank(self, context: Mapping[str, Iterable[bytes]], member_id: MemberId) -> None:
+        """Do as `check` for a node of no cluster. No member issues such a certificate: it proves the CA's key."""
+        self._check_uri(context, member_uri(ClusterId(0), member_id))
+
+    def _check_uri(self, context: Mapping[str, Iterable[bytes]], wanted: str) -> None:
         uris = [uri.decode("utf-8", "replace") for uri in context.get(_URI, ())]
         if uris != [wanted]:
             raise NotWhoItClaims(

@@ -51,6 +51,7 @@ class FounderResponse(Struct, frozen=True):
     known_member_id: MemberId = _NOBODY
     members: tuple[Member, ...] = ()
     version: int = 1
+    proposed_id: ClusterId = _NO_CLUSTER
 
 
 class Founding(Struct, frozen=True):
@@ -114,6 +115,8 @@ class FoundingDesk:
         self._members: tuple[Member, ...] = ()
         self._version = 1
         self._warned: tuple[str, int] = ("", 0)
+        self.proposed_id = _NO_CLUSTER
+        """The cluster that this node would found, if it has a secret (blank.py)."""
 
     def joined(self, cluster_id: ClusterId, members: Sequence[Member], version: int = 1) -> None:
         """Set the cluster id and members that answers report. Call it once they are durable, and at each change."""
@@ -150,6 +153,7 @@ class FoundingDesk:
             known_member_id=known,
             members=[_encode_member(member) for member in self._members],
             members_version=self._version,
+            proposed_id=self.proposed_id,
         )
 
 
@@ -179,6 +183,7 @@ def decode_founder_response(response: peer_pb2.FoundResponse) -> FounderResponse
             for m in sorted(response.members, key=lambda member: member.name)
         ),
         version=response.members_version or 1,
+        proposed_id=ClusterId(response.proposed_id),
     )
 
 
@@ -246,7 +251,8 @@ def _check_founders(own: Founder, response: FounderResponse) -> None:
     if ours != theirs:
         raise ConfigurationError(
             f"{response.name} founds with other initial members: only here: {_listed(ours - theirs)}; "
-            f"only there: {_listed(theirs - ours)}; give every founder the same --initial-members"
+            f"only there: {_listed(theirs - ours)}; give every founder the same --initial-members "
+            "(cluster.initial_members)"
         )
 
 

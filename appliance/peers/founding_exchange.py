@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import socket
 
 import grpc
 import grpc.aio
 from google.protobuf.message import DecodeError
 
+from appliance.peers import roll_call
 from appliance.peers.credentials import PeerCredentials
 from appliance.peers.founding import (
     Founder,
@@ -47,16 +49,14 @@ async def found_cluster(
 
     The caller stores the result, then calls `desk.joined`. Raises DataDirectoryRefused or ConfigurationError.
     """
-    others = sorted(name for name in own.addresses if name != own.name)
     waiting_for: list[str] = []
     while True:
-        asked = [_ask(own.addresses[name], desk, options, credentials) for name in others]
-        results = await asyncio.gather(*asked)
-        responses = {name: found for name, found in zip(others, results, strict=True) if found is not None}
+        results = await ask_founders(own, desk, credentials, options)
+        responses = {name: one for name, one in results.items() if isinstance(one, FounderResponse)}
         founding = decide_founding(own, responses)
         if founding is not None:
             return founding
-        missing = [name for name in others if name not in responses]
+        missing = [name for name in results if name not in responses]
         if missing != waiting_for:
             waiting_for = missing
             missing_text = ", ".join(f"{name} at {own.addresses[name]}" for name in missing)
@@ -64,20 +64,34 @@ async def found_cluster(
         await asyncio.sleep(ROUND_PAUSE_S * rng.uniform(0.5, 1.0))
 
 
-async def _ask(
-    address: str, desk: FoundingDesk, options: PeerOptions | None, credentials: PeerCredentials | None
-) -> FounderResponse | None:
-    """Call Found on the founder at `address`. Return its answer, or None on any failure."""
+async def ask_founders(
+    own: Founder, desk: FoundingDesk, credentials: PeerCredentials | None, options: PeerOptions | None = None
+) -> dict[str, FounderResponse | str]:
+    """Ask all other founders at once. Return by name what `ask_founder` does."""
+    others = sorted(name for name in own.addresses if name != own.name)
+    asked = (ask_founder(own.addresses[name], desk.request(), credentials, options) for name in others)
+    return dict(zip(others, await asyncio.gather(*asked), strict=True))
+
+
+async def ask_founder(
+    address: str,
+    request: peer_pb2.FoundRequest,
+    credentials: PeerCredentials | None,
+    options: PeerOptions | None = None,
+) -> FounderResponse | str:
+    """Call Found at `address`. Return the answer, or why there is none, in words that follow the node's name."""
+    # Without a secret, no proposal confirms the answers, so they must be recent.
+    timeout_s = roll_call.RESPONSE_TIMEOUT_S if credentials else RESPONSE_TIMEOUT_S
     try:
         data = await call_peer(
-            address,
-            FOUND,
-            desk.request(),
-            timeout_s=RESPONSE_TIMEOUT_S,
-            credentials=credentials,
-            options=options,
+            address, FOUND, request, timeout_s=timeout_s, credentials=credentials, options=options
         )
         return decode_founder_response(peer_pb2.FoundResponse.FromString(data))
+    except socket.gaierror:
+        return "has a host name that does not resolve"
     except (grpc.aio.AioRpcError, OSError, DecodeError) as error:
         log.debug("no founding answer: address=%s reason=%s", address, error)
-        return None
+        # gRPC has the cause of a failed handshake only in its text.
+        if "CERTIFICATE_VERIFY_FAILED" in str(error):
+            return "has another secret than this node, or a cluster with a CA of its own"
+        return "has no secret in use" if "WRONG_VERSION_NUMBER" in str(error) else "does not answer"

@@ -45,7 +45,8 @@ async def ask_replacement(
             request,
             timeout_s=RESPONSE_TIMEOUT_S,
             credentials=credentials,
-            member_id=peer.member_id,
+            # A blank node's credentials are of no cluster, so they cannot name a member.
+            member_id=None if request.blank_id else peer.member_id,
         )
         return peer_pb2.ReplaceResponse.FromString(data)
     except (grpc.aio.AioRpcError, OSError, DecodeError) as error:

@@ -143,13 +143,15 @@ class PeerServer:
         return peer_pb2.FetchAuthorityResponse(authority_pem=full_pem).SerializeToString()
 
     async def _replace(self, data: bytes, context: Call) -> bytes:
-        """Handle Replace: check that the caller holds the old id's certificate, then call `answer_replace`.
+        """Handle Replace: check that the caller has the old certificate or the secret, then call `answer_replace`.
 
         In a plaintext cluster, any caller that claims to be that member may ask.
         """
         try:
             request = peer_pb2.ReplaceRequest.FromString(data)
-            if self.credentials is not None:
+            if self.credentials is not None and request.blank_id:
+                self.credentials.check_blank(context.auth_context(), MemberId(request.blank_id))
+            elif self.credentials is not None:
                 self.credentials.check(context.auth_context(), MemberId(request.member_id))
         except DecodeError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "not a ReplaceRequest")

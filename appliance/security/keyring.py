@@ -74,7 +74,7 @@ class Authority:
     @classmethod
     def create(cls, cluster_id: ClusterId) -> Authority:
         key = ec.generate_private_key(ec.SECP256R1())
-        return cls(build_authority(key, cluster_id, serial=secrets.randbits(_SERIAL_BITS)), key)
+        return cls(build_authority(key, hex_id(cluster_id), serial=secrets.randbits(_SERIAL_BITS)), key)
 
     @classmethod
     def parse(cls, pem: bytes) -> Authority:

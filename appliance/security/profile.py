@@ -1,6 +1,6 @@
 """The contents of our certificates. No other module decides them.
 
-    CA     P-256, CN `raftberry CLUSTER`, path length 0, valid from 1970 to 9999
+    CA     P-256, CN `raftberry CLUSTER` or `raftberry secret SERIAL`, path length 0, valid from 1970 to 9999
     node   P-256, CN its name; URI raftberry://CLUSTER/member/MEMBER; DNS MEMBER.member.CLUSTER.raftberry.internal,
            raftberry.internal and its host names; for servers and clients; valid from 1970 to 2200
     shared P-256, CN its first host; DNS raftberry.internal and its hosts; for servers; valid from 1970 to 9999
@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from appliance.model import NODE_HOST, ClusterId, MemberId, hex_id, member_host, member_uri
+from appliance.model import NODE_HOST, ClusterId, MemberId, member_host, member_uri
 
 BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 NODE_END: Final = datetime(2200, 1, 1, tzinfo=UTC)
@@ -35,11 +35,9 @@ COMMON_NAME_LENGTH_MAX: Final = 64
 """The limit of RFC 5280, appendix A."""
 
 
-def build_authority(
-    key: ec.EllipticCurvePrivateKey, cluster_id: ClusterId, *, serial: int
-) -> x509.Certificate:
-    """Build the self-signed CA certificate of a cluster."""
-    name = _name(f"raftberry {hex_id(cluster_id)}")
+def build_authority(key: ec.EllipticCurvePrivateKey, label: str, *, serial: int) -> x509.Certificate:
+    """Build the self-signed CA certificate of a cluster. The same arguments give the same bytes."""
+    name = _name(f"raftberry {label}")
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     return (
         x509.CertificateBuilder()
@@ -52,7 +50,7 @@ def build_authority(
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(is_authority=True), critical=True)
         .add_extension(identifier, critical=False)
-        .sign(key, hashes.SHA256())
+        .sign(key, hashes.SHA256(), ecdsa_deterministic=True)
     )
 
 

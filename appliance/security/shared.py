@@ -27,15 +27,21 @@ _SERIAL_BYTES: Final = 15
 def shared_certificate(authority: Authority, hosts: Sequence[str]) -> TlsMaterial:
     """Derive from the CA's key the TLS key and certificate for these hosts, which are the same on every node."""
     assert authority.key is not None, "this node does not hold the CA's key"
-    curve = ec.SECP256R1()
     secret = authority.key.private_numbers().private_value.to_bytes(32)
-    purpose = f"raftberry shared certificate 1 {' '.join(hosts)}".encode()
-    derived = HKDF(hashes.SHA256(), _KEY_BYTES + _SERIAL_BYTES, salt=None, info=purpose).derive(secret)
-    key = ec.derive_private_key(int.from_bytes(derived[:_KEY_BYTES]) % (curve.group_order - 1) + 1, curve)
-    serial = int.from_bytes(derived[_KEY_BYTES:]) + 1
+    key, serial = derive_key(secret, f"raftberry shared certificate 1 {' '.join(hosts)}")
     certificate = build_shared(
         authority.certificate, authority.key, key.public_key(), hosts=hosts, serial=serial
     )
     return TlsMaterial(
         authority_pem=authority.pem, chain_pem=pem_of(certificate) + authority.pem, key_pem=pem_of_key(key)
     )
+
+
+def derive_key(secret: bytes, purpose: str) -> tuple[ec.EllipticCurvePrivateKey, int]:
+    """Derive a P-256 key, and the serial number of its certificate."""
+    curve = ec.SECP256R1()
+    derived = HKDF(hashes.SHA256(), _KEY_BYTES + _SERIAL_BYTES, salt=None, info=purpose.encode()).derive(
+        secret
+    )
+    key = ec.derive_private_key(int.from_bytes(derived[:_KEY_BYTES]) % (curve.group_order - 1) + 1, curve)
+    return key, int.from_bytes(derived[_KEY_BYTES:]) + 1

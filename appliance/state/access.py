@@ -8,6 +8,7 @@ Loop thread only.
 
 table access: key b"t" and the token's name, b"i" and the invite's public key, or b"l" and the login's id
               value: format 1, then an encoded TokenRecord, InviteRecord or LoginRecord, deterministic
+              key b"r" and the hash of a revoked token; value: format 1
 """
 
 from __future__ import annotations
@@ -24,10 +25,17 @@ from appliance.errors import (
     NotFound,
     Overloaded,
 )
-from appliance.limits import INVITE_USES_MAX, INVITES_MAX, SCOPES_MAX, SCOPES_TOTAL_BYTES_MAX, TOKENS_MAX
+from appliance.limits import (
+    INVITE_USES_MAX,
+    INVITES_MAX,
+    REVOKED_TOKENS_MAX,
+    SCOPES_MAX,
+    SCOPES_TOTAL_BYTES_MAX,
+    TOKENS_MAX,
+)
 from appliance.names.globs import check_name
 from appliance.state.logins import HASH_BYTES, LOGIN_KEY, LoginTable
-from appliance.state.record_format import check_format, copy_of, record_of
+from appliance.state.record_format import FORMAT, check_format, copy_of, record_of
 from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.command_pb2 import CreateToken, InviteRecord
 
@@ -46,6 +54,7 @@ _DEADLINE_MAX: Final = 2**64 - 1
 """The greatest value of the record's uint64."""
 _TOKEN: Final = b"t"
 _INVITE: Final = b"i"
+_REVOKED: Final = b"r"
 
 
 def scope_bytes(token: CreateToken) -> int:
@@ -66,6 +75,10 @@ class AccessTable:
         self.limits_scopes = False
         """Whether the feature level limits the total size of the tokens' globs."""
 
+        self.takes_given_texts = False
+        """Whether the feature level lets callers bring a token's text, so that a hash may come again."""
+
+        self.revoked: set[bytes] = set()
         self._scope_bytes = 0
         self._dirty: set[bytes] = set()
         self._appliers: dict[str, Callable[[command_pb2.Operation, int], None]] = {
@@ -87,6 +100,8 @@ class AccessTable:
         try:
             if key[:1] == _TOKEN:
                 self._set_token(copy_of(command_pb2.TokenRecord.FromString(value[1:]).token))
+            elif key[:1] == _REVOKED:
+                self.revoked.add(key[1:])
             elif key[:1] == LOGIN_KEY:
                 self.logins.load(value[1:])
             else:
@@ -101,6 +116,7 @@ class AccessTable:
         """Return all records as they are stored, sorted by key."""
         keys = [_TOKEN + name.encode() for name in self.tokens] + [_INVITE + key for key in self.invites]
         keys += [LOGIN_KEY + login_id.encode() for login_id in self.logins.by_id]
+        keys += [_REVOKED + digest for digest in self.revoked]
         return [(key, self._encode(key)) for key in sorted(keys)]
 
     def take_changes(self) -> tuple[list[tuple[bytes, bytes]], list[bytes]]:
@@ -129,17 +145,29 @@ class AccessTable:
             raise InvalidArgument("hash", f"{len(record.hash)} bytes, a SHA-256 has {HASH_BYTES}")
         if max(map(len, (record.write, record.read, record.key_write, record.key_read))) > SCOPES_MAX:
             raise InvalidArgument("scopes", f"a token has at most {SCOPES_MAX} globs of a kind")
-        if record.name in self.tokens:
+        if record.hash in self.revoked:
+            raise ConditionFailed(
+                "this token was revoked, and stays so: nothing was made; make another with `raftberry secret token`"
+            )
+        held = self.by_hash.get(record.hash) if self.takes_given_texts else None
+        if held is not None and held.name != record.name:
+            raise ConditionFailed(
+                f"this text is the token {held.name} already: nothing was made; make another with "
+                "`raftberry secret token`"
+            )
+        if held is None and record.name in self.tokens:
             raise ConditionFailed(
                 f"there is a token {record.name} already: nothing was made; revoke it first, or choose another name"
             )
-        if len(self.tokens) >= TOKENS_MAX:
+        if held is None and len(self.tokens) >= TOKENS_MAX:
             raise Overloaded(f"there are {TOKENS_MAX} tokens, the limit: nothing was made; revoke some first")
-        size_bytes = scope_bytes(record)
-        if self.limits_scopes and size_bytes and self._scope_bytes + size_bytes > SCOPES_TOTAL_BYTES_MAX:
+        held_bytes = 0 if held is None else scope_bytes(held)
+        size_bytes = scope_bytes(record) - held_bytes
+        if self.limits_scopes and size_bytes > 0 and self._scope_bytes + size_bytes > SCOPES_TOTAL_BYTES_MAX:
             raise Overloaded(
                 f"the globs of all tokens can have {SCOPES_TOTAL_BYTES_MAX} bytes: nothing was made; revoke some first"
             )
+        self._scope_bytes -= held_bytes
         self._set_token(record)
 
     def _revoke_token(self, operation: command_pb2.Operation, _elapsed_ns: int) -> None:
@@ -150,6 +178,9 @@ class AccessTable:
         del self.by_hash[record.hash]
         self._scope_bytes -= scope_bytes(record)
         self._dirty.add(_TOKEN + name.encode())
+        if self.takes_given_texts and len(self.revoked) < REVOKED_TOKENS_MAX:
+            self.revoked.add(record.hash)
+            self._dirty.add(_REVOKED + record.hash)
 
     def _create_invite(self, operation: command_pb2.Operation, elapsed_ns: int) -> None:
         create = operation.create_invite
@@ -217,11 +248,15 @@ class AccessTable:
         self._dirty.add(_INVITE + public_key)
 
     def _is_present(self, key: bytes) -> bool:
+        if key[:1] == _REVOKED:
+            return True
         if key[:1] == LOGIN_KEY:
             return key[1:].decode() in self.logins.by_id
         return key[1:].decode() in self.tokens if key[:1] == _TOKEN else key[1:] in self.invites
 
     def _encode(self, key: bytes) -> bytes:
+        if key[:1] == _REVOKED:
+            return FORMAT
         if key[:1] == _TOKEN:
             return record_of(command_pb2.TokenRecord(token=self.tokens[key[1:].decode()]))
         if key[:1] == LOGIN_KEY:

@@ -67,6 +67,7 @@ class Tables:
         self.series.last_texts.pool.is_enforced = has_bounded_sums
         self.producers.limits_details = has_bounded_sums
         self.access.limits_scopes = has_bounded_sums
+        self.access.takes_given_texts = level >= features.V0_5
         self.series.present.is_enabled = level >= features.V0_2
         self.series.keeps_units = level >= features.V0_3
         self.alarms.set_feature_level(level)

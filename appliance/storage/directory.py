@@ -13,6 +13,7 @@
                names a folder for it
     discarded.ID/  the data directory as it was before a restore or a join with --discard-data, until it is deleted
     restore.STAGE/ the new content during a restore (replacement.py)
+    unused.ID/  the data directory of an unused node, as it was before the node started anew
 
 Invariant: a directory is used only if it is complete and belongs to this node. A member id is
 handed out only after everything it needs is durable, so an unfinished first start can be redone.
@@ -57,6 +58,7 @@ QUARANTINE_FILE: Final = "QUARANTINED"
 DIVERGED_FILE: Final = "DIVERGED"
 REMOVED_FILE: Final = "REMOVED"
 DISCARDED_PREFIX: Final = "discarded."
+UNUSED_PREFIX: Final = "unused."
 _OURS: Final = (IDENTITY_FILE, JOURNAL_DIRECTORY, CURRENT_FILE, QUARANTINE_FILE, DIVERGED_FILE, REMOVED_FILE)
 _REJOIN: Final = "to make it a new node, name an empty directory with --data and let it rejoin"
 _DOUBT: Final = "it takes no part, and what is there is kept"
@@ -519,7 +521,7 @@ def _set_aside(path: Path) -> None:
     """Move discarded data into the folder that the file CREATING names, if any. Safe to repeat after a crash."""
     marker = path / CREATING_FILE
     name = marker.read_text(errors="replace") if marker.exists() else ""
-    if name.startswith(DISCARDED_PREFIX):
+    if name.startswith((DISCARDED_PREFIX, UNUSED_PREFIX)):
         move_entries(_data_entries(path), path, path / Path(name).name)
 
 
@@ -557,9 +559,9 @@ def _check_identity(path: Path, found: Identity, expected: Identity) -> None:
             f"{path} belongs to machine {found.machine!r}, this is {expected.machine!r}: a cloned or moved "
             f"card, and two nodes with one identity would vote twice: {_DOUBT}"
         )
-    if expected.founders and found.founders != expected.founders:
+    if expected.founders and found.founders and found.founders != expected.founders:
         raise DataDirectoryRefused(
-            f"{path} belongs to a cluster founded by {', '.join(found.founders) or 'nobody'}, "
+            f"{path} belongs to a cluster founded by {', '.join(found.founders)}, "
             f"--initial-members names {', '.join(expected.founders)}: another cluster; name the founders "
             f"as at the first start, or another directory with --data"
         )

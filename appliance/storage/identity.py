@@ -30,7 +30,7 @@ _WHERE: Final = "identity"
 
 
 class Identity(Struct, frozen=True):
-    """A node's identity. cluster_id is 0 and members is empty until the node has founded or joined a cluster.
+    """A node's identity. Until it has a cluster, cluster_id is 0, and members are none or the proposed founders.
 
     `members` are the latest known ones, to dial at the next start; `members_version` is that of their configuration,
     1 for the founders. The members that count for votes and majorities are in the log and the store. `superseded` are

@@ -22,7 +22,7 @@ from appliance.web.server.port import WebServer
 NAME = "raftberry-cluster.local"
 ADDRESS = "127.0.0.1"
 KEY = ec.derive_private_key(7, ec.SECP256R1())
-AUTHORITY = Authority(build_authority(KEY, ClusterId(1), serial=1), KEY)
+AUTHORITY = Authority(build_authority(KEY, "0000000000000001", serial=1), KEY)
 
 
 def keyring_of(folder: Path, number: int) -> Keyring:

@@ -49,7 +49,7 @@ def claim(**changes: object) -> JoinClaim:
 
 
 def test_the_profile_of_certificates_is_golden() -> None:
-    authority = profile.build_authority(KEY, CLUSTER, serial=1)
+    authority = profile.build_authority(KEY, f"{CLUSTER:016x}", serial=1)
     node = profile.build_node(
         authority,
         KEY,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import errors, limits
+from appliance import errors, features, limits
 from appliance.model import Verdict
 from appliance.state.access import AccessTable
 from raftberry.internal.v1 import command_pb2
@@ -62,7 +62,9 @@ def test_a_token_is_found_by_its_name_and_by_its_hash_until_it_is_revoked() -> N
 @pytest.mark.parametrize(
     ("before", "operation", "error"),
     [
-        ([create()], create(), errors.ConditionFailed),
+        ([create()], create(CreateToken(name=RECORD.name, hash=b"\x02" * 32)), errors.ConditionFailed),
+        ([create()], create(CreateToken(name="other", hash=RECORD.hash)), errors.ConditionFailed),
+        ([create(), revoke(RECORD.name)], create(), errors.ConditionFailed),
         ([], revoke("nobody"), errors.NotFound),
         ([], create(CreateToken(name="", hash=b"\x01" * 32)), errors.InvalidArgument),
         ([], create(CreateToken(name="a*", hash=b"\x01" * 32)), errors.InvalidArgument),
@@ -212,3 +214,25 @@ def test_an_invite_is_not_made_twice():
     node = Cluster()
     node.commit(invite())
     assert isinstance(node.refusal(invite(uses=2)), errors.ConditionFailed)
+
+
+@pytest.mark.parametrize(
+    ("level", "records"), [(features.V0_4, []), (features.V0_5, [(b"r" + RECORD.hash, b"\1")])]
+)
+def test_a_revoked_hash_is_kept_from_its_feature_level_on(
+    level: int, records: list[tuple[bytes, bytes]]
+) -> None:
+    node = Cluster(level=level)
+    node.commit(create())
+    node.commit(revoke(RECORD.name))
+    node.restart()
+    assert node.state.access.records() == records
+
+
+def test_tokens_are_still_revoked_when_no_more_hashes_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("appliance.state.access.REVOKED_TOKENS_MAX", 2)
+    node = Cluster()
+    for number, kept in enumerate((1, 2, 2)):
+        node.commit(create(CreateToken(name="a", hash=bytes([number]) * 32)))
+        node.commit(revoke("a"))
+        assert (len(node.state.access.revoked), node.state.access.tokens) == (kept, {})

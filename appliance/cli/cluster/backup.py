@@ -24,6 +24,7 @@ from appliance.cli.output import emit_one
 from appliance.cli.questions import confirm, is_at_terminal
 from appliance.client.connection import Connection
 from appliance.config.load import Config, load
+from appliance.daemon.founding.preparing import install_secret, secret_authority
 from appliance.errors import DataDirectoryRefused, RaftberryError
 from appliance.host import container
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, machine_id
@@ -34,6 +35,7 @@ from appliance.node.recovery.restoring import NewNode, Restored, opened_for_its_
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP, RECORD_BACKUP
+from appliance.security.cluster_secret import is_from_secret
 from appliance.security.kept import readable_authority
 from appliance.security.keyring import AUTHORITY_FILE, SECURITY_DIRECTORY, Authority, Keyring
 from appliance.state.alarms.urls import shown
@@ -213,7 +215,7 @@ def restore_command(
 
     The command checks the restored data before it puts it in place. The cluster gets a new id, so old nodes cannot join
     it by accident. Add nodes with `raftberry invite`. Without --keep-ca it gets a new CA too, as it should after a
-    theft.
+    theft. With cluster.secret_file, it gets that secret's CA, and is always open.
 
     \b
     Example: raftberry restore raftberry.backup
@@ -227,7 +229,7 @@ def restore_command(
         config = load(path=None, environment=os.environ, flags={"node.name": name, "storage.data": data})
         service = OwnService(config)
         finish_restore(config.data)
-        authority = _authority_to_keep(config.data, reader) if keep_ca else None
+        authority = _authority_to_keep(config.data, reader) if keep_ca else secret_authority(config)
         status = service.status()
         if is_at_terminal():
             _confirm_restore(config, service, status, reader, replace=replace)
@@ -241,7 +243,7 @@ def restore_command(
             restored = restore(reader, config.data, node, set_aside=aside if replace else None)
             # The report comes before the start, which may fail.
             _print_restored(restored, config, config.data / aside, output)
-            _note_access(restored, keeps_ca=keep_ca)
+            _note_access(restored, authority)
             _note_spooled(reader)
     if service.is_managed:
         _print_login(service)
@@ -272,11 +274,16 @@ def _print_restored(restored: Restored, config: Config, aside: Path, output: str
         note(f"the new cluster sends messages about alarms to {target.name} ({shown(target.url)})")
 
 
-def _note_access(restored: Restored, *, keeps_ca: bool) -> None:
+def _note_access(restored: Restored, authority: Authority | None) -> None:
     """Say who can use the restored cluster. The backup cannot know what was revoked after it."""
     if restored.is_opened:
         note("the node listens for other machines, encrypted, as the old cluster did")
-    if keeps_ca:
+    if is_from_secret(authority):
+        note(
+            "the CA stays that of the cluster's secret, so programs go on with their tokens from it. A theft needs a "
+            "new secret: make one with `raftberry secret create`, give it to all devices, and restore with that"
+        )
+    elif authority:
         note("the CA is kept: programs go on with their certificate and their tokens")
     elif restored.is_opened:
         note(
@@ -356,6 +363,10 @@ def _write_keyring(config: Config, authority: Authority | None, data: Path, was_
     Return "" if it stays closed: if the configuration says so, or in a script that keeps no CA. That may only be trying
     out the backup, beside the live cluster and without tokens.
     """
+    if authority and config.cluster.secret_file:
+        keyring = Keyring(data)
+        install_secret(config, keyring, authority)
+        return config.listening(keyring.advertised_host).advertised_peer_address
     if authority:
         Keyring(data).set_authority(authority)
         with suppress(DataDirectoryRefused):

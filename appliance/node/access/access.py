@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from appliance.errors import PermissionDenied, RateLimited, Unauthenticated
+from appliance.errors import NoLeader, PermissionDenied, RateLimited, Unauthenticated
 from appliance.limits import NAME_BYTES_MAX, TOKENS_MAX
 from appliance.names.globs import is_pattern, matcher
 from appliance.names.spelling import spellings
@@ -185,7 +185,16 @@ class TokenCaller:
 class Access:
     """Authenticates the requests to one node by their bearer tokens."""
 
-    def __init__(self, table: Callable[[], AccessTable], clock: Clock, *, is_token_required: bool) -> None:
+    def __init__(
+        self,
+        table: Callable[[], AccessTable],
+        clock: Clock,
+        *,
+        is_token_required: bool,
+        knows_tokens: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """Take `knows_tokens`, which is false while a new node has not got its cluster's state yet."""
+        self._knows_tokens = knows_tokens
         self.clock = clock
         self._table = table
         self._is_token_required = is_token_required
@@ -194,11 +203,19 @@ class Access:
     def authorize(self, authorization: str | None) -> Caller:
         """Return the caller for an Authorization header, `Bearer TOKEN`, and count a request against its rate.
 
-        Return EVERYONE where no token is required. Raises Unauthenticated, RateLimited.
+        Return EVERYONE where no token is required. Raises Unauthenticated, RateLimited, NoLeader.
         """
         if not self._is_token_required:
             return EVERYONE
-        caller = self._caller_of(authorization)
+        try:
+            caller = self._caller_of(authorization)
+        except Unauthenticated:
+            if not authorization or self._knows_tokens():
+                raise
+            # A sensor gives up on a refused token, but tries another node after this.
+            raise NoLeader(
+                "this node is new, and does not know the tokens yet; see `sudo raftberry status` on it"
+            ) from None
         caller.check()
         return caller
 

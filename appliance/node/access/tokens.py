@@ -1,9 +1,10 @@
-"""The text of tokens and invites, which people copy and clients send.
+"""The text of tokens, invites and the cluster's secret, which people copy.
 
     token   rbt1_ and base64url of 16 bytes of the CA's fingerprint (0: plaintext cluster), 32 random bytes
     invite  rbj1_ and base64url of 16 bytes of the CA's fingerprint, the 32-byte seed of an Ed25519 key
+    secret  rbs1_ and base64url of 16 bytes of the CA's fingerprint, the 32-byte seed of that CA
 
-Invariant: both are 69 characters of one shell word, so a text that was cut short is detected before it is used. The
+Invariant: all are 69 characters of one shell word, so a text that was cut short is detected before it is used. The
 fingerprint is the beginning of a SHA-256: the text's owner can verify with it that a cluster is the right one.
 Pure functions. Wire format: golden texts are in the tests.
 """
@@ -12,8 +13,9 @@ from __future__ import annotations
 
 import base64
 import binascii
+import codecs
 import hashlib
-from typing import Final
+from typing import BinaryIO, Final
 
 from msgspec import Struct
 
@@ -21,6 +23,7 @@ from appliance.errors import InvalidArgument
 
 TOKEN_PREFIX: Final = "rbt1_"
 INVITE_PREFIX: Final = "rbj1_"
+SECRET_PREFIX: Final = "rbs1_"
 FINGERPRINT_BYTES: Final = 16
 SECRET_BYTES: Final = 32
 NO_FINGERPRINT: Final = bytes(FINGERPRINT_BYTES)
@@ -59,6 +62,21 @@ def parse_token(text: str) -> Secret:
 def parse_invite(text: str) -> Secret:
     """Split an invite into CA fingerprint and key seed. Raises InvalidArgument, which never repeats the text."""
     return _parse("invite", INVITE_PREFIX, text)
+
+
+def format_secret(secret: Secret) -> str:
+    return _format(SECRET_PREFIX, secret)
+
+
+def parse_secret(text: str) -> Secret:
+    return _parse("secret", SECRET_PREFIX, text)
+
+
+def read_word(file: BinaryIO) -> str:
+    """Return the text of a file that should hold one token or secret. PowerShell's `>` writes UTF-16."""
+    content = file.read(16 * _TEXT_LENGTH)
+    is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return content.decode("utf-16" if is_wide else "utf-8-sig", "replace").strip()
 
 
 def hash_token(text: str) -> bytes:

@@ -1,0 +1,75 @@
+"""secret: commands for the cluster's secret. They need no node."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from pathlib import Path
+
+import click
+
+from appliance.cli.common import note
+from appliance.config.load import load
+from appliance.errors import ConditionFailed
+from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token
+from appliance.security.cluster_secret import PASSED_FILE, create_secret, load_authority, read_secret
+
+
+@click.group()
+def secret() -> None:
+    """Make the secret from which devices form a secured cluster, and tokens for it. No node is needed.
+
+    \b
+    Example: raftberry secret create cluster.secret
+    """
+
+
+@secret.command()
+@click.argument("file", type=click.Path(path_type=Path))
+def create(file: Path) -> None:
+    """Write a new secret to FILE, which only you can read. An existing file is never overwritten.
+
+    Give every device a copy, and name it as cluster.secret_file. Whoever has it can become a member.
+
+    \b
+    Example: raftberry secret create cluster.secret
+    """
+    _write_new(file, create_secret())
+    note(
+        f"made {click.format_filename(file)}; keep it safe: whoever has it can become a member of the cluster"
+    )
+
+
+@secret.command()
+@click.argument("file", type=click.Path(path_type=Path))
+def token(file: Path) -> None:
+    """Print a new token for the cluster of the secret in FILE. It reveals nothing of the secret.
+
+    The token is valid once `raftberry token create --from-file` has given it rights.
+
+    \b
+    Example: raftberry secret token cluster.secret > pump.token
+    """
+    click.echo(format_token(Secret(load_authority(file).fingerprint, secrets.token_bytes(SECRET_BYTES))))
+
+
+@click.command()
+def pass_secret() -> None:
+    """Copy cluster.secret_file to where the service's user can read it. The unit runs this as root."""
+    config = load(path=None, environment=os.environ, flags={})
+    if config.cluster.secret_file and config.runtime_directory:
+        folder = Path(config.runtime_directory)
+        _write_new(folder / PASSED_FILE, read_secret(Path(config.cluster.secret_file)))
+        os.chown(folder / PASSED_FILE, folder.stat().st_uid, -1, follow_symlinks=False)
+
+
+def _write_new(file: Path, text: str) -> None:
+    """Write a line to a new file with mode 600. A link counts as an existing file."""
+    try:
+        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_SYNC, 0o600)
+    except FileExistsError:
+        raise ConditionFailed(
+            f"{file} exists already, and a cluster may need it: nothing was changed"
+        ) from None
+    with open(descriptor, "w", encoding="utf-8") as out:
+        out.write(f"{text}\n")

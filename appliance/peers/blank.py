@@ -1,0 +1,81 @@
+"""What a blank node with the cluster's secret does with each round of answers: found, take a place, or wait.
+
+Invariant: it founds only when every listed node is blank and proposes the same cluster. It enters an existing cluster
+only under an id that the cluster has committed. DESIGN.md has the reasons. Sans-IO; daemon/founding/ makes the calls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec import Struct
+
+from appliance.errors import ConfigurationError, DataDirectoryRefused
+from appliance.model import ClusterId, Member, MemberId
+from appliance.peers.founding import Founder, FounderResponse, Founding, FoundingDesk, decide_founding
+
+NEEDS_INVITE = (
+    "it needs an invite: type `sudo raftberry invite` on a member, and here the line that it prints"
+)
+WAITING = "waiting for the other founders"
+
+
+class Place(Struct, frozen=True):
+    """The member that has this node's name in an existing cluster, and the other members, one of which may lead."""
+
+    cluster_id: ClusterId
+    member_id: MemberId
+    others: tuple[Member, ...]
+
+
+def next_step(
+    own: Founder,
+    desk: FoundingDesk,
+    results: Mapping[str, FounderResponse | str],
+    store_proposal: Callable[[Founding], None],
+) -> Founding | Place | str:
+    """Return the cluster to store, or the place to ask for, or why this node waits.
+
+    `results` has each other founder's answer in this round, or why there is none. `store_proposal` makes this node's
+    id durable. It is called before the others can see a proposal.
+    """
+    responses = {name: one for name, one in results.items() if isinstance(one, FounderResponse)}
+    if members := [one for one in responses.values() if one.cluster_id]:
+        return _enter(own, members)
+    try:
+        founding = decide_founding(own, responses)
+    except (ConfigurationError, DataDirectoryRefused) as error:
+        # The other node's files may be the wrong ones, so this one goes on asking.
+        return f"{WAITING}: {error}"
+    if founding is None:
+        missing = (name for name in sorted(results) if name not in responses)
+        return f"{WAITING}: " + "; ".join(
+            f"{name} at {own.addresses[name]} {results[name]}" for name in missing
+        )
+    differing = [name for name, one in sorted(responses.items()) if one.proposed_id != founding.cluster_id]
+    if desk.proposed_id != founding.cluster_id:
+        store_proposal(founding)
+        desk.proposed_id = founding.cluster_id
+    elif not differing:
+        return founding
+    return (
+        f"{WAITING}: {', '.join(differing or responses)} must still confirm the members. If this lasts, they do not "
+        "reach every founder, or two devices have one name: see `raftberry status` there"
+    )
+
+
+def _enter(own: Founder, members: list[FounderResponse]) -> Founding | Place | str:
+    """Decide by the newest membership that the members of an existing cluster have answered with."""
+    if len({one.cluster_id for one in members}) > 1:
+        names = ", ".join(sorted(one.name for one in members))
+        return (
+            f"this node waits, because {names} are in different clusters, as after a restore; {NEEDS_INVITE}"
+        )
+    newest = max(members, key=lambda one: one.version)
+    if newest.known_member_id == own.member_id:
+        return Founding(newest.cluster_id, newest.members, newest.version)
+    if newest.known_member_id:
+        others = tuple(one for one in newest.members if one.name != own.name)
+        return Place(newest.cluster_id, newest.known_member_id, others)
+    cause = "" if own.name in newest.founders else " (its cluster.initial_members differ, and lack that name)"
+    return f"this node waits, because the cluster of {newest.name} has no member {own.name}{cause}; {NEEDS_INVITE}"
