@@ -132,6 +132,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     # A rebuild sets data aside without the owner. One who has typed a join gets time to finish.
     "discarded_data": _private(WARNING, Notify(NODE, "its old data is no longer on its disk", HOUR_NS)),
     # Ports, the name and the address
+    "secret_not_used": _public(WARNING),
     "insecure": _public(WARNING),
     "devices_port_closed": _public(CRITICAL, Notify(NODE, "its port for boards is open", CHORE_NS)),
     "name_clash": _public(WARNING, Notify(NODE, "it no longer hears another cluster with its name", CHORE_NS)),

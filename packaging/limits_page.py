@@ -136,7 +136,8 @@ ROWS: Final = (
     (
         "Tokens",
         f"{limits.TOKENS_MAX:,}, each with {limits.SCOPES_MAX} globs per right, such as `--write`, and "
-        f"{size(limits.SCOPES_TOTAL_BYTES_MAX)} of globs in total",
+        f"{size(limits.SCOPES_TOTAL_BYTES_MAX)} of globs in total. `--from-file` adds tokens until "
+        f"{limits.REVOKED_TOKENS_MAX:,} were revoked",
     ),
     (
         "[Logins](../security.md#logins) of browsers",

@@ -204,6 +204,7 @@ BACKUP = Method(maintenance.BackupRequest, maintenance.BackupResponse)
 RECORD_BACKUP = Method(maintenance.RecordBackupRequest, maintenance.RecordBackupResponse, page=Page.OWNER)
 
 CREATE_TOKEN = Method(access.CreateTokenRequest, access.CreateTokenResponse, page=Page.OWNER)
+SET_TOKEN = Method(access.SetTokenRequest, access.SetTokenResponse)
 LIST_TOKENS = Method(access.ListTokensRequest, access.ListTokensResponse, page=Page.OWNER)
 REVOKE_TOKEN = Method(access.RevokeTokenRequest, access.RevokeTokenResponse, page=Page.OWNER)
 CREATE_INVITE = Method(access.CreateInviteRequest, access.CreateInviteResponse, page=Page.OWNER)

@@ -22,6 +22,7 @@ IN_WORDS = {
     "mqtt.topics": "none",
     "backup.folder": "empty",
     "cluster.initial_members": "this node alone",
+    "cluster.secret_file": "none",
 }
 """Keys without a fixed default value. The page describes their default in words."""
 

@@ -37,7 +37,8 @@ def keys_of(page: str) -> set[str]:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_every_configuration_key_that_a_page_names_exists(page: Path) -> None:
-    assert keys_of(page.read_text("utf-8")) - KEYS == set()
+    # cluster.secret is the name of a file.
+    assert keys_of(page.read_text("utf-8")) - KEYS - {"cluster.secret"} == set()
 
 
 def test_keys_are_found_in_text_and_environment() -> None:

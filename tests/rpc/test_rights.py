@@ -15,6 +15,7 @@ RIGHTS = {
     (Token.OPERATOR, Page.NONE): """
         DeleteReadings PreviewDelete ListDeviceChanges AddTimeZone TransferLeadership AddMember UpdateMember Checkpoint
         Verify Backup StartJoin GetJoin CancelJoin ConfirmMove GetNewestStored StartBackups StopBackups CreateLogin
+        SetToken
     """,
     (Token.OPERATOR, Page.OWNER): """
         DeleteSeries SetDescription SetDevice PreviewReplacement ReplaceDevice ApplyDeviceChange UndoDeviceChange

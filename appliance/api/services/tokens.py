@@ -10,11 +10,13 @@ import secrets
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from appliance import limits
+from appliance import features, limits
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.errors import ConditionFailed, InvalidArgument
-from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token
+from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token, parse_token
+from appliance.node.membership.feature_levels import check_level
+from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.standby import AnyNode
 from appliance.times.iso import TIME_UNIX_NANO_MAX
 from raftberry.internal.v1 import command_pb2
@@ -54,12 +56,51 @@ class AccessService(Service):
     async def CreateToken(
         self, request: access_pb2.CreateTokenRequest, context: Context
     ) -> access_pb2.CreateTokenResponse:
+        text = format_token(Secret(self._fingerprint, secrets.token_bytes(SECRET_BYTES)))
+        operation = command_pb2.Operation(create_token=self._record(request, text))
+        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
+        return access_pb2.CreateTokenResponse(token=text, index=outcome.index, term=outcome.term)
+
+    async def SetToken(
+        self, request: access_pb2.SetTokenRequest, context: Context
+    ) -> access_pb2.SetTokenResponse:
+        fingerprint = parse_token(request.token).fingerprint
+        record = self._record(request, request.token)
+        await read_barrier(self._node, context)
+        if fingerprint != self._fingerprint:
+            raise ConditionFailed(
+                "this token is of another CA than this node's: nothing was made; make it from the secret that the "
+                "cluster was founded with (cluster.secret_file)"
+            )
+        await NewCluster().wait_for_level(self._node)
+        state = self._node.state
+        check_level("a token from a file", features.V0_5, state.feature_level)
+        held = state.access.by_hash.get(record.hash)
+        if held is None and len(state.access.revoked) >= limits.REVOKED_TOKENS_MAX:
+            raise ConditionFailed(
+                f"{limits.REVOKED_TOKENS_MAX} tokens were revoked, too many to tell whether this is one: nothing was "
+                "made; create the token without --from-file"
+            )
+        # A script that runs each day must not prolong the token.
+        if held is not None and request.ttl_nano in (0, held.expires_unix_nano - held.created_unix_nano):
+            record.created_unix_nano = held.created_unix_nano
+            if request.ttl_nano:
+                record.expires_unix_nano = held.expires_unix_nano
+        if record != held:
+            await self._node.commit(
+                command_pb2.Operation(create_token=record), deadline_ns=deadline_ns(context)
+            )
+        return access_pb2.SetTokenResponse(token=_token(record), changed=record != held)
+
+    def _record(
+        self, request: access_pb2.CreateTokenRequest | access_pb2.SetTokenRequest, text: str
+    ) -> command_pb2.CreateToken:
+        """Validate a request, and return what the log gets of it. Raises InvalidArgument."""
         rights = request.rights
         now_ns = self._node.cluster_clock.wall_ns()
         expires_unix_nano = rights.expires_unix_nano
         if request.ttl_nano:
             expires_unix_nano = min(now_ns + request.ttl_nano, TIME_UNIX_NANO_MAX)
-        text = format_token(Secret(self._fingerprint, secrets.token_bytes(SECRET_BYTES)))
         record = CreateToken(
             name=validate.name("name", request.name),
             hash=hash_token(text),
@@ -78,9 +119,7 @@ class AccessService(Service):
                 "none; a token that may do nothing is of no use: name at least one of write, read, key_write, "
                 "key_read and operator",
             )
-        operation = command_pb2.Operation(create_token=record)
-        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
-        return access_pb2.CreateTokenResponse(token=text, index=outcome.index, term=outcome.term)
+        return record
 
     async def ListTokens(
         self, request: access_pb2.ListTokensRequest, context: Context

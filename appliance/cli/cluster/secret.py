@@ -45,7 +45,7 @@ def create(file: Path) -> None:
 def token(file: Path) -> None:
     """Print a new token for the cluster of the secret in FILE. It reveals nothing of the secret.
 
-    The token is valid once `raftberry token create --from-file` has given it rights.
+    The token is valid once `raftberry token create NAME --from-file TOKEN_FILE` has given it rights.
 
     \b
     Example: raftberry secret token cluster.secret > pump.token

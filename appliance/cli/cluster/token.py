@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from contextlib import suppress
-from typing import Final
+from typing import BinaryIO, Final
 
 import click
 
@@ -14,9 +14,10 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.series_globs import matching, split_globs
 from appliance.client.connection import Connection
-from appliance.errors import RaftberryError
+from appliance.errors import InvalidArgument, RaftberryError
 from appliance.names.globs import matcher
-from appliance.rpc.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN
+from appliance.node.access.tokens import parse_token, read_word
+from appliance.rpc.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN, SET_TOKEN
 from appliance.times.iso import TIME_UNIX_NANO_MAX
 from appliance.times.text import Instant
 from appliance.util.units import Duration
@@ -61,6 +62,12 @@ def token() -> None:
 @click.option(
     "--expires", type=DurationType(), help="The token expires after this time, such as 30d.  [default: never]"
 )
+@click.option(
+    "--from-file",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="Give the rights to the token in FILE, from `raftberry secret token`. This can be repeated.",
+)
 @pass_connection
 @output_option
 def create(
@@ -73,6 +80,7 @@ def create(
     operator: bool,
     rate: int | None,
     expires: Duration | None,
+    from_file: BinaryIO | None,
     output: str,
 ) -> None:
     """Create a token and print it. It cannot be shown again.
@@ -84,6 +92,7 @@ def create(
       raftberry token create greenhouse --write 'greenhouse/*' --rate 100/s
       raftberry token create display --read '*' --expires 365d
       raftberry token create anna --operator --read '*' --key-read '*'
+      raftberry token create pump --write 'pump/*' --from-file pump.token
     """
     if expires is not None and expires <= 0:
         raise click.UsageError("--expires is a time from now on; without it the token does not end.")
@@ -104,16 +113,26 @@ def create(
         raise click.UsageError(
             "A token that may do nothing is of no use: give --write, --read, --key-write, --key-read or --operator."
         )
-    response = connection.call(CREATE_TOKEN, request, is_repeatable=False)
-    settings = {
-        key: value for key, value in _row(access_pb2.Token(name=name, rights=rights)).items() if value
-    }
-    emit_change(settings, {"name": name, "token": response.token}, output)
+    if from_file is None:
+        made = access_pb2.Token(name=name, rights=rights)
+        result: Row = {
+            "name": name,
+            "token": connection.call(CREATE_TOKEN, request, is_repeatable=False).token,
+        }
+    else:
+        text = _read_token(from_file)
+        response = connection.call(
+            SET_TOKEN, access_pb2.SetTokenRequest(name=name, rights=rights, ttl_nano=expires or 0, token=text)
+        )
+        made, result = response.token, {"name": name, "changed": response.changed}
+    emit_change({key: value for key, value in _row(made).items() if value}, result, output)
     for glob in dict.fromkeys((*write, *read)):
         _warn_of_sensors(connection, glob)
-    note(
-        "the token is shown this once; clients send it as `authorization: Bearer TOKEN`, commands as RAFTBERRY_TOKEN"
-    )
+    if from_file is None:
+        note(
+            "the token is shown this once; clients send it as `authorization: Bearer TOKEN`, commands as "
+            "RAFTBERRY_TOKEN"
+        )
 
 
 @token.command(name="list")
@@ -155,6 +174,18 @@ def ca(connection: Connection) -> None:
     """
     response = connection.call(GET_AUTHORITY, join_pb2.GetAuthorityRequest())
     click.echo(response.authority_pem.decode("ascii"), nl=False)
+
+
+def _read_token(file: BinaryIO) -> str:
+    """Return the token in a file. It may be the cluster's secret by mistake, which must not be sent."""
+    text = read_word(file)
+    try:
+        parse_token(text)
+    except InvalidArgument:
+        raise click.UsageError(
+            "--from-file needs a file with one whole token, from `raftberry secret token`."
+        ) from None
+    return text
 
 
 def _warn_of_sensors(connection: Connection, glob: str) -> None:
