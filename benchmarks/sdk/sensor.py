@@ -24,7 +24,9 @@ def measure(load: str, sensor: str, count: int, spool: str, nodes: list[str]) ->
         influx = importlib.import_module("influxdb_client")
         # Its documentation recommends batches of 5,000.
         options = influx.WriteOptions(batch_size=5_000)
-        client = influx.InfluxDBClient(f"http://{nodes[0]}", token="-", org="-").write_api(options)
+        # Debian's InfluxDB 1.6 has no /api/v2/write. This URL turns that path into a parameter, which it ignores.
+        url = f"http://{nodes[0]}/write?db=bench&path="
+        client = influx.InfluxDBClient(url, token="-", org="-").write_api(options)
     else:
         client = importlib.import_module("raftberry_grpc").Client(nodes, spool=spool)
     if load == "write_many":
@@ -47,8 +49,9 @@ def measure(load: str, sensor: str, count: int, spool: str, nodes: list[str]) ->
             client.write(sensor, {"bar": value}, time_ns)
         if load == "steady":
             time.sleep(max(0, began_s + number * STEP_NS / 1e9 - time.monotonic()))
-        elif load == "outage" and number % 10_000 == 0:
-            time.sleep(0.5)
+        elif load == "outage" and number % 1_000 == 0:
+            # The hour passes in 36 s.
+            time.sleep(0.1)
     if load == "outage":
         print("written", flush=True)
     assert load.startswith("influxdb") or client.flush(300)

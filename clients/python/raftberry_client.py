@@ -42,7 +42,7 @@ __version__ = "0.4.0"
 log = logging.getLogger("raftberry_client")
 
 WEB_PORT = 7442
-BATCH_READINGS = 5_000
+BATCH_READINGS = 4_000
 BATCH_BYTES = 1 << 20
 COLUMN_BYTES = 64 << 10
 """The size at which a series begins a new column. Columns are sent, spooled and dropped whole."""
@@ -160,7 +160,7 @@ class Outbox:
         """The requests that are left of the batch. The last is the next."""
 
         self._last_clock_ns = self._last_time_ns = 0
-        self._next_send_s = self._spool_retry_s = 0.0
+        self._next_send_s = self._spool_retry_s = self._failed_s = 0.0
         self._give_up_s = math.inf
         self._is_moving = self._is_ended = False
         self._must_spool = threading.Event()
@@ -296,6 +296,7 @@ class Outbox:
                 self._send_batch()
                 delay_s = RETRY_DELAY_S
             except Exception as error:  # noqa: BLE001 - whatever went wrong, the readings are kept and retried
+                self._failed_s = time.monotonic()
                 self._complain("nodes", f"{error}; {self.waiting} readings wait")
                 self._pause(delay_s * random.uniform(0.7, 1.3))
                 delay_s = min(delay_s * 2, RETRY_DELAY_MAX_S)
@@ -347,7 +348,9 @@ class Outbox:
                 self._report(f"the spool {self._spool} is damaged: {lost} readings are lost", lost, (), None)
         else:
             with self._changed:
-                self._batch = self._pop_batch(self._batch_readings)
+                # The backlog of an outage goes in small requests, which a weak link and a small memory can take.
+                is_backlog = bool(self._queue) and self._queue[0].began_s < self._failed_s
+                self._batch = self._pop_batch(BATCH_READINGS if is_backlog else self._batch_readings)
         self._parts = [self._batch] if self._batch else []
         self._next_send_s = time.monotonic() + self._interval_s
 
@@ -750,12 +753,12 @@ class _Spool:
 
     def add(self, lines: Iterable[bytes], *, is_held: bool = False) -> tuple[int, int]:
         """Store lines, durable when this returns. Return the last id, and the number of old lines that gave way."""
-        rows = [(line,) for line in lines]
-        size = sum(len(row[0]) for row in rows)
+        rows = list(lines)
+        size = sum(map(len, rows))
         number = "(SELECT min(coalesce(min(id), 0), 0) - 1 FROM readings)" if is_held else "NULL"
         self._database.execute("BEGIN IMMEDIATE")
         try:
-            self._database.executemany(f"INSERT INTO readings (id, line) VALUES ({number}, ?)", rows)
+            self._database.executemany(f"INSERT INTO readings (id, line) VALUES ({number}, ?)", zip(rows))
             (last,) = self._database.execute("SELECT last_insert_rowid()").fetchone()
             lost, lost_held, lost_bytes = self._drop_oldest(self.size_bytes + size - self.bytes_max)
             self._database.execute("COMMIT")

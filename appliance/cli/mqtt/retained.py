@@ -14,10 +14,10 @@ from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.tables import readable
 from appliance.cli.warnings import warn_of
-from appliance.client.connection import Connection
 from appliance.errors import NotFound
 from appliance.rpc.methods import DELETE_RETAINED, LIST_RETAINED
 from raftberry.v1 import mqtt_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("topic", "qos", "payload_bytes", "payload_start")
 SUMMARY_FROM: Final = 100

@@ -6,13 +6,14 @@ process, where they would collide with a program's own stubs. These classes live
 
 from __future__ import annotations
 
-from importlib import resources
+from pathlib import Path
 from typing import Any, Final
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 _POOL: Final = descriptor_pool.DescriptorPool()
-_DESCRIPTORS: Final = resources.files("raftberry_grpc").joinpath("messages.binpb").read_bytes()
+# importlib.resources would cost a sensor 0.7 MB of memory.
+_DESCRIPTORS: Final = Path(__file__).with_name("messages.binpb").read_bytes()
 for _file in descriptor_pb2.FileDescriptorSet.FromString(_DESCRIPTORS).file:
     _POOL.AddSerializedFile(_file.SerializeToString())
 
