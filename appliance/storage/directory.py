@@ -1,6 +1,6 @@
 """The data directory: locked by one process, bound to one node, machine and cluster.
 
-    LOCK       held while a process uses the directory; names its pid
+    LOCK       held while a process uses the directory; names its pid, and is emptied at a clean end
     identity   this node's identity (identity.py)
     journal/   LMDB environment of the log, and the ring in front of it (ring_file.py)
     CURRENT    names the store in use
@@ -26,7 +26,7 @@ import errno
 import fcntl
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Self
 
@@ -81,7 +81,11 @@ class DataDirectory:
     still identify itself.
     """
 
-    def __init__(self, path: Path, *, lock: int, identity: Identity, options: StorageOptions) -> None:
+    def __init__(
+        self, path: Path, *, lock: int, identity: Identity, options: StorageOptions, is_suspect: bool
+    ) -> None:
+        """is_suspect: walk the LMDB files at any size, because a bad page may have ended the last process."""
+        self._is_suspect = is_suspect
         self._path = path
         self._lock: int | None = lock
         self._identity = identity
@@ -109,6 +113,7 @@ class DataDirectory:
         directory = Path(path)
         _ensure_directory(directory)
         finish_restore(directory)
+        is_suspect = not _was_closed(directory)
         lock = _take_lock(directory)
         try:
             expected = Identity(
@@ -128,7 +133,7 @@ class DataDirectory:
         except BaseException:
             os.close(lock)
             raise
-        return cls(directory, lock=lock, identity=identity, options=options)
+        return cls(directory, lock=lock, identity=identity, options=options, is_suspect=is_suspect)
 
     @classmethod
     def open_as_found(cls, path: Path, *, name: str = "") -> DataDirectory:
@@ -148,7 +153,7 @@ class DataDirectory:
         except BaseException:
             os.close(lock)
             raise
-        return cls(path, lock=lock, identity=identity, options=DEFAULT_OPTIONS)
+        return cls(path, lock=lock, identity=identity, options=DEFAULT_OPTIONS, is_suspect=True)
 
     @property
     def path(self) -> Path:
@@ -166,6 +171,7 @@ class DataDirectory:
             self._journal = open_journal(
                 self._path / JOURNAL_DIRECTORY,
                 map_bytes=self._options.journal_map_bytes,
+                is_suspect=self._is_suspect,
                 raise_directory_format=self._raise_format,
             )
         return self._journal
@@ -182,7 +188,9 @@ class DataDirectory:
         """The store, opened at first use. Raises CorruptData if its file is damaged. See also `replace_store`."""
         assert self._lock is not None, "the data directory is closed"
         if self._store is None:
-            self._store = LmdbStore.open(self._path, map_bytes=self._options.store_map_bytes)
+            self._store = LmdbStore.open(
+                self._path, map_bytes=self._options.store_map_bytes, is_suspect=self._is_suspect
+            )
         return self._store
 
     def replace_store(self, store: LmdbStore) -> None:
@@ -242,6 +250,10 @@ class DataDirectory:
                 self._identity, machine=machine_id, cluster_id=cluster_id, outlived=(), has_changed_board=True
             )
         )
+
+    def remember_restored(self, cluster_id: ClusterId) -> None:
+        """Store the id of the cluster from whose backup this directory was made."""
+        self._write_identity(replace(self._identity, restored_from=cluster_id))
 
     def bind(self, machine_id: str) -> None:
         """Store a new machine id. The node keeps its member id and its cluster, and so its vote."""
@@ -325,6 +337,10 @@ class DataDirectory:
         if self._store is not None:
             self._store.close()
         if self._lock is not None:
+            if self._journal is not None and self._store is not None:
+                # Neither this nor the pid is synced. A power cut can cost one walk, or one crash before the walk.
+                with suppress(OSError):
+                    os.ftruncate(self._lock, 0)
             os.close(self._lock)
             self._lock = None
 
@@ -448,6 +464,13 @@ def _ensure_directory(path: Path) -> None:
         ) from error
 
 
+def _was_closed(path: Path) -> bool:
+    """Return whether the directory's last user has opened journal and store, and closed them again."""
+    with suppress(OSError):
+        return (path / LOCK_FILE).stat().st_size == 0
+    return False
+
+
 def _take_lock(path: Path) -> int:
     try:
         lock = os.open(path / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
@@ -465,16 +488,19 @@ def _take_lock(path: Path) -> int:
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
-        holder = os.pread(lock, 20, 0).decode("ascii", "replace").strip() or "unknown"
+        holder = os.pread(lock, 20, 0).decode("ascii", "replace").strip("\0\n") or "unknown"
         os.close(lock)
         raise DataDirectoryRefused(
             f"{path} is in use by process {holder}; stop that node first, or name another with --data"
         ) from error
     pid = f"{os.getpid()}\n".encode()
-    # The pid is only for the message above. The lock itself ends with the process.
+    # The pid is for the message above, and shows an unclean end. The lock itself ends with the process.
     if os.pread(lock, 20, 0) != pid:
         os.ftruncate(lock, 0)
-        os.pwrite(lock, pid, 0)
+        # A full disk may have no block for the pid. The size alone needs none.
+        os.ftruncate(lock, len(pid))
+        with suppress(OSError):
+            os.pwrite(lock, pid, 0)
     return lock
 
 

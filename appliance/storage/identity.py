@@ -58,6 +58,9 @@ class Identity(Struct, frozen=True):
     has_changed_board: bool = False
     """Whether the SD card, as a cluster of one, went on in another board. It may be a clone."""
 
+    restored_from: int = 0
+    """The id of the cluster from whose backup the directory was made, or 0."""
+
 
 def encode_identity(identity: Identity) -> bytes:
     document: dict[str, Any] = {
@@ -92,6 +95,8 @@ def encode_identity(identity: Identity) -> bytes:
         ]
     if identity.has_changed_board:
         document["changed_board"] = True
+    if identity.restored_from:
+        document["restored_from"] = hex_id(identity.restored_from)
     if identity.reached:
         document["reached"] = {hex_id(member_id): address for member_id, address in identity.reached}
     payload = json.dumps(document, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
@@ -126,6 +131,7 @@ def decode_identity(content: bytes) -> Identity:
             reached=tuple(
                 (MemberId(int(one, 16)), at) for one, at in dict(document.get("reached", ())).items()
             ),
+            restored_from=int(document.get("restored_from", "0"), 16),
             has_changed_board=bool(document.get("changed_board")),
             recovered_index=document.get("recovered_index", 0),
             recovered_term=document.get("recovered_term", 0),

@@ -144,6 +144,7 @@ def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
         directory.replace_store(installer.finish())
         replaced.close()
         directory.set_cluster(cluster_id, members)
+        directory.remember_restored(ClusterId(header.cluster_id))
         return _read_back(directory, position, cluster_id, digest.digest(), is_opened=bool(opened_address))
 
 

@@ -153,6 +153,11 @@ def test_a_restored_directory_is_a_new_cluster_of_one_with_the_old_content(tmp_p
         tmp_path / "data", name="new", machine_id="machine", founders=[], draw_member_id=lambda: 1
     ) as directory:
         assert (directory.identity.member_id, directory.identity.cluster_id) == (9, 10)
+        assert (
+            directory.identity.restored_from
+            == BackupReader(io.BytesIO(a_backup(store))).header.cluster_id
+            > 0
+        )
         with directory.store.snapshot() as reader:
             again = StateMachine.restore(reader)
             assert again.position == state.position
