@@ -15,7 +15,6 @@ from numpy.typing import NDArray
 from appliance.times.nanoseconds import HOUR_NS
 from appliance.tsdb.encoding.columns import Columns, Times
 from appliance.tsdb.query.iterator import overlapping
-from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
 WINDOWS_AT_ONCE: Final = 8_192
@@ -151,9 +150,14 @@ def _reduce(
     """Return the statistics of the windows between `bounds`. edges, values: the intervals, as from `_intervals`."""
     low, high = edges.searchsorted(bounds[[0, -1]]).tolist()
     # Cut at every window bound and every reading. `held` is the value of each resulting interval.
-    points = np.sort(np.concatenate((bounds, edges[low:high])), kind="stable")
-    points = points[changes(points)]
-    held = values[edges.searchsorted(points[:-1], side="right") - 1]
+    places = edges.searchsorted(bounds)
+    is_new = edges[places] != bounds
+    is_new[-1] = True
+    places = places[is_new]
+    points = np.insert(edges[low:high], places - low, bounds[is_new])
+    held = np.insert(values[low:high], places[:-1] - low, values[places[:-1] - 1])
+    # The NaN that begins a silence has the time of the reading before it, which then holds for no time.
+    held[points[:-1] == points[1:]] = np.nan
     # The difference of two times fits 64 bits without a sign.
     durations = np.diff(np.minimum(points, counted_until)).view(np.uint64).astype(np.float64)
     durations[np.isnan(held)] = 0

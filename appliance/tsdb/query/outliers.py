@@ -14,7 +14,7 @@ Invariant: `apply` uses what state/alarms/ imports from here. Other results need
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -108,9 +108,10 @@ class Outliers(NamedTuple):
         if not len(self.begins):
             return np.zeros(count, np.bool_)
         # +1 at each outlier's first reading, and -1 after its last. The running sum counts the open ones.
-        opened = np.bincount(np.minimum(self.begins + 1, count), minlength=count + 1)
-        closed = np.bincount(np.minimum(self.ends, count), minlength=count + 1)
-        return (opened - closed)[:count].cumsum() > 0
+        edges = np.minimum(np.concatenate(([0], self.begins + 1, self.ends)), count)
+        order = edges.argsort(kind="stable")
+        changes = np.repeat([0, 1, -1], [1, len(self.begins), len(self.ends)])
+        return np.repeat(changes[order].cumsum() > 0, np.diff(edges[order], append=count))
 
 
 NO_OUTLIERS: Final = Outliers(np.empty(0, np.intp), np.empty(0, np.intp))
@@ -190,15 +191,15 @@ class _Falls:
         Also return the index of the reading after each fall's largest step up.
         """
         steps = differences(self._values[1:], self._values[:-1])
-        largest = _reduce_ranges(np.maximum, steps, self.tops, self.ends)
-        deepest = -_reduce_ranges(np.minimum, steps, self.tops, self.ends)
+        largest = reduce_ranges(np.maximum, steps, self.tops, self.ends)
+        deepest = -reduce_ranges(np.minimum, steps, self.tops, self.ends)
         return largest >= self._rule.step_share * deepest, first_at_least(steps, self.tops, largest) + 1
 
     def are_deep_and_exceeded(self) -> Mask:
         """Return a mask of the falls by more than 10%, after which the meter passes its old total in time."""
         totals = self._values[self.tops]
-        depths = differences(totals, _reduce_ranges(np.minimum, self._values, self.tops, self.ends + 1))
-        highest = _reduce_ranges(np.maximum, self._values, self.tops, self._limits)
+        depths = differences(totals, reduce_ranges(np.minimum, self._values, self.tops, self.ends + 1))
+        highest = reduce_ranges(np.maximum, self._values, self.tops, self._limits)
         return (depths > np.abs(totals.astype(np.float64)) / 10) & (highest > totals)
 
 
@@ -268,13 +269,15 @@ def _tenth_above(values: Values) -> Values:
     return above
 
 
-def _reduce_ranges(
-    extreme: Callable[[Values, Values], Values], values: Values, lows: Indexes, highs: Indexes
-) -> Values:
+def reduce_ranges(extreme: np.ufunc, values: Values, lows: Indexes, highs: Indexes) -> Values:
     """Return the extreme of each values[low:high], none of which is empty.
 
     The ranges nest, so reducing each would take quadratic time. This climbs a segment tree for all at once.
     """
+    # Its leaves are the pieces between the ends of ranges, which are usually few.
+    edges = np.union1d(lows, highs)
+    values = extreme.reduceat(values[: edges.max(initial=0)], edges[:-1])
+    lows, highs = edges.searchsorted(lows), edges.searchsorted(highs)
     found = values[lows]
     open_ranges = np.arange(len(lows))
     while len(open_ranges):
@@ -290,16 +293,22 @@ def _reduce_ranges(
 def first_at_least(values: Values, starts: Indexes, floors: Values) -> Indexes:
     """Return the first index from each start on whose value reaches its floor, or len(values) if there is none.
 
-    It checks the start, searches the maxima of pairs for the rest, and then chooses within the pair.
+    It checks a group's length from the start, searches the maxima of groups for the rest, and then within the group.
     """
     count = len(values)
-    found = np.minimum(starts, count)
-    rest = np.flatnonzero(starts < count)
-    rest = rest[values[starts[rest]] < floors[rest]]
-    found[rest] = count
-    if len(rest) and count > 1:
-        maxima = values[::2].copy()
-        maxima[: count // 2] = np.maximum(maxima[: count // 2], values[1::2])
-        lefts = 2 * first_at_least(maxima, (starts[rest] + 1) // 2, floors[rest])
-        found[rest] = np.minimum(lefts + (values[np.minimum(lefts, count - 1)] < floors[rest]), count)
+    if not (count and len(starts)):
+        return np.minimum(starts, count)
+    # Wide groups make few levels, and narrow ones little work for each start.
+    width = min(max(count // len(starts) // 8, 2), 256)
+
+    def within(begins: Indexes, least: Values) -> Indexes:
+        indexes = begins + np.arange(width)[:, None]
+        first: Indexes = np.where(values[np.minimum(indexes, count - 1)] >= least, indexes, count).min(axis=0)
+        return np.minimum(first, count)
+
+    found = within(starts, floors)
+    if len(rest := np.flatnonzero((found == count) & (starts + width < count))):
+        maxima = np.maximum.reduceat(values, np.arange(0, count, width))
+        groups = first_at_least(maxima, starts[rest] // width + 1, floors[rest])
+        found[rest] = within(groups * width, floors[rest])
     return found
