@@ -100,6 +100,7 @@ def caveat_messages(chunks: Sequence[QueryChunk]) -> list[bytes]:
             span_count=caveat.span_count,
             duration_nano=caveat.duration_ns,
             text=caveat.text,
+            detail=caveat.is_detail,
         ).SerializeToString()
         for chunk in chunks
         if chunk.report

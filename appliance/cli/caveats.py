@@ -52,7 +52,14 @@ class CaveatNotes:
 
 def _advice(connection: Connection, asked: QueryRequest, caveat: Caveat) -> str:
     """Return what helps against a caveat. That depends on the kind of its series."""
-    if caveat.reason not in (Caveat.REASON_HELD, Caveat.REASON_RESTART):
+    if caveat.detail:
+        return " That changes the total by 2% at most."
+    if caveat.reason not in (
+        Caveat.REASON_HELD,
+        Caveat.REASON_RESTART,
+        Caveat.REASON_FALL,
+        Caveat.REASON_JUMP,
+    ):
         return ""
     request = device_pb2.ListDescriptionsRequest(
         sensor=caveat.sensor, metric=caveat.metric, consistency=asked.consistency
@@ -60,9 +67,12 @@ def _advice(connection: Connection, asked: QueryRequest, caveat: Caveat) -> str:
     found = [one for part in connection.collect(LIST_DESCRIPTIONS, request) for one in part.descriptions]
     if caveat.reason == Caveat.REASON_HELD:
         is_state = any(one.kind == device_pb2.KIND_STATE for one in found)
-        return "" if is_state else " --as-chart leaves silences out."
+        return "" if is_state or asked.as_chart else " --as-chart leaves silences out."
+    if caveat.reason == Caveat.REASON_FALL:
+        restarts = any(one.meter_kind == device_pb2.METER_KIND_RESTARTING for one in found)
+        return "" if restarts else " If it may run backwards: `series set SENSOR METRIC --kind net`."
     advice = " If that is wrong, see `raftberry correction`."
-    if not any(one.meter_kind for one in found):
+    if caveat.reason == Caveat.REASON_RESTART and not any(one.meter_kind for one in found):
         advice += (
             " Or declare the kind: `series set SENSOR METRIC --kind amount` if each reading is the use of one "
             "interval, `--kind restarting` if it returns to 0."

@@ -23,6 +23,7 @@ from msgspec import Struct, field
 
 from appliance import features, limits
 from appliance.devices.descriptions import Descriptions
+from appliance.devices.offline import offline_signs, offline_sources
 from appliance.devices.quantities import series_kind
 from appliance.limits import KIB
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE
@@ -55,7 +56,7 @@ from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
 from appliance.tsdb.query.aggregate import Aggregator
 from appliance.tsdb.query.iterator import read_ascending, rechunk
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.series_reader import OfflineSign, SeriesReader
 from appliance.tsdb.query.spec import QUERY_CHUNK_READINGS, Aggregation
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.view import SeriesView, view_series
@@ -172,6 +173,7 @@ class Prepared(Struct):
     """The series after its corrections, if it has some."""
 
     is_power: bool = False
+    offline_signs: tuple[OfflineSign, ...] = ()
     increase_rows: IncreaseRows | None = None
     ahead: int | None = None
 
@@ -271,7 +273,9 @@ def _prepare(
         one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
     if series.names in state.corrections.present.by_names:
         one.corrected = state.corrections.view_of(series)
-    meter, one.is_power, _ = series_kind(Descriptions(state).describe(sensor, metric))
+    meter, one.is_power, *_ = series_kind(Descriptions(state).describe(sensor, metric))
+    if one.is_power:
+        one.offline_signs = offline_signs(state, offline_sources(state, sensor, metric))
     if meter:
         one.increase_rows = increases.prepare(state, series, meter, width, kept_from)
     weighted = roll_up_metric(metric, width, TIME_MEAN_FIGURE)
@@ -404,7 +408,7 @@ def _time_means(one: Prepared, computed: Windows, changed: Windows, store: Store
     last = one.windows.end_of(max(columns.times.item(-1) for columns in changed.values()))
     last = min(last, one.rolled.rolled_to_unix_nano - 1)
     since = {kind: clip(columns, first, last) for kind, columns in computed.items()}
-    readings = SeriesReader(one.weighable, store)
+    readings = SeriesReader(one.weighable, store, offline_signs=one.offline_signs)
     steps = time_means(
         readings, one.windows, since, is_begun=one.weighted_from is not None, is_power=one.is_power
     )

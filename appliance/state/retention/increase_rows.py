@@ -18,7 +18,7 @@ from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, find
 from appliance.tsdb.query.aggregate import Aggregator
-from appliance.tsdb.query.caveats import Caveats, Reason
+from appliance.tsdb.query.caveats import DETAIL_SHARE, UNBOUNDED, Caveats, Doubts, Reason
 from appliance.tsdb.query.corrected import CorrectedReadings
 from appliance.tsdb.query.history import History, Sources
 from appliance.tsdb.query.outliers import LONG_NS_MAX, Mask, longest_outlier_ns
@@ -165,6 +165,8 @@ def _count(totals: Totals, edges: Times, is_empty: Mask) -> tuple[NDArray[np.flo
     increases = np.zeros(len(edges) - 1)
     for piece in totals.amounts(edges.item(0), edges.item(-1) - 1, Spreader(rows, has_limit=True), rows):
         np.add.at(increases, rows.numbers(piece.times), piece.values)
+    # A flag has no size. So the jitter of a meter, which it counts again, gets none.
+    rows.flags[rows.fallen * (1 - DETAIL_SHARE) > increases] |= int(Flag.RESTART)
     gaps = np.flatnonzero(is_empty & (increases != 0))
     is_even = totals.is_spread(Steps(edges[gaps], edges[gaps + 1], increases[gaps]))
     rows.flags[gaps[is_even]] |= int(Flag.EVEN)
@@ -178,6 +180,7 @@ class _FlaggedRows(Caveats):
         super().__init__(edges.item(0), edges.item(-1) - 1, 0)
         self._edges = edges
         self.flags = np.zeros(len(edges) - 1, np.int64)
+        self.fallen = np.zeros(len(edges) - 1)
 
     def numbers(self, times: Times) -> NDArray[np.uint64]:
         return (self._edges.searchsorted(times, "right") - 1).astype(np.uint64)
@@ -185,10 +188,16 @@ class _FlaggedRows(Caveats):
     def starts(self, numbers: NDArray[np.uint64]) -> Times:
         return self._edges[numbers]
 
-    def add(self, reason: Reason, starts: Times, ends: Times) -> None:
-        starts, ends = starts[starts < ends], ends[starts < ends]
-        if len(starts):
-            (flag,) = (flag for flag, flagged in FLAGGED_REASONS.items() if flagged is reason)
+    def add(self, reason: Reason, starts: Times, ends: Times, doubts: Doubts = UNBOUNDED) -> None:
+        is_within = starts < ends
+        starts, ends = starts[is_within], ends[is_within]
+        if reason is Reason.FALL:
+            np.add.at(self.fallen, self.numbers(ends - 1), np.asarray(doubts.amounts)[is_within])
+        elif len(starts) and reason is not Reason.SILENCE:
+            # The format has no bit left for a jump, which counts from 0 as a restart does.
+            flag = next(
+                (flag for flag, flagged in FLAGGED_REASONS.items() if flagged is reason), Flag.RESTART
+            )
             is_touched = starts.searchsorted(self._edges[1:]) > ends.searchsorted(self._edges[:-1], "right")
             self.flags[is_touched] |= int(flag)
 

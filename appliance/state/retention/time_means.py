@@ -16,7 +16,7 @@ from appliance.state.retention.roll_up_windows import RollUpWindows
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, find
 from appliance.tsdb.query.aggregate import without_nan
-from appliance.tsdb.query.caveats import Caveats
+from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.held import changing_windows, time_mean_steps
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.silences import held_until_silent, holding
@@ -84,7 +84,7 @@ def time_means_between(
         return None
     starts, statistics = found
     steps = Columns(starts, statistics.means())
-    if not any(silences):
+    if not any(one.reason is Reason.SILENCE for one in silences):
         return steps
     # A mean stands for its whole window. So the silences of a power weigh as 0, or the window would gain energy.
     if is_power:

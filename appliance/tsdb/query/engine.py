@@ -279,6 +279,8 @@ class _Batch:
             report = self._reports[position] = Report(Caveats(spec.first, spec.last, spec.caveats_max))
             report.caveats.add_span(Reason.DROPPED, TIME_MIN, int(chosen.dropped_before[position]))
         for position, report in sorted(self._reports.items()):
+            total = report.increase if Aggregation.INCREASE in spec.aggregations else report.area
+            report.caveats.finish(total, report.rolled[-1].end if report.rolled else TIME_MIN)
             if spec.as_chart or report.rolled or any(report.caveats):
                 names = names_of(chosen.key(position))
                 yield QueryChunk(*names, FLOAT_TYPE, np.empty(0, np.int64), np.empty(0), report=report)

@@ -62,13 +62,16 @@ class Counted(NamedTuple):
     """Consecutive steps of a meter.
 
     restarts, skips: the indexes of the steps that are restarts, and of those that skip an outlier. skipped_times: the
-    times of the skipped readings.
+    times of the skipped readings. values: the n + 1 readings around the n steps. ahead: the readings from the first
+    step on, with outliers, as far as they were read.
     """
 
     steps: Steps
     restarts: Indexes
     skips: Indexes
     skipped_times: Times
+    values: Values
+    ahead: Columns
 
 
 class Meter:
@@ -100,6 +103,18 @@ class Meter:
         self._accepted_times: list[int] = []
         """The times of some accepted readings, which spare a later span the search for one."""
 
+    def assume_no_regular_restarts(self) -> None:
+        if self._restarts:
+            self._restarts.assumed = _NONE
+
+    def end_assumption(self) -> bool:
+        """Return whether the steps since `assume_no_regular_restarts` are right. Later ones are, either way."""
+        if not self._restarts or (days := self._restarts.assumed) is None:
+            return True
+        self._restarts.assumed = None
+        self._accepted_times.clear()
+        return not self._restarts.are_regular(np.maximum(days, TIME_MIN // DAY_NS + 1) * DAY_NS).any()
+
     def count(self, first: int, last: int) -> Iterator[Counted]:
         """Yield the steps between accepted readings that overlap first <= time <= last, and some around them."""
         if self._kind is MeterKind.NET:
@@ -126,7 +141,10 @@ class Meter:
             steps = Steps(times[:step_count], times[1 : step_count + 1], amounts[:step_count])
             reached = times.item(step_count)
             skipped_times = skipped_times[skipped_times < reached]
-            yield Counted(steps, restarts[restarts < step_count], skips[skips < step_count], skipped_times)
+            restarts, skips = restarts[restarts < step_count], skips[skips < step_count]
+            if self._restarts:
+                self._restarts.learn(steps.ends[restarts], range(first // DAY_NS + 1, reached // DAY_NS))
+            yield Counted(steps, restarts, skips, skipped_times, values[: step_count + 1], readings)
             insort(self._accepted_times, reached)
             if reached > last:
                 return
@@ -162,7 +180,7 @@ class Meter:
             both = concatenate([earlier, piece])
             with np.errstate(over="ignore"):
                 steps = Steps(both.times[:-1], both.times[1:], np.diff(both.values))
-            yield Counted(steps, _NONE, _NONE, _NONE)
+            yield Counted(steps, _NONE, _NONE, _NONE, both.values, both)
             if both.times.item(-1) > last:
                 return
             earlier = Columns(both.times[-1:], both.values[-1:])
@@ -285,10 +303,21 @@ class _Restarts:
         self._meter = meter
         self._scanned = range(0)
         self._days: Times = np.empty(0, np.int64)
+        self.assumed: Times | None = None
+        """Unless None, restarts are assumed not to be regular, and these are the days for which that was asked."""
+
+    def learn(self, times: Times, days: range) -> None:
+        """Record the restarts that a count has found up to the end of `days`. Under the assumption, it is a scan."""
+        if self.assumed is not None:
+            self._days = np.union1d(self._days, times // DAY_NS)
+            self._scanned = days
 
     def are_regular(self, times: Times) -> Mask:
         """Return a mask of the times around which the meter restarted on at least REGULAR_RESTARTS days."""
         days = times // DAY_NS
+        if self.assumed is not None:
+            self.assumed = np.union1d(self.assumed, days)
+            return np.zeros(len(days), np.bool_)
         if len(days):
             self._scan(
                 range(int(days.min()) - REGULAR_WITHIN_DAYS, int(days.max()) + REGULAR_WITHIN_DAYS + 1)
@@ -302,7 +331,7 @@ class _Restarts:
         if days.start > known.stop or days.stop < known.start or not known:
             known = range(days.start, days.start)
         for missing in filter(None, (range(days.start, known.start), range(known.stop, days.stop))):
-            for steps, restarts, _, _ in self._meter.count(missing.start * DAY_NS - 1, missing.stop * DAY_NS):
+            for steps, restarts, *_ in self._meter.count(missing.start * DAY_NS - 1, missing.stop * DAY_NS):
                 self._days = np.union1d(self._days, steps.ends[restarts] // DAY_NS)
         self._scanned = range(min(known.start, days.start), max(known.stop, days.stop))
 
@@ -311,5 +340,6 @@ def _may_be_restarts(readings: Columns, outliers: Outliers) -> Mask:
     """Return a mask of the outliers that contain a restart and are not brief: 0.3, 0, 0.3 can be two showers."""
     is_brief = outliers.ends - outliers.begins <= _SHORT_REACH
     is_brief &= lengths_ns(readings.times, outliers) <= BRIEF_NS
-    restarts = np.flatnonzero(is_restart(readings.values[:-1], readings.values[1:]))
+    falls = falls_of(readings.values)
+    restarts = falls[is_restart(readings.values[falls], readings.values[falls + 1])]
     return ~is_brief & (restarts.searchsorted(outliers.begins) < restarts.searchsorted(outliers.ends))

@@ -12,6 +12,7 @@ from functools import cached_property, partial
 from itertools import zip_longest
 from typing import Final
 
+import numpy as np
 from msgspec.structs import replace
 
 from appliance.errors import InvalidArgument
@@ -20,7 +21,7 @@ from appliance.names.roll_ups import usual_ns
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, concatenate
 from appliance.tsdb.query.aggregate import Aggregator, Result, without_nan
-from appliance.tsdb.query.caveats import Caveats, Reason
+from appliance.tsdb.query.caveats import DETAIL_SHARE, Caveats, Reason
 from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX, held_windows
 from appliance.tsdb.query.history import History, Sources, statistic_as_readings
 from appliance.tsdb.query.iterator import mean_distance, read_descending, rechunk
@@ -73,7 +74,7 @@ class SeriesQuery:
         if spec.wants_silence_limits:
             # The silence limits and each aggregation would decode these days again.
             readings = readings.with_decoded(first - (DAYS_BEFORE + 1) * DAY_NS, spec.last, COARSE_READINGS)
-        self._history = History(readings, sources)
+        self._history = History(replace(readings, offline_signs=self._kind.offline_signs), sources)
         self.readings = self._history.readings
 
     def results(self) -> Results:
@@ -89,6 +90,8 @@ class SeriesQuery:
         if self._is_held:
             last = min(max(self._ends[1], self._held_until - 1), spec.last)
             self._check_window_count(first, last)
+        if spec.caveats_max and (self._is_held or Aggregation.INCREASE in spec.aggregations):
+            self._report_coverage()
         if first > last:
             return iter(())
         if spec.descending and not spec.aggregations:
@@ -118,7 +121,7 @@ class SeriesQuery:
         if group[0] in HELD_AGGREGATIONS:
             return self._held(group, first, last, report)
         if group[0] is Aggregation.INCREASE:
-            return self._increases(first, last, report.caveats)
+            return self._increases(first, last, report)
         readings = self._readings_for(group[0]) if self._has_own_readings(group[0]) else self.readings
         return self._aggregates(readings, group, first, last)
 
@@ -156,6 +159,33 @@ class SeriesQuery:
         if len(self.spec.from_history) < len(self.spec.aggregations):
             for part in history.parts:
                 report.caveats.add_span(Reason.DROPPED, part.start, part.end)
+
+    def _report_coverage(self) -> None:
+        """Record the span that the readings cover, and a SILENCE after the last one of a meter that is overdue."""
+        spec, readings, parts = self.spec, self.readings, self._history.parts
+        newest = readings.last_before(TIME_MAX + 1, 2, only_finite)
+        times = [
+            *readings.first_from(TIME_MIN, 1, only_finite).times.tolist(),
+            *newest.times.tolist(),
+            *(time for part in parts for time in (part.start, part.end)),
+        ]
+        if not times:
+            return
+        is_meter = Aggregation.INCREASE in spec.aggregations
+        until = max(times) if is_meter else self._held_until
+        if self._kind.meter is MeterKind.AMOUNT and len(newest.times):
+            # An amount stands for the interval that it begins.
+            until += max(newest.times.item(-1) - newest.times.item(0), 1)
+        start, end = max(min(times), spec.first), min(max(self._held_until, until), spec.last + 1)
+        if start < min(until, end):
+            self.report.covered = start, min(until, end)
+        if spec.now is None or end - until <= DETAIL_SHARE * abs(end - start):
+            return
+        limits = ReportingIntervals(readings, until).on(max(times) // DAY_NS)
+        # A meter that reports only changes rests for a night, and one that is read by hand for weeks.
+        usual_pause_ns = max(limits.busy_ns, 1.5 * max(np.diff(newest.times).tolist(), default=0))
+        if spec.now - until > usual_pause_ns:
+            self.report.caveats.add_span(Reason.SILENCE, until, end)
 
     def _check_window_count(self, first: int, last: int) -> None:
         if (
@@ -217,22 +247,43 @@ class SeriesQuery:
     def _totals(self) -> Totals:
         return Totals(self._history, self._kind.meter or MeterKind.METER)
 
-    def _increases(self, first: int, last: int, caveats: Caveats) -> Results:
+    def _increases(self, first: int, last: int, report: Report) -> Results:
+        """Yield INCREASE for each window, and add it to the report.
+
+        To know whether a meter restarts regularly takes a pass of its own. Few do, so results that can be held back
+        are first computed as if it did not.
+        """
+        spec = self.spec
+        if (
+            not (spec.limit or spec.descending)
+            and Numbering(self.grid, first, last).count <= QUERY_CHUNK_READINGS
+        ):
+            self._totals.assume_no_regular_restarts()
+            trial = Report(Caveats(spec.first, spec.last, spec.caveats_max))
+            results = list(self._counted(first, last, trial))
+            if self._totals.end_assumption():
+                report.add(trial)
+                yield from results
+                return
+        yield from self._counted(first, last, report)
+
+    def _counted(self, first: int, last: int, report: Report) -> Results:
         label = self.spec.start
         if label is None and not self.spec.has_steps:
             times = self.readings.first_from(first, 1, only_finite).times.tolist()
             label = min([*times, *(part.start for part in self._history.parts)], default=first)
         spreader = Spreader(Numbering(self.grid, first, last), has_limit=self._has_limit)
-        amounts = rechunk(self._totals.amounts(first, last, spreader, caveats), self.readings.at_once)
+        amounts = rechunk(self._totals.amounts(first, last, spreader, report.caveats), self.readings.at_once)
         for result in Aggregator((Aggregation.SUM,), self.grid, label=label).run(amounts):
+            report.increase += sum(result[Aggregation.SUM].values.tolist())
             yield {Aggregation.INCREASE: result[Aggregation.SUM]}
 
     def _held(self, aggregations: Group, first: int, last: int, report: Report) -> Results:
         """Yield INTEGRAL and TIME_MEAN for each window, and add their area and hours to the report."""
         spec = self.spec
         until = min(self._held_until, spec.now or last)
+        is_power = self._kind.is_power or Aggregation.INTEGRAL in aggregations
         if spec.as_chart:
-            is_power = self._kind.is_power or Aggregation.INTEGRAL in aggregations
             pieces = held_in_history(
                 self._history,
                 first,
@@ -246,7 +297,14 @@ class SeriesQuery:
                 # A mean stands for its whole window, although the sensor may have been silent for some of it.
                 report.caveats.add_span(Reason.ESTIMATED, part.start, part.end)
         else:
-            pieces = held_through(self.readings, first, last, until, report.caveats)
+            pieces = held_through(
+                self.readings,
+                first,
+                last,
+                until,
+                report.caveats,
+                is_power=is_power and not self._kind.is_state,
+            )
         numbering = Numbering(self.grid, first, last)
         end = min(last + 1, TIME_MAX)
         for held in held_windows(
@@ -323,8 +381,7 @@ def _descending(
             width = max(min(width, high - low + 1) // 2, 1)
             continue
         assert joined is not None, "one window has one result"
-        for caveat in report.caveats:
-            query.report.caveats.put(caveat)
+        query.report.add(report)
         yield reversed_result(joined)
         count = max((len(columns.times) for columns in joined.values()), default=0)
         if count < REVERSED_WINDOWS_MAX // 8:

@@ -49,6 +49,13 @@ class DecodedSpan(NamedTuple):
     pieces: list[Columns]
 
 
+class OfflineSign(NamedTuple):
+    """A series in which a device says that it is offline, and the numbers or ids of texts that say so."""
+
+    view: SeriesView
+    values: tuple[float, ...]
+
+
 class SeriesReader(Struct, frozen=True, eq=False):
     """A series, and the means to read it. `check`, `at_once` and `helper` are those of `read_ascending`."""
 
@@ -60,9 +67,12 @@ class SeriesReader(Struct, frozen=True, eq=False):
     decoded: DecodedSpan | None = None
     """Readings that several parts of a query need."""
 
+    offline_signs: tuple[OfflineSign, ...] = ()
+    """Where the device of a power says that it is offline."""
+
     def of(self, view: SeriesView) -> SeriesReader:
         """Return a reader of another series, with the same store and settings."""
-        return replace(self, view=view, decoded=None)
+        return replace(self, view=view, decoded=None, offline_signs=())
 
     def between(self, first: int, last: int) -> Iterator[Columns]:
         """Return the readings with first <= time <= last, for a caller that takes them all."""

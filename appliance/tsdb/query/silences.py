@@ -1,8 +1,13 @@
 """The silences of a sensor, through which its last value does not hold.
 
-The rule for power: a value holds until the next reading. A silence counts nothing if it exceeds twelve hours, or
-exceeds one hour after a full hour without a pause of five minutes. A value of 0 counts nothing anyway,
-so it holds for a day: a lamp that is off, or an inverter at night, leaves no gap and has its weight in a mean.
+The rule for power: a value holds until the next reading, or until its device says that it is offline. If that takes
+
+    up to an hour       it counts
+    up to twelve hours  it counts, with a caveat, unless the sensor was reporting by the clock
+    longer              it is a silence, and counts nothing
+
+A value of 0 counts nothing anyway, so it holds for a day: a lamp that is off, or an inverter at night, leaves no gap
+and has its weight in a mean.
 
 The lines of other series have no total to get wrong, and many are read once a day. So their silences follow from
 their reporting interval (reporting_intervals.py).
@@ -23,7 +28,7 @@ from appliance.names.roll_ups import TIME_MEAN_FIGURE
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.columns import Columns, Times
 from appliance.tsdb.query.aggregate import without_nan
-from appliance.tsdb.query.caveats import Caveats, Reason
+from appliance.tsdb.query.caveats import Caveats, Doubts, Reason
 from appliance.tsdb.query.held import Floats
 from appliance.tsdb.query.history import History, Part
 from appliance.tsdb.query.iterator import overlapping, rechunk
@@ -35,8 +40,11 @@ SILENCE_NS: Final = 12 * HOUR_NS
 """A plug that reports only changes may be steady for a night, but seldom for longer."""
 
 BUSY_NS: Final = HOUR_NS
-PAUSE_NS: Final = 300 * SECOND_NS
-"""A sensor that has reported for BUSY_NS without such a pause reports by the clock. It is out after another BUSY_NS."""
+PAUSE_NS: Final = 720 * SECOND_NS
+"""A sensor that has reported for BUSY_NS without such a pause reports by the clock. It is out after another BUSY_NS.
+
+No usual interval is near it, and Tasmota's five minutes stay below it when a message is lost.
+"""
 
 
 class PowerSilences:
@@ -47,10 +55,10 @@ class PowerSilences:
         self._busy_since: int | None = None
         """The end of the last pause, once one has been seen."""
 
-    def among(self, edges: Times, values: Floats) -> Indexes:
+    def among(self, edges: Times, values: Floats, ends: Times) -> Indexes:
         """Return the indexes of the intervals that are silences.
 
-        edges: n + 1 rising times. values: the n between them.
+        edges: n + 1 rising times. values: the n between them. ends: the time at which each value ends.
         """
         lengths = np.diff(edges).view(np.uint64)
         pauses = np.flatnonzero(lengths >= PAUSE_NS)
@@ -58,7 +66,7 @@ class PowerSilences:
             return pauses
         if self._busy_since is None:
             # Earlier readings are read only if they decide about the first pause.
-            is_in_doubt = BUSY_NS < lengths.item(pauses[0]) <= SILENCE_NS
+            is_in_doubt = BUSY_NS < ends.item(pauses[0]) - edges.item(pauses[0]) <= SILENCE_NS
             time = edges.item(pauses[0])
             self._busy_since = self._last_pause_before(time) if is_in_doubt else time
         # For each pause, the end of the pause before it.
@@ -66,7 +74,7 @@ class PowerSilences:
         self._busy_since = edges.item(pauses[-1] + 1)
         was_busy = (edges[pauses] - busy_since).view(np.uint64) >= BUSY_NS
         longest_ns = np.where(values[pauses] == 0, DAY_NS, np.where(was_busy, BUSY_NS, SILENCE_NS))
-        return pauses[lengths[pauses] > longest_ns]
+        return pauses[(ends[pauses] - edges[pauses]).view(np.uint64) > longest_ns]
 
     def _last_pause_before(self, time: int) -> int:
         """Return the end of the last pause before a reading, or a time that is more than BUSY_NS before it."""
@@ -87,7 +95,7 @@ def holding(readings: SeriesReader, first: int, last: int, usable: Usable = all_
 
 
 def held_through(
-    readings: SeriesReader, first: int, last: int, until: int, caveats: Caveats
+    readings: SeriesReader, first: int, last: int, until: int, caveats: Caveats, *, is_power: bool
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, without NaN. Add a HELD caveat for each silence.
 
@@ -95,9 +103,33 @@ def held_through(
     """
     find = PowerSilences(readings).among
     for edges, values in _intervals(holding(readings, first, last, without_nan), readings, last, until):
-        silent = find(edges, values)
-        caveats.add(Reason.HELD, edges[silent], edges[silent + 1])
+        doubts = _held_too_long(edges[:-1], edges[1:], values) if is_power else np.zeros(len(values))
+        doubts[find(edges, values, edges[1:])] = np.inf
+        held = np.flatnonzero(doubts > 0)
+        caveats.add(Reason.HELD, edges[held], edges[held + 1], Doubts(doubts[held]))
         yield Columns(edges[:-1], values)
+
+
+def _held_too_long(begins: Times, ends: Times, values: Floats) -> Floats:
+    """Return the energy that each value of a power counts after its first hour."""
+    lengths = (ends - begins).view(np.uint64)
+    long = np.flatnonzero(lengths > BUSY_NS)
+    energies = np.zeros(len(values))
+    with np.errstate(over="ignore"):
+        energies[long] = np.abs(values[long]) * ((lengths[long] - BUSY_NS) / HOUR_NS)
+    return energies
+
+
+def _online_until(readings: SeriesReader, edges: Times, values: Floats) -> Times:
+    """Return the end of each interval, or for a value other than 0 the time in it at which the device went offline."""
+    ends = edges[1:].copy()
+    for sign in readings.offline_signs:
+        for piece in readings.of(sign.view).between(edges.item(0) + 1, edges.item(-1) - 1):
+            times = piece.times[np.isin(piece.values, sign.values)]
+            indexes = edges.searchsorted(times) - 1
+            is_on = values[indexes] != 0
+            np.minimum.at(ends, indexes[is_on], times[is_on])
+    return ends
 
 
 def held_until_silent(
@@ -116,18 +148,28 @@ def held_until_silent(
     until: the end of the interval after the series' last reading. part: the readings are the means of this part's
     windows, each of which holds to the end of its own.
     """
-    find = PowerSilences(readings).among if is_power else ReportingIntervals(readings, until).outages_among
+    powers, lines = PowerSilences(readings), ReportingIntervals(readings, until)
     # A line's lone reading holds for an instant, so that its window has a mean.
     instant_ns = 0 if is_power else 1
     for edges, values in _intervals(holding(readings, first, last), readings, last, until):
+        times, ends = edges[:-1], _online_until(readings, edges, values)
         # The reading of a state holds however long, as in its timeline. The mean of a window does not.
-        silent = np.empty(0, np.intp) if is_state and not part else find(edges, values)
-        begins = part.window_ends(edges[silent]) if part and len(silent) else edges[silent] + instant_ns
-        is_left_out = (begins < edges[silent + 1]) & ~np.isnan(values[silent])
-        silent, begins = silent[is_left_out], begins[is_left_out]
-        caveats.add_within(Reason.SILENCE, begins, edges[silent + 1], first, last)
-        times = np.insert(edges[:-1], silent + 1, begins)
-        values = np.insert(values, silent + 1, np.nan)
+        if is_state and not part:
+            silent = np.empty(0, np.intp)
+        else:
+            silent = powers.among(edges, values, ends) if is_power else lines.outages_among(edges, values)
+        ends[silent] = part.window_ends(times[silent]) if part and len(silent) else times[silent] + instant_ns
+        if is_power and not (is_state or part):
+            doubts = _held_too_long(times, ends, values)
+            held = np.flatnonzero(doubts > 0)
+            caveats.add_within(Reason.HELD, times[held], ends[held], first, last, Doubts(doubts[held]))
+        if len(cut := np.flatnonzero((ends < edges[1:]) & ~np.isnan(values))):
+            hours = (edges[cut + 1] - ends[cut]).view(np.uint64) / HOUR_NS
+            # A device that is offline for a moment or a night may have gone on as it was. Of others nothing is known.
+            with np.errstate(over="ignore"):
+                doubts = np.where(np.isin(cut, silent) | (hours > 24), np.inf, values[cut] * hours)
+            caveats.add_within(Reason.SILENCE, ends[cut], edges[cut + 1], first, last, Doubts(doubts))
+            times, values = np.insert(times, cut + 1, ends[cut]), np.insert(values, cut + 1, np.nan)
         count = times.searchsorted(last, "right")
         yield Columns(times[:count], values[:count])
 

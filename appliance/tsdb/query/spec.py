@@ -18,6 +18,7 @@ from appliance.tsdb.encoding.columns import Times, Values
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.caveats import Caveats
 from appliance.tsdb.query.reporting_intervals import SilenceLimits
+from appliance.tsdb.query.series_reader import OfflineSign
 
 QUERY_CHUNK_READINGS: Final = 8_192
 """The most readings of one chunk of a result: 128 KiB."""
@@ -62,6 +63,7 @@ class SeriesKind(NamedTuple):
     meter: MeterKind | None = None
     is_power: bool = False
     is_state: bool = False
+    offline_signs: tuple[OfflineSign, ...] = ()
 
 
 class QuerySpec(Struct, frozen=True):
@@ -148,6 +150,13 @@ class Report(Struct):
     rolled: list[RolledSpan] = field(default_factory=list)
     """All roll-ups of the series' history, also outside the range. The oldest is first."""
 
+    covered: tuple[int, int] | None = None
+    """The part [start, end) of the range from the series' first reading to its last, or to the end of its last value.
+    SILENCE caveats are holes in it."""
+
+    increase: float = 0.0
+    """The increase of the whole range."""
+
     opening: float = math.nan
     """The value that holds at the start."""
 
@@ -159,6 +168,13 @@ class Report(Struct):
 
     silence_limits: SilenceLimits | None = None
     """The silence limits on the day of the last reading, with `wants_silence_limits`."""
+
+    def add(self, part: Report) -> None:
+        """Take over the caveats and the totals of a part of the range."""
+        for caveat in part.caveats:
+            self.caveats.put(caveat)
+        self.increase += part.increase
+        self.area += part.area
 
     @property
     def time_mean(self) -> float | None:

@@ -19,7 +19,7 @@ from appliance.errors import InvalidArgument
 from appliance.tsdb.encoding.columns import Columns, Times, Values
 from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX
 from appliance.tsdb.query.outliers import Mask
-from appliance.tsdb.query.pieces import Indexes
+from appliance.tsdb.query.pieces import Indexes, changes
 from appliance.tsdb.query.series_reader import AGGREGATED_READINGS
 
 _INTEGER_SHARE_MAX: Final = float(1 << 63) - 1024
@@ -99,6 +99,11 @@ class Spreader:
             yield from self._shares(steps, cut, first, last)
         elif len(steps.ends):
             yield Columns(steps.ends - 1, steps.amounts)
+
+    def one_per_window(self, ends: Times, first: int, last: int) -> Times:
+        """Return the first of the ascending ends of steps that counts for each window of first..last."""
+        ends = ends[(first < ends) & (ends - 1 <= last)]
+        return ends[changes(self._windows.numbers(ends - 1))] if len(ends) else ends
 
     def _window_numbers(
         self, steps: Steps, first: int, last: int

@@ -16,22 +16,33 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from appliance.model import FLOAT_TYPE, MeterKind
 from appliance.names.roll_ups import usual_ns
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.times.nanoseconds import HOUR_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, Times
-from appliance.tsdb.query.caveats import Caveats, Reason
+from appliance.tsdb.query.aggregate import differences
+from appliance.tsdb.query.caveats import UNBOUNDED, Caveats, Doubts, Reason
 from appliance.tsdb.query.history import History, Part
-from appliance.tsdb.query.meter import GAP_NS, Meter
-from appliance.tsdb.query.outliers import RULES, Mask, is_restart
+from appliance.tsdb.query.meter import GAP_NS, Counted, Meter
+from appliance.tsdb.query.outliers import LONG_NS_MAX, RULES, Mask, falls_of, is_restart, reduce_ranges
+from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.series_reader import only_finite
 from appliance.tsdb.query.steps import Spreader, Steps
 from appliance.tsdb.query.stored_increases import FLAGGED_REASONS, Flag, Rows, StoredIncreases
 from appliance.tsdb.query.windows import Numbering, WindowGrid
+
+JUMP_FACTOR: Final = 20
+"""A jump is so many times as fast as the use after it. A year's total in one monthly step is still believed."""
+
+RETURN_FACTOR: Final = 2
+"""A step is credible up to so many times the largest other one, as two tips of a rain gauge are after single ones."""
+
+OUTAGE_NS_MIN: Final = 36 * HOUR_NS
+"""The shortest gap that is an outage of a counter or of amounts. An inverter sleeps for less, also in winter."""
 
 
 class Totals:
@@ -76,6 +87,15 @@ class Totals:
                     yield from self._of_stored(part, stored, since, until, spreader, caveats)
                 low = until + 1
 
+    def assume_no_regular_restarts(self) -> None:
+        """Count in one pass until `end_assumption`, without a search for the restarts of an undeclared meter."""
+        for since, until in pairwise(self._meter_edges):
+            self._meter(since, until).assume_no_regular_restarts()
+
+    def end_assumption(self) -> bool:
+        """Return whether the amounts since `assume_no_regular_restarts` are right."""
+        return False not in [meter.end_assumption() for meter in self._meters.values()]
+
     def is_spread(self, gaps: Steps) -> Mask:
         """Return a mask of the gaps between readings whose rise is spread evenly over their time."""
         is_spread = gaps.lengths_ns >= GAP_NS
@@ -92,7 +112,7 @@ class Totals:
             return time, False
         index = bisect_right(self._meter_edges, time)
         since, until = self._meter_edges[index - 1 : index + 1]
-        for steps, _, skips, _ in self._meter(since, until).count(time, time):
+        for steps, _, skips, *_ in self._meter(since, until).count(time, time):
             for at in np.flatnonzero((steps.begins <= time) & (time < steps.ends)).tolist():
                 return steps.begins.item(at), at in skips
         return int(self._readings.last_before(time + 1, 1, only_finite, since).times.min(initial=time)), False
@@ -114,7 +134,13 @@ class Totals:
 
     def _of_readings(self, first: int, last: int, spreader: Spreader, caveats: Caveats) -> Iterator[Columns]:
         if self._kind is MeterKind.AMOUNT:
-            yield from map(only_finite, self._readings.checked(self._readings.between(first, last)))
+            times = self._readings.last_before(first, 1, only_finite).times
+            for piece in map(only_finite, self._readings.checked(self._readings.between(first, last))):
+                times = np.append(times[-1:], piece.times)
+                self._note_outages(times[:-1], times[1:], first, last, caveats)
+                yield piece
+            times = np.append(times[-1:], self._readings.first_from(last + 1, 1, only_finite).times)
+            self._note_outages(times[:-1], times[1:], first, last, caveats)
             return
         spread = partial(spreader.amounts, first=first, last=last, longer_than_ns=GAP_NS)
         # Each meter's steps are only those of its own readings, so the step across a replacement counts 0.
@@ -125,14 +151,58 @@ class Totals:
             if since > TIME_MIN:
                 times = self._readings.first_from(since, 1, only_finite).times
                 yield from _with_zeros(iter(()), times[times < until], first, last, self._dtype)
-            for steps, restarts, skips, skipped_times in meter.count(first, last):
-                for reason, some in ((Reason.RESTART, restarts), (Reason.SKIPPED, skips)):
-                    # A restart of a counter that is declared to restart is worth no caveat.
-                    if reason is Reason.SKIPPED or self._kind is not MeterKind.RESTARTING:
-                        begins, ends, _ = steps.where(some)
-                        caveats.add_within(reason, begins, ends, first, last)
-                amounts = spread(steps, is_spread=meter.is_spread)
-                yield from _with_zeros(amounts, skipped_times, first, last, self._dtype)
+            for counted in meter.count(first, last):
+                for reason, some, doubts in self._doubted(meter, counted):
+                    begins, ends, _ = counted.steps.where(some)
+                    caveats.add_within(reason, begins, ends, first, last, doubts)
+                if self._kind is MeterKind.RESTARTING:
+                    self._note_outages(counted.steps.begins, counted.steps.ends, first, last, caveats)
+                amounts = spread(counted.steps, is_spread=meter.is_spread)
+                yield from _with_zeros(
+                    amounts,
+                    spreader.one_per_window(counted.skipped_times, first, last),
+                    first,
+                    last,
+                    self._dtype,
+                )
+
+    def _doubted(self, meter: Meter, counted: Counted) -> Iterator[tuple[Reason, Indexes, Doubts]]:
+        """Yield for each reason the steps at which the rule for meters may be wrong, and by how much."""
+        steps, values = counted.steps, counted.values
+        if len(skips := counted.skips):
+            # Skipped readings may be right, if the step from the last of them is of a usual size.
+            skipped = counted.ahead.values[counted.ahead.times.searchsorted(steps.ends[skips]) - 1]
+            returns = np.abs(differences(values[skips + 1], skipped))
+            is_usual = returns <= RETURN_FACTOR * float(np.delete(steps.amounts, skips).max(initial=0))
+            yield Reason.SKIPPED, skips, Doubts(np.where(is_usual, returns, 0), steps.amounts[skips])
+        # A counter that restarts does all that by right.
+        if self._kind is not MeterKind.RESTARTING:
+            yield Reason.RESTART, counted.restarts, UNBOUNDED
+            jumps = _jumps(counted, is_net=self._kind is MeterKind.NET)
+            yield Reason.JUMP, jumps[meter.is_spread(steps.where(jumps))], UNBOUNDED
+        if self._kind is not MeterKind.NET and len(falls := falls_of(values)):
+            falls = np.setdiff1d(falls, counted.restarts)
+            doubts = differences(values[falls], values[falls + 1])
+            if self._kind is MeterKind.RESTARTING:
+                # It may have restarted in a gap, and counted all that it shows. Without one, it is on its way to 0.
+                is_gap = steps.where(falls).lengths_ns > GAP_NS
+                doubts = np.where(
+                    is_gap, values[falls + 1], np.where(np.isin(falls + 1, counted.restarts), 0, doubts)
+                )
+            yield Reason.FALL, falls, Doubts(doubts)
+
+    def _note_outages(self, begins: Times, ends: Times, first: int, last: int, caveats: Caveats) -> None:
+        """Add a SILENCE for each long gap between the readings of a sensor that reported by the clock.
+
+        Amounts and counters that restart lose what a gap counted. But a rain gauge that reports only changes was dry.
+        """
+        is_long = ((ends - begins).view(np.uint64) > OUTAGE_NS_MIN) & (ends > first) & (begins <= last)
+        for begin, end in zip(begins[is_long].tolist(), ends[is_long].tolist(), strict=True):
+            self._readings.check()
+            usual = np.diff(self._readings.last_before(begin + 1, 4).times).tolist()
+            # Months differ in length by a ninth.
+            if len(usual) == 3 and max(usual) < 1.2 * min(usual) and end - begin > 1.5 * max(usual):
+                caveats.add_span(Reason.SILENCE, max(begin + usual[-1], first), min(end, last + 1))
 
     def _estimated(
         self, part: Part, first: int, last: int, spreader: Spreader, caveats: Caveats
@@ -163,8 +233,15 @@ class Totals:
 
         for rows in stored.rows(first, last):
             for flag, reason in FLAGGED_REASONS.items():
-                begins, ends, _ = rows.steps.where(rows.having(flag))
-                caveats.add_within(reason, begins, ends, first, last)
+                begins, ends, amounts = rows.steps.where(rows.having(flag))
+                caveats.add_within(
+                    reason,
+                    begins,
+                    ends,
+                    first,
+                    last,
+                    Doubts(0, amounts) if flag is Flag.SKIPPED else UNBOUNDED,
+                )
             yield from self._of_windows(part, rows.steps, first, last, spreader, partial(note_cut, rows))
 
     def _of_windows(
@@ -195,6 +272,28 @@ class Totals:
         spreader = Spreader(Numbering(WindowGrid(), first, last))
         pieces = self.amounts(first, last, spreader, Caveats(first, last, 0))
         return sum(float(piece.values.sum(dtype=np.float64)) for piece in pieces)
+
+
+def _jumps(counted: Counted, *, is_net: bool) -> Indexes:
+    """Return the steps from 0, or from under half, that count more than the week after them, and far faster.
+
+    A reader sends 0 until it has heard from its meter. A new plug starts at 0 too, but goes on as it began.
+    """
+    before, after = counted.values[:-1], counted.values[1:]
+    found = np.flatnonzero(before == 0 if is_net else before < after / 2)
+    if not len(found):
+        return found
+    steps, times, values = counted.steps.where(found), counted.ahead.times, counted.ahead.values
+    lows = times.searchsorted(steps.ends)
+    highs = times.searchsorted(np.minimum(steps.ends, TIME_MAX - LONG_NS_MAX) + LONG_NS_MAX).clip(
+        max=len(times) - 1
+    )
+    least = reduce_ranges(np.minimum, values, lows, highs + 1) if is_net else values[lows]
+    later = differences(reduce_ranges(np.maximum, values, lows, highs + 1), least)
+    with np.errstate(all="ignore"):
+        factors = JUMP_FACTOR * (steps.lengths_ns / (times[highs] - steps.ends).view(np.uint64))
+        jumps: Indexes = found[np.abs(steps.amounts) > later * np.maximum(factors, 1)]
+    return jumps
 
 
 def _with_zeros(

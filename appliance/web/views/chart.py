@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Any, Final, Literal, cast
 from zoneinfo import ZoneInfo
 
+import numpy as np
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 from starlette.requests import Request
@@ -52,6 +53,8 @@ WINDOWED: Final = (Aggregation.MIN, Aggregation.MEAN, Aggregation.MAX, Aggregati
 
 BARS_MAX: Final = 1_000
 """The most bars of a chart: about two pixels for each on a wide screen."""
+WHOLE_SHARE: Final = 0.95
+"""A bar counts for the mean if readings cover so much of it: a day may lack an hour, and a month a day."""
 BAR_STEPS: Final = {"hour": Step(HOUR_NS), "day": Step(DAY_NS), "month": Step(months=1)}
 
 
@@ -64,6 +67,12 @@ class MeterBars(Struct):
 
     after_gap: list[int]
     """The indexes of the bars that also hold what was counted in the empty bars before them."""
+
+    mean: float | None = None
+    """The mean of the whole hours, days or months that the readings cover, if there are several."""
+
+    highest: int | None = None
+    """The index of the highest bar above 0 that holds only its own time."""
 
 
 def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> CalendarWindows:
@@ -82,7 +91,7 @@ def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> Calend
 class ChartCaveat(Struct):
     """A span in which a total is incomplete or uncertain. The times are milliseconds."""
 
-    reason: Literal["dropped", "estimated", "silence", "restart", "skipped"]
+    reason: Literal["dropped", "estimated", "silence", "held", "restart", "skipped", "fall", "jump"]
     start: float
     end: float
     text: str
@@ -166,7 +175,7 @@ class ExactNumbers(Struct):
 class ChartAnswer(DescribedSeries, kw_only=True):
     """The points of a span: the `values` of few readings, or else `min`, `mean`, `max` and `last` of windows.
 
-    Beside its bars, a meter has only its last reading.
+    Beside its bars, a meter or a power has only its last reading.
     """
 
     base_unit: str
@@ -221,7 +230,16 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     """A power has it. None if no value held."""
 
     caveats: Sequence[ChartCaveat] = ()
-    """The caveats of the increase or the energy."""
+    """The warnings about the increase or the energy."""
+
+    details: Sequence[ChartCaveat] = ()
+    """The caveats that can change it only a little."""
+
+    covered_ms: tuple[float, float] | None = None
+    """The part of the span for which the total or the mean stands, without a silence at either end."""
+
+    covered_share: float = 0.0
+    """How much of the span up to the end of `covered_ms` has readings."""
 
     exact: ExactNumbers | UnsetType = UNSET
     increase: float | UnsetType | None = UNSET
@@ -268,15 +286,21 @@ async def get_chart(request: Request) -> ChartAnswer:
             rolled_from_ms=history[0].start / MILLISECOND_NS if history else None,
             kept_from_ms=_kept_from_ms(node, asked, history if rolled else []),
         )
+        if not asked.bars:
+            report = await _add_points(answer, node, asked, rolled, _weighted(description))
+            answer.time_mean = report.time_mean
+        elif kilowatts:
+            report = await _add_energy_bars(answer, node, asked, kilowatts)
         if kind.meter:
-            await _add_increase(answer, node, asked)
-        if kind.meter and asked.bars:
+            report = await _add_increase(answer, node, asked)
+        if kilowatts:
+            answer.energy_kwh = None if report.time_mean is None else report.area * kilowatts
+        if kind.meter or kilowatts:
+            answer.caveats = [ChartCaveat.of(one) for one in report.caveats if not one.is_detail]
+            answer.details = [ChartCaveat.of(one) for one in report.caveats if one.is_detail]
+        _add_coverage(answer, asked, report)
+        if asked.bars:
             await _add_last_reading(answer, node, asked)
-        else:
-            held = await _add_points(answer, node, asked, rolled, _weighted(description))
-            answer.time_mean = held.time_mean
-            if kilowatts:
-                await _add_energy(answer, node, asked, held, kilowatts)
         answer.costs = await _costs(node, asked, answer.bars, counted_unit(description), kilowatts)
         if (is_state and exists) or node.state.find_series(*name, is_text=True):
             # Nothing is known of the future.
@@ -312,18 +336,47 @@ def _bars_of(asked: ChartRequest, times_ms: list[float], amounts: Column) -> Met
     return MeterBars(edges_ms, [found.get(edge) for edge in edges_ms[:-1]], [])
 
 
-async def _add_increase(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> None:
+def _add_coverage(answer: ChartAnswer, asked: ChartRequest, report: Report) -> None:
+    """Put into `answer` the span that its readings cover, and the figures of the bars within it."""
+    start, end = report.covered or (0, 0)
+    silences = [one for one in report.caveats if one.reason is Reason.SILENCE and not one.is_detail]
+    for one in silences:
+        if one.span_count == 1:
+            start, end = (
+                one.end if one.start <= start < one.end else start,
+                one.start if one.start < end <= one.end else end,
+            )
+    if start >= end:
+        return
+    holes = [one for one in silences if start < one.end and one.start < end]
+    answer.covered_ms = start / MILLISECOND_NS, end / MILLISECOND_NS
+    answer.covered_share = (end - start - sum(one.duration_ns for one in holes)) / (end - asked.start)
+    if asked.bars is None or (bars := answer.bars) is UNSET:
+        return
+    begins = list(asked.bars.begins(asked.start, asked.end - 1))
+    edges = np.array([*begins, begins[-1] + WindowGrid(0, asked.bars).width_at(begins[-1])], np.float64)
+    covered = np.diff(edges.clip(start, end))
+    for one in holes:
+        covered -= np.diff(edges.clip(one.start, one.end))
+    amounts = np.array([each or 0 for each in bars.counted], np.float64)
+    whole_bars = amounts[covered >= WHOLE_SHARE * np.diff(edges)].tolist()
+    bars.mean = sum(whole_bars) / len(whole_bars) if len(whole_bars) > 1 else None
+    amounts[bars.after_gap] = 0
+    bars.highest = int(amounts.argmax()) if amounts.max() > 0 else None
+
+
+async def _add_increase(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> Report:
     columns, report = await read_reported(node, asked.query(Aggregation.INCREASE, calendar=asked.bars))
     times_ms, amounts = columns[Aggregation.INCREASE]
     counted = [each for each in amounts if each is not None]
     answer.increase = sum(counted) if counted else None
-    answer.caveats = list(map(ChartCaveat.of, report.caveats))
     if asked.bars:
         answer.bars = _bars_of(asked, times_ms, amounts)
         if answer.meter_kind is not MeterKind.AMOUNT:
             answer.bars.after_gap = await _bars_after_gaps(
                 node, asked, answer.bars.counted, answer.meter_kind
             )
+    return report
 
 
 async def _bars_after_gaps(node: AnyNode, asked: ChartRequest, counted: Column, kind: MeterKind) -> list[int]:
@@ -350,13 +403,13 @@ async def _bars_after_gaps(node: AnyNode, asked: ChartRequest, counted: Column, 
 
 
 async def _add_last_reading(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> None:
-    """Put the meter's last reading up to the end of the span into `answer`.
+    """Put the series' last reading up to the end of the span into `answer`.
 
     If the bars come from roll-ups, so does that value.
     """
-    start = asked.start if answer.increase is None else None
+    start = asked.start if None in (answer.increase, answer.energy_kwh) else None
     # A total at the end of the span closes it. An amount there belongs to the next.
-    end = asked.end if answer.meter_kind is MeterKind.AMOUNT else asked.end + 1
+    end = asked.end if answer.meter_kind is MeterKind.AMOUNT or answer.increase is UNSET else asked.end + 1
     spec = QuerySpec(asked.sensor, asked.metric, start, end, limit=1, descending=True)
     times_ms, values = (await read_columns(node, spec))[Aggregation.RAW]
     if answer.rolled_ms and not (times_ms and times_ms[0] * MILLISECOND_NS >= asked.start):
@@ -364,21 +417,20 @@ async def _add_last_reading(answer: ChartAnswer, node: AnyNode, asked: ChartRequ
     answer.times_ms, answer.values = times_ms, values
 
 
-async def _add_energy(
-    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, held: Report, kilowatts: float
-) -> None:
-    answer.energy_kwh = None if held.time_mean is None else held.area * kilowatts
-    answer.caveats = list(map(ChartCaveat.of, held.caveats))
-    if asked.bars:
-        spec = asked.query(Aggregation.INTEGRAL, Aggregation.TIME_MEAN, calendar=asked.bars)
-        columns = await read_columns(node, spec)
-        (times_ms, areas), (_, means) = columns.values()
-        # A bar in which no value held is empty, and not 0.
-        amounts = [
-            None if area is None or mean is None else area * kilowatts
-            for area, mean in zip(areas, means, strict=True)
-        ]
-        answer.bars = _bars_of(asked, times_ms, amounts)
+async def _add_energy_bars(
+    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, kilowatts: float
+) -> Report:
+    spec = asked.query(Aggregation.INTEGRAL, Aggregation.TIME_MEAN, calendar=asked.bars)
+    columns, report = await read_reported(node, spec)
+    (times_ms, areas), (_, means) = columns.values()
+    # A bar in which no value held is empty, and not 0.
+    amounts = [
+        None if area is None or mean is None else area * kilowatts
+        for area, mean in zip(areas, means, strict=True)
+    ]
+    answer.bars = _bars_of(asked, times_ms, amounts)
+    answer.time_mean = report.time_mean
+    return report
 
 
 async def _costs(

@@ -33,6 +33,7 @@ from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
 from appliance.times.calendar_windows import CalendarWindows, Step, parse_step
 from appliance.times.iso import BareNumber, read_time
+from appliance.times.text import format_time
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.util.spreadsheet_text import to_spreadsheet
 from appliance.util.text_cells import TYPE_COLUMN, text_cell
@@ -76,6 +77,12 @@ SERIES_COST: Final = 10
 TEXT_COST: Final = 10
 """The cost of a row with text, which may be long, counted in rows."""
 
+CAVEAT_HEADER: Final = "raftberry-caveats"
+HELD_ROWS_MAX: Final = 100_000
+"""The aggregates that are held back for their caveats, which the reader knows last: 2 MB."""
+HEADER_BYTES_MAX: Final = 2_000
+"""The caveats that the header names. By default, nginx takes 4 KiB of headers in all."""
+
 _json_text: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 Rows = Callable[[QueryChunk, slice], list[str]]
@@ -108,12 +115,46 @@ async def get_readings(request: Request) -> Response:
     try:
         batches = aiter(result)
         # With a tuple as its default, `anext` of Python 3.11 raises SystemError.
-        first = await anext(batches, None) or ()
+        batch = await anext(batches, None)
+        first = list(batch or ())
+        if spec.aggregations and (caveats := await _caveats(first, batches)):
+            headers[CAVEAT_HEADER] = caveats
     except BaseException:
         await result.aclose()
         raise
     body = (_csv if output == "csv" else _json)(first, batches, with_types=spec.include_text)
     return _ReadingsDownload(result, _while_allowed(body, caller, has_login_ended), headers)
+
+
+async def _caveats(held: list[QueryChunk], batches: AsyncIterator[Sequence[QueryChunk]]) -> str:
+    """Read the rest of the aggregates into `held`, and return their warnings as a JSON list, or else ""."""
+    row_count = 0
+    async for chunks in batches:
+        held += chunks
+        row_count += sum(len(chunk.times) + SERIES_COST for chunk in chunks)
+        if row_count > HELD_ROWS_MAX:
+            return json.dumps(
+                [{"reason": "unchecked", "text": "The answer is too long to tell its caveats first."}]
+            )
+    found: list[dict[str, object]] = []
+    warnings = (
+        (each, one) for each in held if each.report for one in each.report.caveats if not one.is_detail
+    )
+    for chunk, one in warnings:
+        span = {"start": format_time(one.start), "end": format_time(one.end)}
+        found.append(
+            {
+                "sensor": chunk.sensor,
+                "metric": chunk.metric,
+                "reason": one.reason.name.lower(),
+                **span,
+                "text": one.text,
+            }
+        )
+        if len(json.dumps(found)) > HEADER_BYTES_MAX:
+            found[-1] = {"reason": "more", "text": "Ask for fewer series to see the other caveats."}
+            break
+    return json.dumps(found) if found else ""
 
 
 def _disposition(request: Request, extension: str) -> str:
@@ -275,6 +316,7 @@ def _query_of(request: Request, node: AnyNode, caller: Caller) -> tuple[QuerySpe
         step_ns=step.nano if step and is_plain else 0,
         calendar=CalendarWindows(step, zone or ZoneInfo("UTC")) if step and not is_plain else None,
         is_visible=search.is_visible,
+        caveats_max=1 if aggregate else 0,
         include_text=_choice(request, "text", ("true", "false")) == "true",
         as_chart=_choice(request, "as_chart", ("true", "false")) == "true",
     )

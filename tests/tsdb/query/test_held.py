@@ -135,6 +135,25 @@ def test_a_query_of_the_silence_limits_decodes_nothing_in_vain_for_a_frequent_se
     assert read_count == read.call_count
 
 
+def test_a_year_of_a_meter_with_nightly_dropouts_is_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    hours = range(365 * 24 + 1)
+    node = holding(
+        [hour * HOUR_NS for hour in hours], [0.0 if hour % 24 > 17 else 5e3 + hour for hour in hours]
+    )
+    read = Mock(wraps=series_reader.read_ascending)
+    monkeypatch.setattr(series_reader, "read_ascending", read)
+    chunks = node.query(QuerySpec("s", "m", aggregations=(Aggregation.INCREASE,)))
+    assert readings(chunks, Aggregation.INCREASE) == [(0, hours[-1])]
+    assert (
+        sum(
+            call.kwargs["first"] < 180 * DAY_NS < call.kwargs["last"]
+            for call in read.call_args_list
+            if call.kwargs["at_once"]
+        )
+        == 1
+    )
+
+
 MINUTE_NS = HOUR_NS // 60
 
 
@@ -146,8 +165,8 @@ MINUTE_NS = HOUR_NS // 60
         (60, 0, HOUR_NS, False),
         (60, 0, HOUR_NS + 1, True),
         (59, 0, HOUR_NS + 1, False),
-        (90, 5 * MINUTE_NS - 1, HOUR_NS + 1, True),
-        (90, 5 * MINUTE_NS, HOUR_NS + 1, False),
+        (90, 12 * MINUTE_NS - 1, HOUR_NS + 1, True),
+        (90, 12 * MINUTE_NS, HOUR_NS + 1, False),
     ],
 )
 def test_the_rule_for_power_has_its_bounds_wherever_the_span_begins(
@@ -161,11 +180,14 @@ def test_the_rule_for_power_has_its_bounds_wherever_the_span_begins(
     for start in (-DAY_NS, -MINUTE_NS, 0, MINUTE_NS):
         spec = QuerySpec("s", "m", start, silence_ns, aggregations=BOTH, caveats_max=1, now=DAY_NS)
         whole = (silence_ns - max(start, times[-1])) / MINUTE_NS
-        silent = (silence_ns - max(start, 0)) / MINUTE_NS * is_left_out
-        for as_chart, reason in ((False, Reason.HELD), (True, Reason.SILENCE)):
+        silent = (silence_ns - max(start, 0)) / MINUTE_NS
+        for as_chart, reason in (
+            (False, Reason.HELD),
+            (True, Reason.SILENCE if is_left_out else Reason.HELD),
+        ):
             chunks = node.query(replace(spec, as_chart=as_chart))
             assert readings(chunks, Aggregation.INTEGRAL) == [
-                (start, pytest.approx(whole - silent * as_chart, abs=1e-6))
+                (start, pytest.approx(whole - silent * as_chart * is_left_out, abs=1e-6))
             ]
             said = [
                 (one.reason, one.hours * 60)
@@ -173,7 +195,7 @@ def test_the_rule_for_power_has_its_bounds_wherever_the_span_begins(
                 if chunk.report
                 for one in chunk.report.caveats
             ]
-            assert said == [(reason, pytest.approx(silent))] * is_left_out
+            assert said == [(reason, pytest.approx(silent))] * (silence_ns > HOUR_NS)
 
 
 @pytest.mark.parametrize(("silence_ns", "hours"), [(DAY_NS, []), (DAY_NS + 1, [24])])

@@ -138,7 +138,7 @@ async def bars_of(house, http, start, end, per):
     columns = [one for response in responses for one in response.readings]
     assert bars == as_bars(row for one in columns for row in zip(one.time_unix_nano, one.value, strict=True))
     said = {Caveat.Reason.Name(one.reason) for response in responses for one in response.caveats}
-    assert said == {f"REASON_{one['reason'].upper()}" for one in chart["caveats"]}
+    assert said == {f"REASON_{one['reason'].upper()}" for one in chart["caveats"] + chart["details"]}
 
     span = {"start": start // MS, "end": end // MS, "step": f"{width // HOUR}h", "format": "json"}
     rows = await get(http, "readings", sensor=NEW, metric="m", aggregate="increase", **span)

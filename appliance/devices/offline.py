@@ -1,0 +1,64 @@
+"""Finds the series in which the device of a power says that it is offline. Loop thread only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import accumulate, product
+from typing import Final, NamedTuple
+
+from appliance.devices.descriptions import Descriptions
+from appliance.state import StateMachine
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.encoding.text_ids import text_id
+from appliance.tsdb.query.series_reader import OfflineSign
+from appliance.tsdb.series.view import view_series
+
+_TEXT_IDS: Final = tuple(
+    text_id(spell(word).encode())
+    for word in ("offline", "unavailable", "disconnected", "lost")
+    for spell in (str.lower, str.title, str.upper)
+)
+
+_CONNECTIONS: Final = (
+    *(("", metric) for metric in ("LWT", "lwt", "availability", "connected", "online", "status")),
+    ("/availability", "state"),
+    ("/status", "reachable"),
+    ("/status", "value"),
+)
+"""Where programs put a last will: the rest of its sensor after the device's topic, and its metric."""
+
+_DEPTH_MAX: Final = 6
+"""The most levels of a topic between a device and its power. Z-Wave JS UI has four."""
+
+
+class OfflineSource(NamedTuple):
+    """An OfflineSign by name, which stays valid while entries are applied."""
+
+    names: Names
+    is_text: bool
+    values: tuple[float, ...]
+
+
+def offline_sources(state: StateMachine, sensor: str, metric: str) -> list[OfflineSource]:
+    """Return the texts of a series, such as `unavailable`, and the connection states of its device."""
+    describe = Descriptions(state).describe
+    found = [OfflineSource((sensor, metric), True, _TEXT_IDS)]
+    topics = accumulate(sensor.rsplit("/", _DEPTH_MAX), "{}/{}".format)
+    for topic, (rest, name) in product(topics, _CONNECTIONS):
+        names = topic + rest, name
+        if state.find_series(*names) or state.find_series(*names, is_text=True):
+            own, other = (describe(*each, without_owner=True) for each in ((sensor, metric), names))
+            if other.device_class == "connectivity" and other.device == own.device:
+                numbers = tuple(number for number, word in other.all_words.items() if word == "offline")
+                found += [OfflineSource(names, False, numbers or (0,)), OfflineSource(names, True, _TEXT_IDS)]
+    return [one for one in found if state.find_series(*one.names, is_text=one.is_text)]
+
+
+def offline_signs(state: StateMachine, sources: Iterable[OfflineSource]) -> tuple[OfflineSign, ...]:
+    """Capture the sources for a reader. Take the store's snapshot in the same event-loop iteration."""
+    found = ((state.find_series(*one.names, is_text=one.is_text), one.values) for one in sources)
+    return tuple(
+        OfflineSign(view_series(series), values)
+        for series, values in found
+        if series and series.reading_count
+    )
