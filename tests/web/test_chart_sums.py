@@ -12,12 +12,13 @@ from tests.web.page_scripts import as_script, run_script
 pytestmark = pytest.mark.slow
 
 PRELUDE = """
-  import { partsAt, stacksOf } from "./chart/bars.js";
+  import { areTariffs, partsAt, stacksOf } from "./chart/bars.js";
   import { billOf, billText, money } from "./chart/costs.js";
   import { alignedBars, earlierOf } from "./chart/earlier.js";
   import { earlierPart } from "./chart/load.js";
   import { periodAt } from "./chart/spans.js";
   import { localTime, spreadsheetOf } from "./chart/spreadsheet.js";
+  import { sharesOf } from "./chart/timeline.js";
   import { totalsOf } from "./chart/totals.js";
   import { inCommonUnits } from "./chart/units.js";
   import { View } from "./chart/view.js";
@@ -25,6 +26,7 @@ PRELUDE = """
   const clock = (time) => localTime(time).slice(0, 16).replace(" 00:00", "");
   const meter = (edges, counted, more) => ({
     title: "M", unit: "kWh", base_unit: "kWh", unit_size: 1, limits: [], caveats: [], increase: 1,
+    covered_ms: [-Infinity, Infinity], covered_share: 1,
     bars: { edges_ms: edges.map(at), counted, after_gap: [] }, ...more,
   });
   const charged = (edges, charge, { connection = "", ...more } = {}) => meter(edges, edges.slice(1).map(() => 0), {
@@ -54,6 +56,57 @@ def test_a_day_of_any_length_costs_one_charge_and_two_tariffs_pay_it_once(tmp_pa
       ];
     }"""
     assert computed(tmp_path, script) == [23, 25, 13, 2, 2, 4, 4]
+
+
+def test_only_the_days_that_readings_cover_are_charged(tmp_path: Path) -> None:
+    script = """[[at("2026-09-23T15:00"), at("2026-10-03")], null].map((covered_ms) =>
+      billOf([charged(["2026-01-01", "2027-01-01"], 1, { covered_ms })], Infinity).costs[0].charges)"""
+    assert computed(tmp_path, script) == [10, 0]
+
+
+def test_a_share_compares_only_times_that_both_periods_cover(tmp_path: Path) -> None:
+    script = """[[1, 1], [0.5, 1], [1, 0.5]].map(([own, other]) => {
+      const edges = ["2026-11-01", "2026-12-01"];
+      const answer = meter(edges, [1], { covered_share: own, covered_ms: [edges[0], "2026-11-16"].map(at) });
+      const earlier = { same: meter(edges, [2], { increase: 2, covered_share: other }), isCut: true };
+      const [{ notes }] = totalsOf({ drawn: [{ answer, earlier }], range: edges.map(at), now: Infinity });
+      return notes.join("; ").replace(/\\s*\\u2013\\s*/, "-").replace(/\\s/g, " ");
+    })"""
+    assert computed(tmp_path, script) == [
+        "Covers Nov 1-15, 2026; -50% against 2 kWh by then",
+        "Covers Nov 1-15, 2026; Earlier: 2 kWh by then",
+        "Covers Nov 1-15, 2026; Earlier: 2 kWh, with readings missing",
+    ]
+
+
+def test_only_the_tariffs_of_one_meter_are_known_to_add_up(tmp_path: Path) -> None:
+    cases = {
+        ("a:Low tariff usage", "a:High tariff usage"): True,
+        ("a:meter tariff1", "a:meter tariff2"): True,
+        ("a:Low tariff usage", "a:Low tariff returned"): False,
+        ("a:Tariff 1", "b:Tariff 2"): False,
+        ("a:Energy", "a:Energy"): False,
+    }
+    script = f"""{as_script(list(cases))}.map((names) =>
+      areTariffs(names.map((name) => ({{ answer: {{ sensor: name[0], title: name.slice(2) }} }}))))"""
+    assert computed(tmp_path, script) == list(cases.values())
+
+
+def test_a_billing_year_keeps_its_days_in_the_address_and_moves_by_years(tmp_path: Path) -> None:
+    script = """{
+      const [chosen, address] = [new View(new URLSearchParams(), Date.now), new URLSearchParams()];
+      chosen.showDays(at("2024-03-15"), at("2025-03-14"));
+      chosen.writeTo(address);
+      const view = Object.assign(new View(address, Date.now), { hasMeter: true });
+      return [view.range(), (view.pan(-0.5), view.range())].map((range) => range.map(clock));
+    }"""
+    assert computed(tmp_path, script) == [["2024-03-15", "2025-03-15"], ["2023-03-15", "2024-03-15"]]
+
+
+def test_a_column_of_a_timeline_has_the_share_of_each_state(tmp_path: Path) -> None:
+    script = """sharesOf([[-1, 0.25, 1, 1], [0.25, 1, 0, 1], [1, 9, 1, 0.125]]
+      .map(([begin, end, code, share]) => ({ begin, end, code, share, rest: 0 })), 2, 2).map((each) => [...each])"""
+    assert computed(tmp_path, script) == [[0.75, 0.875], [0.25, 0.125]]
 
 
 def test_money_is_rounded_once_and_zero_has_no_sign(tmp_path: Path) -> None:
@@ -108,8 +161,8 @@ def test_a_running_period_is_compared_with_the_same_part_of_the_earlier_one(tmp_
         ("year", "day", "2028-02-29T08:00"): ["2027-03-01", "2027-03-01 08:00", "2027-03-02"],
     }
     script = f"""{as_script(list(cases))}.map(([compare, period, now]) => {{
-      const {{ range, sameEnd }} = earlierOf(compare, period, "day", periodAt(period, at(now)), at(now));
-      return [range[0], sameEnd, range[1]].map(clock);
+      const {{ range, sameEnd }} = earlierOf(compare, period, "day", periodAt(period, at(now)));
+      return [range[0], sameEnd(at(now)), range[1]].map(clock);
     }})"""
     assert computed(tmp_path, script) == list(cases.values())
 
@@ -118,7 +171,7 @@ def test_earlier_bars_stand_behind_those_of_the_same_hour_or_day(tmp_path: Path)
     script = """[["day", "2026-10-26", 3600e3], ["month", "2026-06-01", 86400e3]].map(([period, day, step]) => {
       const edgesOf = ([begin, end]) => Array.from({ length: (end - begin) / step + 1 }, (_, n) => begin + n * step);
       const range = periodAt(period, at(day));
-      const earlier = earlierOf("previous", period, "", range, Infinity);
+      const earlier = earlierOf("previous", period, "", range);
       const edges_ms = edgesOf(earlier.range);
       return alignedBars({ edges_ms, counted: edges_ms.slice(1).map(() => 1) }, edgesOf(range), earlier.later);
     })"""
@@ -163,7 +216,8 @@ def test_a_total_and_the_rows_of_a_spreadsheet_tell_their_caveats(tmp_path: Path
         { reason: "restart", start: at("2026-10-20T08:00"), end: at("2026-10-21") },
         { reason: "silence", start: at("2026-10-22"), end: at("2026-10-22T13:00"), hours: 13 },
       ];
-      const chart = { drawn: [{ answer: meter(edges, [1, 2, 3], { caveats }), look: "bars" }], now: Infinity };
+      const drawn = [{ answer: meter(edges, [1, 2, 3], { caveats }), look: "bars" }];
+      const chart = { drawn, range: [], now: Infinity };
       return [totalsOf(chart)[0].warning, ...spreadsheetOf(chart).trim().split("\\r\\n").slice(1)];
     }"""
     assert computed(tmp_path, script) == [
@@ -182,7 +236,7 @@ def test_the_spreadsheet_of_february_has_all_of_january(tmp_path: Path) -> None:
       };
       const [january, answer] = [month("01", 31, "2026-02-01"), month("02", 28, "2026-03-01")];
       const now = at("2026-06-01");
-      const earlier = earlierOf("previous", "month", "day", periodAt("month", at("2026-02-01")), now);
+      const earlier = earlierOf("previous", "month", "day", periodAt("month", at("2026-02-01")));
       const drawn = [{ answer, look: "bars", earlier: earlierPart(answer, january, january, earlier.later, now) }];
       return spreadsheetOf({ drawn, earlier, now });
     }"""
@@ -198,7 +252,8 @@ def test_what_is_sold_has_its_own_total_and_hangs_below_a_negative_bar(tmp_path:
       });
       const drawn = [one(4, true), one(12, false), one(5, true), one(-1, false)].map((answer) => ({ answer }));
       return [
-        totalsOf({ drawn, isStacked: true, now: Infinity }).map(({ name, value }) => [name, parseFloat(value)]),
+        totalsOf({ drawn, isStacked: true, range: [], now: Infinity })
+          .map(({ name, value }) => [name, parseFloat(value)]),
         partsAt(stacksOf(drawn, true), 0).own.map(({ from, to }) => [from, to]),
       ];
     }"""

@@ -66,6 +66,11 @@ class TimelineStretches(Struct):
     begins_ms: list[float]
     states: list[int]
     counts: list[int]
+    shares: list[float]
+    """The part of each stretch in which its state held."""
+
+    rests: list[int]
+    """The state that is drawn for the other part: the most common one in the stretch's changes."""
 
 
 class Timeline(Struct):
@@ -234,7 +239,7 @@ def _stretches(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> T
     Where there are too many, changes that lie close together become one stretch of their rarest state. So a door that
     was open for seconds shows in a year.
     """
-    counts = np.ones(len(ranks), np.int64)
+    counts, held, rests = np.ones(len(ranks), np.int64), np.ones(len(ranks)), ranks
     if len(ranks) > STRETCHES_MAX:
         slot_count = STRETCHES_MAX // 2
         shares = (begins_ms - begins_ms[0]) / max(end_ms - float(begins_ms[0]), 1.0)
@@ -243,5 +248,13 @@ def _stretches(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> T
         lasts = np.flatnonzero(np.diff(slots, append=slot_count))
         firsts = np.union1d(lasts, np.append(0, lasts[:-1] + 1))
         counts = np.diff(firsts, append=len(ranks))
-        begins_ms, ranks = begins_ms[firsts], np.maximum.reduceat(ranks, firsts)
-    return TimelineStretches(begins_ms.tolist(), ranks.tolist(), counts.tolist())
+        rarest, rests = np.maximum.reduceat(ranks, firsts), np.minimum.reduceat(ranks, firsts)
+        # Floats of milliseconds may be equal for times that are not.
+        lengths_ms = np.diff(begins_ms, append=end_ms).clip(min=1e-6)
+        held = np.add.reduceat(lengths_ms * (ranks == rarest.repeat(counts)), firsts) / np.add.reduceat(
+            lengths_ms, firsts
+        )
+        begins_ms, ranks = begins_ms[firsts], rarest
+    return TimelineStretches(
+        begins_ms.tolist(), ranks.tolist(), counts.tolist(), held.tolist(), rests.tolist()
+    )

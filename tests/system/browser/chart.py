@@ -255,7 +255,7 @@ def hourly_chart(tour: Tour, sensor: str, metric: str, values: list[int]) -> str
 
 def uncertain_total(tour: Tour) -> None:
     """Go from the marks of a dropout and of a fall to their corrections, which leave no doubt."""
-    values = [*range(900, 910), 0, *range(911, 960), *range(7, 67)]
+    values = [900, 901, *[0] * 24, *range(926, 960), *range(7, 67)]
     with tour.owner_page(hourly_chart(tour, "inverter", "life_kwh_total", values), "phone") as page:
         totals, findings, area = (page.locator(each) for each in (".totals", ".findings", ".plot .u-over"))
         expect(totals).to_contain_text(re.compile(r"125\skWh⚠\sUncertain"))

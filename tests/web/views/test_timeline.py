@@ -55,6 +55,8 @@ async def test_a_rare_state_stays_visible_among_too_many_changes(
         "begins_ms": [0, 4, 900, 901],
         "states": [1, 0, 1, 0],
         "counts": [4, 1, 1, 1],
+        "shares": [0.5, 1, 1, 1],
+        "rests": [0, 0, 1, 0],
     }
 
 

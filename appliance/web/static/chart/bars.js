@@ -13,6 +13,7 @@ import { grouped, isSold, ofBars, quantityOf } from "./units.js";
 
 export const EARLIER = "var(--earlier)";
 
+const TARIFF = /\b(?:(?:low|high|day|night) tariff|tariff? ?\(?\d\)?|t[1-4]\b)/i;
 const BAR_SHARE = 0.78;
 // The share of a column that a bar takes if an earlier one stands behind it.
 const FRONT_SHARE = 0.68;
@@ -67,6 +68,16 @@ export function stacksOf(drawn, isStacked) {
   );
   return stacks.filter((stack) => stack.some((each) => sumOf(each.earlier?.counted ?? []) || hasBars(each)));
 }
+
+/**
+ * Tell whether meters are known to add up: they are of one sensor, and their names differ only in the tariff. Of others,
+ * one may count what is sold, made, or also counted by the next.
+ * @param {Stack} stack
+ */
+export const areTariffs = (stack) =>
+  grouped(stack, ({ answer }) =>
+    TARIFF.test(answer.title) ? `${answer.sensor}\n${answer.title.replace(TARIFF, "")}` : answer,
+  ).length === 1;
 
 /** @param {Stack} stack @param {number} place */
 export const sumAt = (stack, place) => sumOf(stack.map(({ answer }) => answer.bars.counted[place]));

@@ -13,11 +13,15 @@ const VERDICTS = {
   dropped: "incomplete",
   silence: "incomplete",
   estimated: "estimated",
+  held: "estimated",
   restart: "uncertain",
   skipped: "uncertain",
+  fall: "uncertain",
+  jump: "uncertain",
 };
 const COLOUR = "var(--warn)";
 const MARK_PX = 4;
+const HOURS_MAX = 72;
 const TINT = 0.1;
 
 /** Tell whether the node had to guess, so that a correction or a declared kind may help. @param {Caveat} caveat */
@@ -32,7 +36,9 @@ export function warningOf(answers) {
   // The silences of stacked series may be the same hours, so the longest stands for all.
   const hoursOf = (/** @type {ChartAnswer} */ { caveats }) => caveats.reduce((sum, each) => sum + (each.hours ?? 0), 0);
   const hours = Math.max(0, ...answers.map(hoursOf));
-  const leftOut = hours ? `: ${format.value(hours, 2)}\u00a0h left out` : "";
+  const length =
+    hours < HOURS_MAX ? `${format.value(hours, 2)}\u00a0h` : `${format.count(Math.round(hours / 24))}\u00a0days`;
+  const leftOut = hours ? `: ${length} left out` : "";
   return caveats.length ? `⚠\u00a0${format.sentenceCase(verdictOf(caveats))}${leftOut}` : "";
 }
 

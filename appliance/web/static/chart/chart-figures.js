@@ -1,6 +1,6 @@
 // The figures of a series in a span: what its readings come to.
 
-import { barName, hasBars } from "./bars.js";
+import { barName } from "./bars.js";
 import { warningOf } from "./caveats.js";
 import { ENERGY, ofBars } from "./units.js";
 import * as format from "../format.js";
@@ -46,48 +46,39 @@ export function figuresOf(answer) {
   return { found: [...found, increase ?? null], count: mean.length };
 }
 
-/** @param {Drawn} drawn @param {string} per the width of bars @param {number} now @returns {Figure[]} */
-export function figuresToShow(drawn, per, now) {
+/** @param {Drawn} drawn @param {string} per the width of bars @returns {Figure[]} */
+export function figuresToShow(drawn, per) {
   const { answer } = drawn;
   const [low, mean, high, last, increase] = figuresOf(answer).found;
   const durations = hasTimeline(drawn) ? durationsOf(drawn) : [];
   if (answer.kind === "state" || last === null) return durations;
+  const { edges_ms: edges = [], counted = [], mean: usual = null, highest = null } = answer.bars ?? {};
+  const amount = (/** @type {number | null} */ value) => format.described(value, ofBars(answer));
+  const bars = [
+    ...(usual === null ? [] : [{ name: `Mean per ${per}`, value: amount(usual) }]),
+    ...(highest === null
+      ? []
+      : [{ name: `Highest ${per}`, value: amount(counted[highest]), note: barName(per, edges[highest]) }]),
+  ];
   if (answer.kind !== "meter") {
-    const figures = Object.entries({ Minimum: low, Mean: mean, Maximum: high, Last: last });
+    const figures = Object.entries(
+      answer.bars ? { Mean: mean, Last: last } : { Minimum: low, Mean: mean, Maximum: high, Last: last },
+    );
     const energy = { name: "Energy", value: format.described(answer.energy_kwh, ENERGY), note: warningOf([answer]) };
     return [
       ...figures.map(([name, value]) => ({ name, value: format.scaled(value, answer, DIGITS) })),
       ...(typeof answer.energy_kwh === "number" ? [energy] : []),
-      ...(hasBars(drawn) ? figuresOfBars(drawn, per, now) : []),
+      ...bars,
       ...durations,
     ];
   }
   return [
     { name: "Total", value: format.described(increase, answer), note: warningOf([answer]) },
-    ...(hasBars(drawn) ? figuresOfBars(drawn, per, now) : []),
+    ...bars,
     {
       name: answer.meter_kind === "amount" ? "Last" : "Meter reading",
       value: format.scaled(last, answer, METER_DIGITS),
     },
     ...durations,
   ];
-}
-
-/** @param {Drawn<"bars">} drawn @param {string} per @param {number} now */
-function* figuresOfBars({ answer }, per, now) {
-  const { edges_ms: edges, counted, after_gap: afterGap } = answer.bars;
-  // The mean is that of the bars from the first reading to the last, without one that is still growing.
-  const first = counted.findIndex((each) => each !== null);
-  const last = counted.findLastIndex((each, place) => each !== null && edges[place + 1] <= now);
-  const ended = first < 0 ? [] : counted.slice(first, last + 1).map((each) => each ?? 0);
-  if (ended.length > 1) yield { name: `Mean per ${per}`, value: format.described(meanOf(ended), ofBars(answer)) };
-  // A bar after a gap holds more than its own time.
-  const own = counted.map((each, place) => (afterGap.includes(place) ? 0 : (each ?? 0)));
-  const highest = Math.max(...own);
-  if (highest > 0)
-    yield {
-      name: `Highest ${per}`,
-      value: format.described(highest, ofBars(answer)),
-      note: barName(per, edges[own.indexOf(highest)]),
-    };
 }

@@ -128,7 +128,7 @@ function Charts({ parameters, first }) {
   }
 
   async function save() {
-    const made = await saveView(names, view, saved);
+    const made = await saveView(names, view, view.isStacked ?? chart?.isStacked ?? false, saved);
     if (!made) return;
     setSaved(made);
     change(() => Object.assign(view, viewIn(parametersOf(made))));

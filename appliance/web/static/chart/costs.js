@@ -28,7 +28,8 @@ export function money(amount, currency) {
 
 /**
  * Return the charges for the time from begin to end. A day costs one charge, also if it has 23 or 25 hours, and a part
- * of it costs that part. Meters with the same charge, connection and quantity pay it once.
+ * of it costs that part. Meters with the same charge, connection and quantity pay it once. Only days that a
+ * meter's readings touch are charged, so that use and charges stand for the same time.
  * @param {ChartAnswer[]} answers @param {number} begin @param {number} end
  */
 function chargesOf(answers, begin, end) {
@@ -38,6 +39,8 @@ function chargesOf(answers, begin, end) {
     const [midnight, next] = periodAt("day", time);
     const paid = new Set();
     for (const answer of answers) {
+      const [since, until] = answer.covered_ms ?? [0, 0];
+      if (until <= midnight || since >= next) continue;
       const charge = answer.costs?.charges.findLast(([from]) => from <= time)?.[1];
       const key = JSON.stringify([charge, answer.costs?.connection, quantityOf(answer)]);
       if (charge && paid.has(key)) isShared = true;

@@ -14,7 +14,7 @@ const WEEKS_OF_YEAR = 52;
  * Return the same time of day, some months or days away. A day that the month lacks gives the month's end.
  * @param {number} time @param {Distance} distance @param {1 | -1} sign
  */
-function moved(time, { months = 0, days = 0, ms = 0 }, sign) {
+export function moved(time, { months = 0, days = 0, ms = 0 }, sign) {
   if (ms) return { time: time + sign * ms, exists: true };
   const date = new Date(time);
   const day = date.getDate();
@@ -24,8 +24,11 @@ function moved(time, { months = 0, days = 0, ms = 0 }, sign) {
 }
 
 /** @param {string} compare @param {string} period @param {string} per @param {number[]} range @returns {Distance} */
-function distanceOf(compare, period, per, [begin, end]) {
-  const isByMonths = period === "month" || period === "year" || per === "month";
+export function distanceOf(compare, period, per, [begin, end]) {
+  // Chosen days may begin and end within a month.
+  const hasWholeMonths = new Date(begin).getDate() === new Date(end).getDate();
+  const isByMonths =
+    period === "month" || period === "year" || (per === "month" && (hasWholeMonths || compare === "year"));
   if (isByMonths) return { months: compare === "year" ? 12 : Math.max(Math.round((end - begin) / MONTH_MS), 1) };
   if (compare === "year" && period === "week") return { days: 7 * WEEKS_OF_YEAR };
   if (compare === "year") return { days: Math.round((begin - moved(begin, { months: 12 }, -1).time) / DAY_MS) };
@@ -34,15 +37,17 @@ function distanceOf(compare, period, per, [begin, end]) {
 }
 
 /**
- * Return the earlier range, the end of its part that matches the time up to now, and a function from its times to
- * those of the chart, which gives null for a day that the chart's month lacks.
+ * Return the earlier range, a function for the end of its part that matches the chart up to a time, and one from its
+ * times to those of the chart, which gives null for a day that the chart's month lacks.
  * @param {string} compare "previous" or "year" @param {string} period @param {string} per the width of bars, if any
- * @param {number[]} range @param {number} now
+ * @param {number[]} range
  */
-export function earlierOf(compare, period, per, range, now) {
+export function earlierOf(compare, period, per, range) {
   const distance = distanceOf(compare, period, per, range);
   const [begin, end] = range.map((time) => moved(time, distance, -1).time);
-  const sameEnd = now < range[1] ? Math.min(Math.max(moved(now, distance, -1).time, begin + 1), end) : end;
+  /** @param {number} time */
+  const sameEnd = (time) =>
+    time < range[1] ? Math.min(Math.max(moved(time, distance, -1).time, begin + 1), end) : end;
   /** @param {number} time */
   function later(time) {
     const found = moved(time, distance, 1);

@@ -11,15 +11,16 @@ import { hasLostProbe, LOST, probeRange } from "./correcting/probe.js";
 /** @import { Drawn } from "./lines.js" */
 
 const SHOWN_MAX = 3;
+const DETAILS_MAX = 20;
 
 /**
  * Return the span of the readings in doubt. A caveat begins at the last good reading. It ends at the next good one, or
- * at the one that has fallen.
+ * at the one that has fallen. Of a jump, the reading before it is in doubt.
  * @param {import("#api").ChartCaveat} caveat
  */
 const doubtedSpan = ({ reason, start, end }) => [
-  Math.floor(start) + 1,
-  Math.floor(end) + (reason === "restart" ? 1 : 0),
+  Math.floor(start) + (reason === "jump" ? 0 : 1),
+  Math.floor(end) + (reason === "restart" || reason === "fall" ? 1 : 0),
 ];
 
 /**
@@ -52,9 +53,18 @@ export function Findings({ chart, tapped }) {
       span: doubtedSpan(caveat),
     }),
   );
+  const details = chart.drawn.flatMap(({ answer }) =>
+    answer.details.map(({ start, end, text }) => ({ title: answer.title, span: [start, end], text })),
+  );
+  const folded = html`<details class="hint">
+    <summary>${details.length === 1 ? "1 detail that changes" : `${format.count(details.length)} details that change`} little</summary>
+    ${details.slice(0, DETAILS_MAX).map(({ title, span, text }) => html`<p>${chart.drawn.length > 1 && html`<bdi>${title}</bdi>: `}${spanText(span)}: ${text}</p>`)}
+    ${details.length > DETAILS_MAX && html`<p>Zoom in for the others.</p>`}
+  </details>`;
   const restCount = all.length - shown.length;
   return html`<div class="findings" role="status">
     ${probes.length + caveats.length > 0 && html`<ul>${probes}${caveats}</ul>`}
     ${restCount > 0 && html`<p class="hint">${format.count(restCount)} more: tap a mark in the plot, or zoom in.</p>`}
+    ${details.length > 0 && folded}
   </div>`;
 }

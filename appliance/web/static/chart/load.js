@@ -2,6 +2,7 @@
 
 import { get } from "../call.js";
 import { keyOf } from "../series.js";
+import { areTariffs, stacksOf } from "./bars.js";
 import { ZONE } from "./caption.js";
 import { alignedBars, earlierOf } from "./earlier.js";
 import { lookOf, panelsOf } from "./panels.js";
@@ -63,11 +64,10 @@ async function askStruck({ sensor, metric }, [start, end], factor) {
 export async function load(names, view, withStruck = []) {
   const begun_ms = performance.now();
   view.keepUp();
-  const { per, look, hasMeter, compare, period, wantsBars, isStacked } = view;
+  const { per, look, hasMeter, compare, period, wantsBars } = view;
   const range = view.range();
   const now = view.now();
   const askEach = (/** @type {number[]} */ range) => Promise.all(names.map((name) => ask(name, range, per, wantsBars)));
-  const askAll = async (/** @type {number[]} */ range) => inCommonUnits(await askEach(range));
   const inOwnUnits = await askEach(range);
   const answers = inCommonUnits(inOwnUnits);
   // A meter changes the range to whole bars.
@@ -84,13 +84,21 @@ export async function load(names, view, withStruck = []) {
     const factor = inOwnUnits[place].unit_size / each.answer.unit_size;
     if (withStruck.includes(keyOf(names[place]))) each.struck = await askStruck(names[place], range, factor);
   }
-  const earlier = compare ? earlierOf(compare, period, hasBars ? per : "", range, now) : null;
+  const earlier = compare ? earlierOf(compare, period, hasBars ? per : "", range) : null;
   if (earlier) {
-    const whole = await askAll(earlier.range);
-    const same = earlier.sameEnd < earlier.range[1] ? await askAll([earlier.range[0], earlier.sameEnd]) : whole;
+    const whole = await askEach(earlier.range);
+    // Each series is compared as far as its readings go, so that a meter which has died is no saving.
+    const ends = answers.map(({ covered_ms }) => earlier.sameEnd(Math.min(covered_ms?.[1] ?? now, now)));
+    const same = await Promise.all(
+      ends.map((end, place) =>
+        end < earlier.range[1] ? ask(names[place], [earlier.range[0], end], per, wantsBars) : whole[place],
+      ),
+    );
+    const [wholes, parts] = [whole, same].map(inCommonUnits);
     for (const [place, each] of drawn.entries())
-      each.earlier = earlierPart(each.answer, whole[place], same[place], earlier.later, now);
+      each.earlier = earlierPart(each.answer, wholes[place], parts[place], earlier.later, now);
   }
+  const isStacked = view.isStacked ?? stacksOf(drawn, true).every(areTariffs);
   // As often as something new can be seen, and never more than a tenth of the node's time.
   const step_ms = Math.min(...answers.map((each) => each.step_ms), 60000);
   const pause_ms = Math.max(PAUSE_MS_MIN, step_ms / 2, 10 * (performance.now() - begun_ms));
@@ -100,7 +108,7 @@ export async function load(names, view, withStruck = []) {
 
 /**
  * Return the earlier period of a series at the times of the chart. The running bar gets the same part of the earlier one.
- * @param {ChartAnswer} answer @param {ChartAnswer} whole @param {ChartAnswer} same the part that matches the time up to now
+ * @param {ChartAnswer} answer @param {ChartAnswer} whole @param {ChartAnswer} same the part that matches the time that `answer` covers
  * @param {(time: number) => number | null} later @param {number} now
  */
 export function earlierPart(answer, whole, same, later, now) {
@@ -114,6 +122,11 @@ export function earlierPart(answer, whole, same, later, now) {
   if (whole.opening) add(later(whole.opening[0]), whole.opening[1]);
   for (const time of whole.gaps_ms) add(later(time), null);
   for (const [place, time] of whole.times_ms.entries()) add(later(time), values[place]);
-  const counted = all.map((amount, place) => (edges[place] <= now ? begun[place] : amount));
-  return { same, counted, points: new Map([...points].sort(([a], [b]) => a - b)) };
+  const counted = all.map((amount, place) => (edges[place] <= now && now < edges[place + 1] ? begun[place] : amount));
+  return {
+    same,
+    isCut: same.covered_ms?.[1] !== whole.covered_ms?.[1],
+    counted,
+    points: new Map([...points].sort(([a], [b]) => a - b)),
+  };
 }

@@ -58,17 +58,18 @@ export function SavedViews({ page }) {
 
 /**
  * Open the form that saves a chart. Resolve to the view that was saved, if any.
- * @param {Name[]} series @param {View} view @param {SavedView} [before] the view from which the chart came
+ * @param {Name[]} series @param {View} view @param {boolean} isStacked
+ * @param {SavedView} [before] the view from which the chart came
  * @returns {Promise<SavedView | undefined>}
  */
-export function saveView(series, view, before) {
+export function saveView(series, view, isStacked, before) {
   const { period, look, compare } = view;
   const span = {
     period,
     periods_back: period ? view.periodsBack() : 0,
     span_ms: period ? "0" : `${Math.round(view.span)}`,
   };
-  const shown = { ...span, name: "", series, look, compare, side_by_side: !view.isStacked, on_home: true };
+  const shown = { ...span, name: "", series, look, compare, side_by_side: !isStacked, on_home: true };
   return openDialog(html`<${ViewForm} shown=${shown} before=${before} />`);
 }
 

@@ -28,7 +28,7 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, showsStruck, onSh
   const { answer } = drawn;
   const { sensor, metric, title } = answer;
   const [hasTable, setHasTable] = useState(false);
-  const figures = figuresToShow(drawn, chart.per, live.now());
+  const figures = figuresToShow(drawn, chart.per);
   // The charges per day belong to the chart, because meters may share them.
   const cost = answer.costs ? sumOf(answer.costs.priced) : null;
   if (answer.costs && cost !== null) {

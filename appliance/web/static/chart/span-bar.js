@@ -1,6 +1,8 @@
 // The controls of a chart that choose its span, and how it shows meters and states.
 
 import { isPower } from "./units.js";
+import { FormDialog, openDialog } from "../ui/dialogs.js";
+import { Field, FieldError, useForm } from "../ui/forms.js";
 import { html, useRef } from "../ui/preact.js";
 import { PERIODS, SPAN_OF_BARS, SPANS } from "./spans.js";
 
@@ -13,12 +15,38 @@ import { PERIODS, SPAN_OF_BARS, SPANS } from "./spans.js";
 /** @param {(string | number)[]} choice */
 const option = ([label, value]) => html`<option value=${value}>${label}</option>`;
 
+/** Return the day of a time as a date field has it. @param {number} time */
+function dayOf(time) {
+  const date = new Date(time);
+  return [date.getFullYear(), date.getMonth() + 1, date.getDate()]
+    .map((each) => String(each).padStart(2, "0"))
+    .join("-");
+}
+
+/** @param {ViewProps} props */
+function DaysForm({ view, change }) {
+  const [begin, end] = view.range();
+  const form = useForm({ first: dayOf(begin), last: dayOf(end - 1) });
+  function show() {
+    const [first, last] = [form.values.first, form.values.last].map((day) => new Date(`${day}T00:00`).getTime());
+    if (!(first <= last)) throw new FieldError("last", "The last day is before the first.");
+    change(() => view.showDays(first, last));
+  }
+  return html`<${FormDialog} title="Choose days" form=${form} onSubmit=${show} submit="Show">
+    <${Field} name="first" label="First day" type="date" min="1900-01-01" max="2099-12-31" required />
+    <${Field} name="last" label="Last day" type="date" min="1900-01-01" max="2099-12-31" required />
+  <//>`;
+}
+
 /** @param {ViewProps & { onAll: () => void }} props */
 export function SpanBar({ view, change, onAll }) {
   const date = useRef(null);
-  /** @param {string} choice milliseconds, a period of the calendar, or "all" */
+  /** @param {string} choice milliseconds, a period of the calendar, "days" or "all" */
   function choose(choice) {
     if (choice === "all") return onAll();
+    // The list must show its old choice again if the form is cancelled.
+    if (choice === "days")
+      return openDialog(html`<${DaysForm} view=${view} change=${change} />`).then(() => change(() => {}));
     if (view.look !== "line") view.look = "";
     change(() => (Number(choice) ? view.follow(Number(choice)) : view.showPeriod(choice)));
   }
@@ -28,10 +56,11 @@ export function SpanBar({ view, change, onAll }) {
     if (value && validity.valid) change(() => view.showPeriod(view.period || "day", time));
   }
   const chosen = view.period || (view.isLive && SPANS.some(([, span]) => span === view.span) ? view.span : "");
-  const shown = new Date(view.end - (view.period ? view.span : 1));
-  const day = [shown.getFullYear(), shown.getMonth() + 1, shown.getDate()].map((each) => String(each).padStart(2, "0"));
   // A refresh must not overwrite a date that is half typed.
-  const dateValue = document.activeElement === date.current ? undefined : day.join("-");
+  const dateValue =
+    document.activeElement === date.current
+      ? undefined
+      : dayOf(view.end - (view.period || view.hasDays ? view.span : 1));
   /** @param {string} sign @param {string} label @param {() => void} alter */
   const step = (sign, label, alter) =>
     html`<button type="button" aria-label=${label} onClick=${() => change(alter)}>${sign}</button>`;
@@ -40,7 +69,7 @@ export function SpanBar({ view, change, onAll }) {
       onChange=${(/** @type {Change} */ event) => choose(event.currentTarget.value)}>
       <option value="" disabled>Span</option>
       <optgroup label="Up to now">${SPANS.map(option)}</optgroup>
-      <optgroup label="Calendar">${PERIODS.map(option)}</optgroup>
+      <optgroup label="Calendar">${PERIODS.map(option)}<option value="days">From … to …</option></optgroup>
       <option value="all">All</option>
     </select>
     <input type="date" min="1900-01-01" max="2099-12-31" aria-label="Date shown" ref=${date} value=${dateValue}

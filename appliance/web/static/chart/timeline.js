@@ -6,11 +6,14 @@ import { cssColour, plainColour } from "../plot.js";
 /**
  * @import { ChartAnswer, TimelineState } from "#api"
  * @import { Drawn, Panel } from "./lines.js"
- * @typedef {{ begin: number, end: number, code: number }} Stretch
+ * @typedef {{ begin: number, end: number, code: number, share: number, rest: number }} Stretch
  */
 
 const HEIGHT = 88;
-const STRETCH_PX_MIN = 2;
+const COLUMN_PX = 2;
+// A state that is in so few columns gets its full colour, and any other at least a tint: a door is open for seconds.
+const RARE_SHARE = 0.05;
+const TINT_MIN = 0.1;
 const LABEL_PADDING = 8;
 const LABEL_LETTERS_MAX = 40;
 const RESTING = "var(--resting)";
@@ -66,12 +69,14 @@ export function statesOf({ answer, colour }) {
 export function timelinePanel(drawn) {
   const { title, timeline, sensor, metric } = drawn.answer;
   const states = statesOf(drawn);
-  const { begins_ms: begins, states: codes, counts } = timeline.stretches;
+  const { begins_ms: begins, states: codes, counts, shares, rests } = timeline.stretches;
   const stretches = begins.map((begin, place) => ({
     begin,
     end: begins[place + 1] ?? timeline.end_ms,
     code: codes[place],
     count: counts[place],
+    share: shares[place],
+    rest: rests[place],
   }));
   return {
     drawn: [drawn],
@@ -100,7 +105,22 @@ export function timelinePanel(drawn) {
 }
 
 /**
- * Paint rare states last, and thick enough to see.
+ * Return for each state the share of each column in which it held.
+ * @param {Stretch[]} stretches with begin and end in columns @param {number} stateCount @param {number} columnCount
+ */
+export function sharesOf(stretches, stateCount, columnCount) {
+  const shares = Array.from({ length: stateCount }, () => new Float64Array(columnCount));
+  for (const { begin, end, code, share, rest } of stretches)
+    for (let column = Math.max(Math.floor(begin), 0); column < Math.min(end, columnCount); column += 1) {
+      const part = Math.min(end, column + 1) - Math.max(begin, column);
+      shares[code][column] += part * share;
+      shares[rest][column] += part * (1 - share);
+    }
+  return shares;
+}
+
+/**
+ * Paint each column in the mix of its states' colours, and name the stretches that are wide enough.
  * @param {import("uplot")} plot @param {Stretch[]} stretches @param {ReturnType<typeof statesOf>} states
  */
 function paint({ ctx, bbox, valToPos }, stretches, states) {
@@ -115,10 +135,22 @@ function paint({ ctx, bbox, valToPos }, stretches, states) {
   ctx.textAlign = "left";
   ctx.textBaseline = "middle";
   const needed = states.map(({ label }) => ctx.measureText(label).width + 2 * padding);
-  for (const { code, left, width } of placed.filter((each) => each.width >= 0).sort((a, b) => a.code - b.code)) {
+  const pixels = Math.round(COLUMN_PX * devicePixelRatio);
+  const painted = new Float64Array(Math.ceil(bbox.width / pixels));
+  const columnAt = (/** @type {number} */ time) => (valToPos(time / 1000, "x", true) - bbox.left) / pixels;
+  const inColumns = stretches.map((each) => ({ ...each, begin: columnAt(each.begin), end: columnAt(each.end) }));
+  for (const [code, shares] of sharesOf(inColumns, states.length, painted.length).entries()) {
+    const least = shares.filter(Boolean).length <= RARE_SHARE * painted.length ? 1 : TINT_MIN;
     ctx.fillStyle = colours[code];
-    ctx.fillRect(left, bbox.top, Math.max(width, STRETCH_PX_MIN * devicePixelRatio), bbox.height);
-    if (width < needed[code]) continue;
+    for (const [column, share] of shares.entries()) {
+      if (!share) continue;
+      painted[column] += share;
+      ctx.globalAlpha = Math.max(share / painted[column], least);
+      ctx.fillRect(Math.round(bbox.left) + column * pixels, bbox.top, pixels, bbox.height);
+    }
+  }
+  ctx.globalAlpha = 1;
+  for (const { code, left } of placed.filter((each) => each.width >= needed[each.code])) {
     ctx.fillStyle = inks[code];
     ctx.fillText(states[code].label, left + padding, bbox.top + bbox.height / 2);
   }

@@ -14,7 +14,7 @@ import { downloadSpreadsheet } from "./spreadsheet.js";
 export function Tools({ chart, view, change, name, onSave }) {
   /** @param {{ currentTarget: HTMLSelectElement }} event */
   const compare = ({ currentTarget }) => change(() => Object.assign(view, { compare: currentTarget.value }));
-  const stack = () => change(() => Object.assign(view, { isStacked: !view.isStacked }));
+  const stack = () => change(() => Object.assign(view, { isStacked: !chart.isStacked }));
   const mayCompare = view.compare || chart.drawn.some(({ look }) => look !== "timeline");
   const mayStack = stacksOf(chart.drawn, true).some((each) => each.length > 1);
   return html`<div class="series-actions chart-tools">
@@ -23,7 +23,7 @@ export function Tools({ chart, view, change, name, onSave }) {
       <option value="previous">The period before</option>
       <option value="year">A year ago</option>
     </select>
-    ${mayStack && html`<button type="button" onClick=${stack}>${view.isStacked ? "Side by side" : "Stack"}</button>`}
+    ${mayStack && html`<button type="button" onClick=${stack}>${chart.isStacked ? "Side by side" : "Add up"}</button>`}
     ${isOwner() && html`<${Button} onPress=${onSave}>Save view<//>`}
     <${Button} onPress=${() => downloadSpreadsheet(chart, name)}>Download CSV<//>
     ${name && html`<a href=${viewLink(name, "wall")}>Fill the screen</a>`}

@@ -3,6 +3,7 @@
 import * as format from "../format.js";
 import { html } from "../ui/preact.js";
 import { stacksOf } from "./bars.js";
+import { spanText } from "./caption.js";
 import { warningOf } from "./caveats.js";
 import { figuresOf } from "./chart-figures.js";
 import { billOf, billText, costText, money, sumOf, unpricedText } from "./costs.js";
@@ -23,35 +24,54 @@ const against = (amount, before, text) =>
     ? `${percent.format(amount / before - 1)} against ${text}`
     : `Earlier: ${text}`;
 
-/** Tell whether a meter's readings begin later in the earlier period than in the chart's. @param {Drawn} drawn */
-function beginsLater({ answer, earlier }) {
-  const [own, other] = [answer, earlier?.same].map(
-    (each) => each?.bars?.counted.findIndex((one) => one !== null) ?? -1,
+// With more missing, a share would tell of the sensor and not of the use.
+const COVERED_SHARE_MIN = 0.95;
+
+/** @param {ChartAnswer} answer */
+const isWhole = ({ covered_share, covered_ms, caveats }) =>
+  covered_share >= COVERED_SHARE_MIN &&
+  !caveats.some(({ reason, end }) => reason === "silence" && end > (covered_ms?.[1] ?? 0));
+
+/** The earlier period ends where the chart's readings do. @param {Drawn} drawn */
+const isComparable = ({ answer, earlier }) =>
+  answer.covered_share >= COVERED_SHARE_MIN && earlier && isWhole(earlier.same);
+
+/** Return the words for the time that some totals cover, unless that is all of the chart. @param {Drawn[]} drawn @param {number[]} range */
+function coverageOf(drawn, [begin, end]) {
+  const parts = drawn.flatMap(({ answer: { covered_ms, title } }) =>
+    covered_ms && covered_ms[1] - covered_ms[0] < COVERED_SHARE_MIN * (end - begin)
+      ? { title, span: spanText(covered_ms) }
+      : [],
   );
-  return own >= 0 && (other < 0 || (other > own && !earlier?.same.bars?.after_gap.includes(other)));
+  const isShared = parts.length === drawn.length && parts.every(({ span }) => span === parts[0].span);
+  return isShared ? [`Covers ${parts[0].span}`] : parts.map(({ title, span }) => `${title} covers ${span}`);
 }
 
 /**
  * @param {string} name @param {Drawn[]} drawn @param {(answer: ChartAnswer) => number | null} figureOf
- * @param {format.Description} description @returns {Total}
+ * @param {format.Description} description @param {Chart} chart @returns {Total}
  */
-function totalOf(name, drawn, figureOf, description) {
+function totalOf(name, drawn, figureOf, description, { range, now }) {
   const amount = sumOf(drawn.map(({ answer }) => figureOf(answer)));
   const before = sumOf(drawn.map(({ earlier }) => earlier && figureOf(earlier.same)));
   const text = format.described(before, description);
   // A share says nothing about a temperature.
   const isAmount = figureOf === amountOf;
-  const note = drawn.some(beginsLater)
-    ? `Earlier: ${text}, with readings missing`
-    : against(isAmount ? amount : null, before, text);
+  const coverage = coverageOf(drawn, [range[0], Math.min(range[1], now)]);
+  const isMissing = drawn.some(({ earlier }) => earlier && !isWhole(earlier.same));
+  const share = against(isAmount && drawn.every(isComparable) ? amount : null, before, text);
+  const isCut = coverage.length > 0 && drawn.some(({ earlier }) => earlier?.isCut);
+  const note = share + (isMissing ? ", with readings missing" : isCut ? " by then" : "");
   const doubt = warningOf(drawn.flatMap(({ earlier }) => earlier?.same ?? [])) && " ⚠";
-  const notes = [drawn[0].earlier && (before === null ? "No earlier readings" : note + doubt)];
+  const notes = [...coverage, drawn[0].earlier && (before === null ? "No earlier readings" : note + doubt)];
   const warning = warningOf(drawn.map(({ answer }) => answer));
   return { name, value: format.described(amount, description), warning, notes };
 }
 
 /** @param {Chart} chart @returns {Total[]} */
-function costsOf({ drawn, now }) {
+function costsOf({ drawn: all, now, isStacked }) {
+  // Meters that are not added are no unpriced part of the bill either.
+  const drawn = all.filter(({ answer }) => isStacked || answer.costs);
   const bill = billOf(
     drawn.map(({ answer }) => answer),
     now,
@@ -61,13 +81,16 @@ function costsOf({ drawn, now }) {
     drawn.flatMap(({ earlier }) => earlier?.same ?? []),
     now,
   );
-  const isComparable =
-    bill.costs.length === 1 && !unpricedText(bill) && !unpricedText(before) && !drawn.some(beginsLater);
+  const hasShare =
+    bill.costs.length === 1 &&
+    !unpricedText(bill) &&
+    !unpricedText(before) &&
+    drawn.filter(({ answer }) => answer.costs).every(isComparable);
   const charges = bill.costs.filter(({ charges }) => charges);
   const once = charges.some(({ isShared }) => isShared) ? ", paid once" : "";
   const notes = [
     unpricedText(bill) && `${costText(bill) && "+ "}${unpricedText(bill)}`,
-    billText(before) && against(isComparable ? bill.costs[0].amount : null, before.costs[0].amount, billText(before)),
+    billText(before) && against(hasShare ? bill.costs[0].amount : null, before.costs[0].amount, billText(before)),
     charges.length > 0 &&
       `Includes ${charges.map((each) => money(each.charges, each.currency)).join(" + ")} of daily charges${once}`,
   ];
@@ -89,15 +112,16 @@ function nameOf(stack, drawn) {
 export function totalsOf(chart, hasLines = false) {
   const { drawn, isStacked } = chart;
   const stacks = stacksOf(drawn, isStacked).map((stack) =>
-    totalOf(nameOf(stack, drawn), stack, amountOf, ofBars(stack[0].answer)),
+    totalOf(nameOf(stack, drawn), stack, amountOf, ofBars(stack[0].answer), chart),
   );
   const lines = drawn.filter(({ look, earlier }) => look === "line" && (earlier || hasLines));
   const figures = lines.map((each) => {
     const { answer } = each;
     const named = (/** @type {string} */ figure) =>
       drawn.length > 1 ? `${answer.title}: ${figure.toLowerCase()}` : figure;
-    if (isPower(answer) || answer.kind === "meter") return totalOf(named("Total"), [each], amountOf, ofBars(answer));
-    if (each.earlier) return totalOf(named("Mean"), [each], ({ time_mean }) => time_mean, answer);
+    if (isPower(answer) || answer.kind === "meter")
+      return totalOf(named("Total"), [each], amountOf, ofBars(answer), chart);
+    if (each.earlier) return totalOf(named("Mean"), [each], ({ time_mean }) => time_mean, answer, chart);
     const [low, , high, last] = figuresOf(answer).found.map((value) => format.described(value, answer));
     return { name: drawn.length > 1 ? answer.title : "Last", value: last, notes: [`${low} to ${high}`], isLast: true };
   });

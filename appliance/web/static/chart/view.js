@@ -2,6 +2,7 @@
 // The part of time that a chart shows, how it shows meters and states, and with what it compares.
 // It lives in the page's address.
 
+import { distanceOf, moved } from "./earlier.js";
 import { barRange, fittingBars, PERIODS, periodAt, SPAN_OF_BARS } from "./spans.js";
 
 const SPAN_MS_MIN = 10;
@@ -21,7 +22,10 @@ export class View {
     this.look = parameters.get("as") ?? "";
     // "previous", "year", or "" for no comparison.
     this.compare = ["previous", "year"].find((each) => each === parameters.get("vs")) ?? "";
-    this.isStacked = parameters.get("stack") !== "0";
+    // null: only the tariffs of one meter are added.
+    this.isStacked = parameters.has("stack") ? parameters.get("stack") !== "0" : null;
+    // The owner chose a first and a last day, which bars must not widen.
+    this.hasDays = parameters.has("days") && !this.isLive;
     // The period is always so many before today's. null: it stays where it is.
     this.back = null;
     const period = parameters.get("period");
@@ -38,7 +42,8 @@ export class View {
     else if (!this.isLive) parameters.set("end", Math.round(this.end_ms));
     if (this.look) parameters.set("as", this.look);
     if (this.compare) parameters.set("vs", this.compare);
-    if (!this.isStacked) parameters.set("stack", 0);
+    if (this.isStacked !== null) parameters.set("stack", Number(this.isStacked));
+    if (this.hasDays) parameters.set("days", 1);
   }
 
   // Returns the period that lies so many before today's.
@@ -87,7 +92,7 @@ export class View {
   // Returns begin and end in ms. With bars, they are those of whole bars.
   range() {
     const range = [this.end - this.span, this.end];
-    return this.hasMeter && this.per ? barRange(this.per, range, this.isLive) : range;
+    return this.hasMeter && this.per && !this.hasDays ? barRange(this.per, range, this.isLive) : range;
   }
 
   show(begin, end) {
@@ -95,6 +100,13 @@ export class View {
     this.end_ms = end || 1;
     this.back = null;
     this.period = "";
+    this.hasDays = false;
+  }
+
+  // Shows the days of two times, and all between.
+  showDays(first, last) {
+    this.show(periodAt("day", first)[0], periodAt("day", last)[1]);
+    this.hasDays = true;
   }
 
   showPeriod(period, time = Math.min(this.end - 1, this.now())) {
@@ -108,7 +120,7 @@ export class View {
   }
 
   follow(span = this.span) {
-    Object.assign(this, { span, end_ms: 0, period: "", back: null });
+    Object.assign(this, { span, end_ms: 0, period: "", back: null, hasDays: false });
   }
 
   stop() {
@@ -125,7 +137,16 @@ export class View {
 
   pan(share) {
     if (this.period) this.showPeriod(this.period, share < 0 ? this.end_ms - this.span - 1 : this.end_ms);
+    else if (this.hasDays) this.panDays(Math.sign(share));
     else this.move(share, 1 + share);
+  }
+
+  // Moves by the whole span: from one billing year to the next.
+  panDays(sign) {
+    const range = this.range();
+    const distance = distanceOf("previous", "", "month", range);
+    const [begin, end] = range.map((time) => moved(time, distance, sign).time);
+    this.showDays(begin, end - 1);
   }
 
   zoom(factor) {
