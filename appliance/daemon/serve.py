@@ -192,7 +192,9 @@ async def _serve_own_directory(lifecycle: Lifecycle, failpoints: Failpoints | No
     """Run one serving phase, from opening the data directory to closing the ports. Raises as `_open_own` does."""
     with more_time(lifecycle.notifier, "looking whether this node is unused"):
         give_up_if_expendable(lifecycle.config, machine_id())
-    if not stored_name(lifecycle.config.data):
+    # Without a secret, a list has been checked against the present name.
+    may_rename = lifecycle.config.cluster.secret_file or not lifecycle.config.cluster.initial_members
+    if may_rename and not stored_name(lifecycle.config.data):
         lifecycle.config = lifecycle.config.named(lifecycle.config.new_name)
     with _open_own(lifecycle, lifecycle.config) as directory:
         lifecycle.secret_problems = take_secret(lifecycle.config, directory.identity)

@@ -11,12 +11,14 @@ import time
 from collections.abc import Callable, Coroutine
 from contextlib import aclosing
 from functools import partial
-from typing import TypeVar
+from typing import NoReturn, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance import __version__
 from appliance.api.server import ClientServer
+from appliance.api.services.join import Applicant, JoinService
 from appliance.config.load import Config
 from appliance.daemon.announcing import announcing
 from appliance.daemon.assembly import Serving
@@ -29,6 +31,7 @@ from appliance.daemon.standby_backups import StandbyBackups
 from appliance.daemon.systemd import notifying_systemd
 from appliance.daemon.web_port import open_web
 from appliance.errors import (
+    NoLeader,
     OnOtherMachine,
     WrittenByNewer,
 )
@@ -53,6 +56,15 @@ Result = TypeVar("Result")
 
 REFUSAL_GRACE_S = 1.0
 """The grace period at a stop. A refused write is known to have had no effect, and a cancelled one is not."""
+
+
+class _NoAdmission(Struct, frozen=True):
+    """Gives out the CA, which a client with only a token fetches from the first node that answers."""
+
+    authority_pem: bytes
+
+    async def admit(self, applicant: Applicant, *, deadline_ns: int) -> NoReturn:
+        raise NoLeader("that node takes no part in a cluster now, and admits nobody")
 
 
 def standby_status(lifecycle: Lifecycle, role: Role, reason: str) -> NodeStatus:
@@ -98,11 +110,17 @@ async def stand_by(
         lambda: node.state.access,
         system_clock,
         is_token_required=bool(trust and trust.is_token_required),
-        knows_tokens=lambda: status.role is not Role.FOUNDING,
+        knows_tokens=lambda: card is not None,
     )
     # A joining node has closed its old ports and does not know the new ones yet. It answers on loopback.
     settled = config.listening("")
-    client = ClientServer(node, settled.client.address, credentials=client_credentials(trust), access=access)
+    client = ClientServer(
+        node,
+        settled.client.address,
+        credentials=client_credentials(trust),
+        access=access,
+        extras=(JoinService(_NoAdmission(trust.authority_pem())),) if trust and trust.is_secured else (),
+    )
     local_server = make_local_server(
         lifecycle, config, StandbyNode(status, backups.stream, problems, hints=hints)
     )

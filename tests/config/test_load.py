@@ -251,3 +251,11 @@ def test_the_ports_of_the_broker_follow_the_host_of_the_client_port(tmp_path: Pa
 def test_a_node_with_a_runtime_directory_is_the_service(tmp_path: Path) -> None:
     for environment, is_service in (({}, False), ({"RUNTIME_DIRECTORY": "/run/raftberry"}, True)):
         assert load(path=None, environment=environment, flags={}, directory=tmp_path).is_service is is_service
+
+
+def test_with_a_secret_the_list_gives_the_peer_port_and_plaintext_is_refused(tmp_path: Path) -> None:
+    text = "[cluster]\nsecret_file = 's'\ninitial_members = { a = 'a.local:7451', b = 'b.local:7441' }\n"
+    peer = load_text(tmp_path, text, node__name="a").listening("10.0.0.1").peer
+    assert (peer.address, peer.advertise) == ("0.0.0.0:7451", "a.local:7451")
+    assert load_text(tmp_path, text, node__name="c").listening("10.0.0.3").peer.advertise == "10.0.0.3:7441"
+    assert "remove one" in refusal(tmp_path, f"{text}[security]\ninsecure = true")

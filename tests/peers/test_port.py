@@ -407,13 +407,16 @@ async def test_frames_held_from_an_earlier_connection_are_not_delivered_on_the_n
         await stopping.stop()
 
 
-async def test_a_grpc_caller_is_logged_with_its_address(caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("blank_id", [0, 2], ids=["as another member", "as a blank node"])
+async def test_a_grpc_caller_is_logged_with_its_address(
+    caplog: pytest.LogCaptureFixture, blank_id: int
+) -> None:
     secured = Secured()
     server, other = await serve_secured(1, secured.credentials(0)), secured.credentials(1)
     options = [("grpc.ssl_target_name_override", member_host(CLUSTER, ONE))]
     async with grpc.aio.secure_channel(f"127.0.0.1:{server.port}", other.channel(), options) as channel:
         method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(REPLACE)
-        call = method(peer_pb2.ReplaceRequest(member_id=ONE).SerializeToString())
+        call = method(peer_pb2.ReplaceRequest(member_id=ONE, blank_id=blank_id).SerializeToString())
         assert await call.code() is grpc.StatusCode.PERMISSION_DENIED
     assert "refused to replace a member for a stranger: peer=127.0.0.1:" in caplog.text
     await server.stop()

@@ -5,11 +5,12 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-import grpc
 import pytest
+from msgspec.structs import replace
 
-from appliance.storage.directory import mark_diverged
-from raftberry.v1 import cluster_pb2, reading_pb2, reading_pb2_grpc
+from appliance.storage.directory import IDENTITY_FILE, mark_diverged
+from appliance.storage.identity import decode_identity, encode_identity
+from raftberry.v1 import cluster_pb2
 from tests.process.support.network import SUBNET, in_network, make_pi
 from tests.process.support.nodes import Cluster, Command, Node, raftberry, wait_for
 
@@ -65,13 +66,9 @@ def test_devices_found_a_cluster_and_a_blank_one_replaces_the_dead(cluster: Clus
     token = make_token(tmp_path)
     third.start()
     third.wait_problem(f"n1 at {first.peer_address} does not answer; n2 at")
-    with third.remote() as channel, pytest.raises(grpc.RpcError) as refused:
-        reading_pb2_grpc.ReadingServiceStub(channel).Write(
-            reading_pb2.WriteRequest(),
-            wait_for_ready=True,
-            metadata=[("authorization", f"Bearer {token.read_text().strip()}")],
-        )
-    assert refused.value.code() is grpc.StatusCode.UNAVAILABLE
+    # A sensor must try again, and not take its token for a revoked one.
+    sensor = ("--token", token.read_text().strip(), "-e", third.client_address, "--timeout", "300ms")
+    third.command("write", "pump", "bar", "1", *sensor, status=3)
     cluster.start()
     assert give_rights(first, token)
     assert not give_rights(second, token)
@@ -202,3 +199,42 @@ def test_a_token_outlives_a_restore_and_the_other_devices_need_an_invite(
     assert "secret:" not in first.problems()
     second.start()
     second.wait_problem("it needs an invite")
+
+
+@pytest.mark.long
+def test_a_member_that_stands_by_keeps_its_place(cluster: Cluster, tmp_path: Path) -> None:
+    first, _, node = cluster
+    token = make_token(tmp_path)
+    cluster.start()
+    give_rights(first, token)
+    node.kill()
+    mark_diverged(node.data, "test")
+    node.start()
+    node.wait_role(cluster_pb2.ROLE_QUARANTINED)
+    endpoints = ("-e", node.client_address, "-e", first.client_address)
+    node.command("write", "pump", "bar", "1", "--token", token.read_text().strip(), *endpoints)
+    with Node(node.name, tmp_path / "twin/data", secured=True, settings=node.settings) as twin:
+        twin.initial_members = node.initial_members.replace(node.peer_address, twin.peer_address)
+        twin.start()
+        twin.wait_problem(f"another device is running as {node.name}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("machine", ["", "another"])
+def test_a_clone_of_a_used_image_is_told_how_to_join(make_cluster, machine: str) -> None:
+    first, second = cluster = make_cluster(size=2, secured=True)
+    first.serve()
+    first.command("write", "hall", "temperature", "21.5")
+    first.kill()
+    first.keyring.open_to_network("127.0.0.1")
+    shutil.copytree(first.data, second.data, ignore=shutil.ignore_patterns("*.sock"))
+    file = second.data / IDENTITY_FILE
+    identity = decode_identity(file.read_bytes())
+    file.write_bytes(
+        encode_identity(replace(identity, name="n2", founders=("n2",), machine=machine or identity.machine))
+    )
+    cluster.start()
+    invite = first.invite()
+    assert "--discard-data" in second.join(first, invite, status=5).stderr
+    second.join(first, invite, "--discard-data")
+    cluster.wait_voters()

@@ -193,7 +193,7 @@ class Access:
         is_token_required: bool,
         knows_tokens: Callable[[], bool] = lambda: True,
     ) -> None:
-        """Take `knows_tokens`, which is false while a new node has not got its cluster's state yet."""
+        """Take `knows_tokens`, which is false while the node lacks its cluster's state."""
         self._knows_tokens = knows_tokens
         self.clock = clock
         self._table = table
@@ -214,7 +214,7 @@ class Access:
                 raise
             # A sensor gives up on a refused token, but tries another node after this.
             raise NoLeader(
-                "this node is new, and does not know the tokens yet; see `sudo raftberry status` on it"
+                "this node is new or stands by, and does not know the tokens; see `sudo raftberry status` on it"
             ) from None
         caller.check()
         return caller
@@ -284,8 +284,9 @@ class Access:
 
     def check(self, record: CreateToken) -> None:
         """Check that the token was not revoked and has not expired since. Raises Unauthenticated."""
-        if self._table().by_hash.get(record.hash) != record:
-            raise Unauthenticated(f"token {record.name} was revoked; {_HOW}")
+        if (present := self._table().by_hash.get(record.hash)) != record:
+            cause = f"was revoked; {_HOW}" if present is None else "has other rights now: call again"
+            raise Unauthenticated(f"token {record.name} {cause}")
         if record.expires_unix_nano and self.clock.wall_ns() >= record.expires_unix_nano:
             raise Unauthenticated(f"token {record.name} has ended (--expires); {_HOW}")
 
