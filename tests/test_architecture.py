@@ -58,7 +58,7 @@ OUTSIDE = {
     "consensus": {"pysyncobj"},
     # cryptography checks the Argon2 hashes of Mosquitto's password files.
     "node": {"cryptography"},
-    "rpc": {"grpc", "raftberry_grpc.channels"},
+    "rpc": {"grpc"},
     "api": {
         "grpc",
         "grpc_health",

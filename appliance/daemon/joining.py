@@ -28,7 +28,6 @@ from msgspec.structs import asdict, replace
 
 from appliance.api.services.local import JoinProgress
 from appliance.client import joining as exchange
-from appliance.client.authority import fetch_authority
 from appliance.config.load import Config
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
 from appliance.ingest.wired import carried
@@ -41,6 +40,7 @@ from appliance.storage.files import make_directory, remove, write_file
 from appliance.times.retry_delay import RetryDelay
 from appliance.util.addresses import join_address, split_address
 from raftberry.v1 import join_pb2
+from raftberry_grpc.authority import fetch_authority
 
 log = logging.getLogger(__name__)
 

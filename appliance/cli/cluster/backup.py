@@ -22,7 +22,6 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection, with_connection
 from appliance.cli.output import emit_one
 from appliance.cli.questions import confirm, is_at_terminal
-from appliance.client.connection import Connection
 from appliance.config.load import Config, load
 from appliance.daemon.founding.preparing import install_secret, secret_authority
 from appliance.errors import DataDirectoryRefused, RaftberryError
@@ -46,6 +45,7 @@ from appliance.times.clock import system_random
 from appliance.times.text import Instant
 from appliance.util.addresses import is_loopback, split_address
 from raftberry.v1 import cluster_pb2, login_pb2, maintenance_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
 
 
 class _TeeReader:

@@ -13,7 +13,6 @@ from appliance.cli.common import DurationType, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.series_globs import matching, split_globs
-from appliance.client.connection import Connection
 from appliance.errors import InvalidArgument, RaftberryError
 from appliance.names.globs import matcher
 from appliance.node.access.tokens import parse_token, read_word
@@ -22,6 +21,7 @@ from appliance.times.iso import TIME_UNIX_NANO_MAX
 from appliance.times.text import Instant
 from appliance.util.units import Duration
 from raftberry.v1 import access_pb2, join_pb2
+from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("name", "write", "read", "key_write", "key_read", "operator", "rate", "expires")
 
