@@ -268,7 +268,8 @@ def _fits_both_types(number: float) -> bool:
 
 
 def without_command_advice(error: errors.RaftberryError) -> errors.RaftberryError:
-    error.args = (str(error).replace(ENDPOINT_ADVICE, ""),)
+    """Remove the advice about options that only the commands have."""
+    error.args = (re.sub(rf"{ENDPOINT_ADVICE}| \(without --endpoint\)|--ca (or|and) ", "", str(error)),)
     return error
 
 
