@@ -113,6 +113,19 @@ def restart_device(nodes: list[Node], python: Path) -> None:
     print("raftberry-client: started 4 times, twice during an outage: each reading is there once")
 
 
+def use_sdk(node: Node) -> None:
+    """Make each call of the SDK with nothing but a token and a name in .local."""
+    rights = [f"--{right}=sdk*" for right in ("write", "read", "key-write", "key-read")]
+    settings = os.environ | {
+        "PYTHONPATH": str(ROOT / "clients/python"),
+        "RAFTBERRY_TOKEN": node.token("sdk", *rights),
+    }
+    for number, python in enumerate((sys.executable, "/usr/bin/python3")):
+        tour = [python, ROOT / "tests/process/support/sdk_tour.py", f"sdk{number}", f"{NAME}.local:7450"]
+        subprocess.run(tour, env=settings, check=True, timeout=300)
+    print("raftberry_grpc: finds the cluster by its name, also with Debian's libraries")
+
+
 def main(build: Path) -> None:
     folder = build / "names"
     shutil.rmtree(folder, ignore_errors=True)
@@ -123,6 +136,7 @@ def main(build: Path) -> None:
     first = next(iter(nodes.values()))
     os.environ["RAFTBERRY_TOKEN"] = first.token("programs", "--write", "*", "--read", "*")
     Path("raftberry-ca.pem").write_text(first.command("token", "ca").stdout)
+    use_sdk(first)
     move_name(nodes, build / "python/bin/python")
     read_with_pandas(first, build / "python/bin/python")
     restart_device(list(nodes.values()), build / "client/bin/python")
