@@ -12,6 +12,7 @@ holds the directory's lock.
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -71,7 +72,14 @@ def move_entries(entries: Iterable[Path], source: Path, folder: Path) -> None:
     with file_errors(f"moving data to {folder}"):
         folder.mkdir(mode=0o700, exist_ok=True)
         for entry in entries:
-            entry.rename(folder / entry.name)
+            try:
+                entry.rename(folder / entry.name)
+            except OSError as error:
+                # An overlay file system renames the files of its image, but not the directories.
+                if error.errno != errno.EXDEV or entry.is_symlink() or not entry.is_dir():
+                    raise
+                move_entries(sorted(entry.iterdir()), entry, folder / entry.name)
+                entry.rmdir()
     sync_directory(folder)
     sync_directory(source)
 

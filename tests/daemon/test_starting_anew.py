@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 import os
 from pathlib import Path
@@ -153,3 +154,19 @@ async def test_a_crash_at_any_sync_leaves_the_old_data_aside_and_the_wired_readi
             with DataDirectory.open_as_found(*config.data.glob("unused.*")) as aside:
                 assert aside.identity.cluster_id == 7
     assert syncs > 10
+
+
+async def test_data_is_set_aside_on_an_overlay_which_renames_no_directory(tmp_path: Path) -> None:
+    def rename(source: Path, target: Path) -> None:
+        if source.is_dir():
+            raise OSError(errno.EXDEV, "Invalid cross-device link")
+        os.rename(source, target)
+
+    config = configured(tmp_path)
+    async with memory_node() as node:
+        store(node, config)
+    assert not is_kept(config)
+    with patch.object(Path, "rename", rename):
+        opened(config).close()
+    with DataDirectory.open_as_found(*config.data.glob("unused.*")) as aside:
+        assert aside.journal.read(2, count_max=1, bytes_max=1_000)
