@@ -44,6 +44,8 @@ in_root() {
 #   others has the databases that script/check system --compare measures
 #   house  has sudo and mDNS, and what the package needs to hold the shared address
 #   devices has Mosquitto, its clients and MicroPython
+#   managed is a house with SSH and what Ansible needs
+#   cloud  has only cloud-init, and is never booted
 #   plain  has no systemd, as the base of a container image
 #   python has no systemd either, but Python with venv, git and tmux
 unpack_debian() {
@@ -54,6 +56,8 @@ unpack_debian() {
     others) packages+=,etcd-server,nats-server,influxdb,mosquitto,iputils-arping ;;
     house) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;
+    managed) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping,openssh-server,python3-apt ;;
+    cloud) packages=cloud-init ;;
     plain) packages=apt ;;
     python) packages=python3,python3-venv,git,tmux ;;
   esac

@@ -1,0 +1,102 @@
+# Makes one secured cluster of the hosts in the group `raftberry`, and upgrades it one node at a time.
+# cluster.secret and each token's NAME.token lie beside this file. docs/provisioning.md explains it.
+- name: Install
+  hosts: raftberry
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Make the folders
+      ansible.builtin.file: { path: "{{ item }}", state: directory, mode: "0755" }
+      loop: [/etc/apt/keyrings, /etc/raftberry/conf.d]
+    - name: Trust the repository's key
+      ansible.builtin.get_url:
+        url: "{{ raftberry_repository }}/raftberry-archive-keyring.gpg"
+        dest: /etc/apt/keyrings/raftberry.gpg
+        mode: "0644"
+    - name: Add the repository
+      ansible.builtin.copy:
+        dest: /etc/apt/sources.list.d/raftberry.sources
+        mode: "0644"
+        content: |
+          Types: deb
+          URIs: {{ raftberry_repository }}
+          Suites: bookworm
+          Components: main
+          Signed-By: /etc/apt/keyrings/raftberry.gpg
+    - name: Copy the secret
+      ansible.builtin.copy: { src: cluster.secret, dest: /etc/raftberry/cluster.secret, mode: "0600" }
+      diff: false
+      register: secret
+    - name: Name the members
+      ansible.builtin.copy:
+        dest: /etc/raftberry/conf.d/cluster.toml
+        mode: "0644"
+        content: |
+          [node]
+          name = "{{ inventory_hostname }}"
+
+          [cluster]
+          secret_file = "/etc/raftberry/cluster.secret"
+
+          [cluster.initial_members]
+          {% for host in groups.raftberry | sort %}
+          "{{ host }}" = "{{ hostvars[host].ansible_host | default(host) }}:7441"
+          {% endfor %}
+      register: configuration
+    - name: Install the package
+      ansible.builtin.apt: { name: raftberry, update_cache: true }
+      register: package
+
+- name: Start, one node at a time
+  hosts: raftberry
+  become: true
+  gather_facts: false
+  serial: 1
+  tasks:
+    - name: Run with the present files
+      ansible.builtin.systemd:
+        name: raftberry
+        enabled: true
+        state: "{{ 'restarted' if (secret is changed or configuration is changed) and package is not changed else 'started' }}"
+
+- name: Upgrade, one node at a time
+  hosts: raftberry
+  become: true
+  gather_facts: false
+  serial: 1
+  tasks:
+    - &whole
+      name: Wait until all hosts vote, and this one has caught up
+      # Listing the tokens needs a majority, and all that it has committed.
+      ansible.builtin.shell: raftberry token list >/dev/null && raftberry members list -o json
+      register: members
+      changed_when: false
+      check_mode: false
+      retries: 100
+      delay: 3
+      until: >-
+        members.rc == 0 and groups.raftberry is subset(
+          members.stdout | from_json | selectattr('voter') | selectattr('connected') | map(attribute='name') | list)
+    - name: Upgrade the package
+      ansible.builtin.apt: { name: raftberry, state: latest }
+    - *whole
+
+- name: Give the tokens their rights
+  hosts: raftberry[0]
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Set each token
+      ansible.builtin.command:
+        cmd: raftberry token create {{ item.key | quote }} {{ item.value }} --from-file - -o json
+        stdin: "{{ lookup('ansible.builtin.file', item.key + '.token') }}"
+      loop: "{{ raftberry_tokens | default({}) | dict2items }}"
+      register: token
+      changed_when: token.rc == 0 and (token.stdout | from_json).changed
+      # Ansible would write the token to the host's journal.
+      no_log: true
+      failed_when: false
+    - name: Report a refused token
+      ansible.builtin.fail: { msg: "{{ item }}" }
+      loop: "{{ token.results | default([]) | selectattr('rc') | map(attribute='stderr') | list }}"
