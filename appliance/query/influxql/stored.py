@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance.model import ValueType
+from appliance.names.from_tags import metric_name
 from appliance.query.aggregates import SECOND_STATISTIC
 from appliance.query.fetch import Levelling, Piece, Statistic, Statistics
 from appliance.query.influxql.evaluation import Span, Workspace, passing
@@ -343,12 +344,12 @@ class _Rows:
         self._condition = condition
         self._workspace = workspace
         self._series = series
-        keys = [(group, source.sensor) for group, source in zip(groups.tolist(), series, strict=True)]
+        keys = [(group, *_row_key(source)) for group, source in zip(groups.tolist(), series, strict=True)]
         numbers = {key: number for number, key in enumerate(sorted(set(keys)))}
         self.sensors = np.array([numbers[key] for key in keys])
         """For each series, a number for its sensor in its group."""
 
-        self._groups = np.array([group for group, _ in numbers])
+        self._groups = np.array([group for group, *_ in numbers])
         self._tags: dict[Name | TagCondition, Values] = {}
         self._levellings = {
             (name, int(self.sensors[index])): Levelling(times) for (name, index), times in new_meters.items()
@@ -404,6 +405,12 @@ class _Rows:
             is_known = values.is_known
             self._tags[tag] = values[is_known].spread(self.sensors[is_known], len(self._groups))
         return self._tags[tag]
+
+
+def _row_key(source: FieldSource) -> tuple[str, bool]:
+    """Return what the series of one row share. `a v=1` and `a,item=a v=1` have one sensor, but are two rows."""
+    sensor, field = source.sensor, source.field
+    return sensor, sensor == source.measurement and source.metric not in (field, metric_name(field))
 
 
 def tag_values(texts: list[str], workspace: Workspace) -> Values:
