@@ -70,6 +70,7 @@ REQUIRED: Final[Mapping[str, int]] = {
     "set_prices": V0_3,
     "change_corrections": V0_3,
     "set_device_change": V0_3,
+    "add_origins": V0_5,
 }
 """The level that each kind of operation (a field of Operation.kind) needs. Kinds that are not listed need FIRST."""
 

@@ -41,6 +41,13 @@ ORIGINS_MAX: Final = 8
 ORIGIN_BYTES_MAX: Final = 4 * KIB
 """The largest origin: measurement, tags and field together."""
 
+ORIGINS_PER_REQUEST_MAX: Final = 500
+"""The origins that one call of an import adds. Every node applies them in one event-loop iteration."""
+
+DATABASES_MAX: Final = 100
+DATABASE_BYTES_MAX: Final = 100
+"""The separated databases and retention policies, and the length of each name and prefix."""
+
 ORIGINS_OWN_BYTES: Final = 256
 ORIGINS_SHARED_BYTES: Final = 12 * MIB
 """The size of the origins that each series may have, and the total size that all series may have beyond that."""

@@ -52,6 +52,10 @@ ROWS: Final = (
         "a longer one, and line protocol and MQTT skip the text and count it",
     ),
     (
+        "[Databases and retention policies](../influxql.md#databases-and-retention-policies) that are kept apart",
+        f"{limits.DATABASES_MAX}, with names and prefixes of {limits.DATABASE_BYTES_MAX} bytes",
+    ),
+    (
         "[Origins](../influxql.md#origins) of a series",
         f"{limits.ORIGINS_MAX}, of {size(limits.ORIGIN_BYTES_MAX)} each. Beyond {limits.ORIGINS_OWN_BYTES} bytes for "
         f"each, all series share {size(limits.ORIGINS_SHARED_BYTES)}. All origins have "

@@ -33,6 +33,7 @@ SHOWN_TEXTS: Final = frozenset(
             "sensor",
             "metric",
             "device",
+            "policy",
             "room",
             "unit",
             "kind",

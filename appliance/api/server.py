@@ -26,6 +26,7 @@ from appliance.api.reflection import reflection_handlers
 from appliance.api.services import (
     cluster,
     correction,
+    databases,
     device_changes,
     devices,
     key_value,
@@ -125,6 +126,7 @@ class ClientServer:
             policy.PolicyService(node),
             correction.CorrectionService(node),
             WarningService(node),
+            databases.DatabaseService(node),
             views.ViewService(node),
             views.PriceService(node),
             mqtt.MqttService(node, describe_broker, ask_peers, ask_broker),

@@ -87,6 +87,7 @@ COMMANDS: Final = {
         "appliance.cli.data.import_command:import_files",
         "Import readings from files or from InfluxDB.",
     ),
+    "database": ("appliance.cli.data.database:database", "Keep a database of InfluxDB's clients apart."),
     "export": ("appliance.cli.data.export_command:export_csv", "Write readings to a CSV file."),
     "forward": ("appliance.cli.data.forward:forward", "Send readings on to a larger database."),
     "backup": (

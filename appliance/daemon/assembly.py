@@ -237,6 +237,7 @@ def assemble(
     upcalls.on_broker_call = broker_calls.on_frame
     name_clash = NameClash(config.node.shared_name, hex_id(identity.cluster_id), time.monotonic)
     node.other_problems.append(name_clash.problems)
+    node.other_problems.append(lambda: ingest.collisions.problems(node.state, time.monotonic_ns()))
     node.other_problems.append(memory_problems(config.data).copy)
     parts = Parts(core, node, links, upcalls, ingest, broker, reader, broker_calls, name_clash)
     core.events.listeners.append(_event_logger(core))

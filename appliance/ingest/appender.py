@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from typing import Final, Protocol
 
 import numpy as np
@@ -42,7 +43,7 @@ from appliance.node.writes.senders import Connection
 from appliance.node.yielding import maybe_yield, run_steps
 from appliance.state import StateMachine
 from appliance.state.write_operations import one_operation
-from appliance.tsdb.encoding.batch import Batch
+from appliance.tsdb.encoding.batch import KIND_BITS, Batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.series.fingerprints import times_checksum
 from raftberry.internal.v1 import command_pb2
@@ -106,12 +107,14 @@ class Appender:
         *,
         is_from_mqtt: bool = False,
         connection: Connection | None = None,
+        on_stored: Callable[[Column | int, Column | int], None] | None = None,
     ) -> None:
         """Create the appender for one request. Each operation is retried for `timeout_ns` after it was built.
 
         sequence: makes a retry of the request count once. All readings must then come in one call and fit one
         operation.
         connection: lets the node delay the operations for a group commit.
+        on_stored: gets the series ids and the times of the readings of each committed operation.
         """
         self._node = node
         self._timeout_ns = timeout_ns
@@ -119,6 +122,7 @@ class Appender:
         self._sequence = sequence
         self._is_from_mqtt = is_from_mqtt
         self._connection = connection
+        self._on_stored = on_stored
         self._times = MissingTimes(node.wall_ns)
         self._limits_met: dict[int, str] = {}
         """The refusal at the limit on series, by value type.
@@ -199,6 +203,8 @@ class Appender:
         try:
             if len(values) == 1:
                 await self._submit(one_operation(series_id, time_ns, values[series_id]))
+                if self._on_stored:
+                    self._on_stored(series_id, time_ns)
             else:
                 series, times, all_bits = np.array(
                     [list(values), [time_ns] * len(values), list(values.values())], np.int64
@@ -261,6 +267,12 @@ class Appender:
     async def _write(self, batch: Batch) -> None:
         steps = self._node.state.write_steps(batch, has_sequence=self._sequence is not None)
         await self._submit(await run_steps(steps))
+        if self._on_stored:
+            ids = batch.series
+            if batch.names:
+                ids = ids.copy()
+                ids[ids < 0] = self._node.state.series_ids(batch.names)[~(ids[ids < 0] >> KIND_BITS)]
+            self._on_stored(ids, batch.times)
 
     async def _submit(self, operation: command_pb2.Operation) -> None:
         if self._sequence is not None:

@@ -18,6 +18,7 @@ from raftberry.v1 import alarm_pb2 as alarm
 from raftberry.v1 import backups_pb2 as backups
 from raftberry.v1 import cluster_pb2 as cluster
 from raftberry.v1 import correction_pb2 as correction
+from raftberry.v1 import database_pb2 as database
 from raftberry.v1 import device_change_pb2 as change
 from raftberry.v1 import device_pb2 as device
 from raftberry.v1 import join_pb2 as join
@@ -96,6 +97,10 @@ DELETE_READINGS = Method(reading.DeleteReadingsRequest, reading.DeleteReadingsRe
 PREVIEW_DELETE = Method(reading.PreviewDeleteRequest, reading.PreviewDeleteResponse)
 LIST_WARNINGS = Method(warning.ListWarningsRequest, warning.ListWarningsResponse, page=Page.OWNER)
 GET_PRODUCER = Method(reading.GetProducerRequest, reading.GetProducerResponse, Token.ANY)
+
+SET_DATABASE = Method(database.SetDatabaseRequest, database.SetDatabaseResponse)
+LIST_DATABASES = Method(database.ListDatabasesRequest, database.ListDatabasesResponse, Token.ANY)
+ADD_ORIGINS = Method(database.AddOriginsRequest, database.AddOriginsResponse, Token.ANY)
 
 LIST_DESCRIPTIONS = Method(
     device.ListDescriptionsRequest, device.ListDescriptionsResponse, Token.ANY, page=Page.READER

@@ -89,6 +89,7 @@ class StateMachine(StateReads):
             "delete": self._delete,
             "expire": self._expire,
             "set_series": self._set_series,
+            "add_origins": self._add_origins,
             "delete_series": self._delete_series,
             "delete_listed_series": self._delete_listed_series,
             "delete_readings": self._delete_readings,
@@ -438,6 +439,14 @@ class StateMachine(StateReads):
             revision = self._tables.keys.expire(key, mod_revision=expire.mod_revisions[item])
             if revision is not None:
                 self._key_changes.append(KeyChange(self._ordinal, item, revision))
+        return self._took_effect()
+
+    def _add_origins(self, operation: command_pb2.Operation) -> OperationResult:
+        self._tables.origins.note_imported(
+            (key_of(one.sensor, one.metric), one.origin, one.last_unix_nano)
+            for one in operation.add_origins.origins
+        )
+        self._tables.descriptions.raise_version()
         return self._took_effect()
 
     def _set_series(self, operation: command_pb2.Operation) -> OperationResult:

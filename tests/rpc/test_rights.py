@@ -6,7 +6,9 @@ from appliance.rpc.methods import METHODS, Page, Token
 
 RIGHTS = {
     (Token.NONE, Page.NONE): "GetAuthority Join",
-    (Token.ANY, Page.NONE): "Write StreamWrite Query Watch GetProducer Put Get Delete List WatchEvents Set",
+    (Token.ANY, Page.NONE): """
+        Write StreamWrite Query Watch GetProducer Put Get Delete List WatchEvents Set ListDatabases AddOrigins
+    """,
     (Token.ANY, Page.READER): """
         GetLatest ListSeries ListDescriptions ListDevices ListAlarms ListCorrections ListViews ListPrices GetStatus
         ListMembers GetAddress
@@ -15,6 +17,7 @@ RIGHTS = {
     (Token.OPERATOR, Page.NONE): """
         DeleteReadings PreviewDelete ListDeviceChanges AddTimeZone TransferLeadership AddMember UpdateMember Checkpoint
         Verify Backup StartJoin GetJoin CancelJoin ConfirmMove GetNewestStored StartBackups StopBackups CreateLogin
+        SetDatabase
         SetToken
     """,
     (Token.OPERATOR, Page.OWNER): """

@@ -10,9 +10,11 @@ from codecs import BOM_UTF8
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import Final
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -30,6 +32,7 @@ from appliance.ingest.appender import Appender, IngestNode
 from appliance.ingest.batch_builder import too_much_for_a_sequence
 from appliance.ingest.http.bodies import Bodies, OversizedBody, UnreadableBody
 from appliance.ingest.http.tokens import HttpAccess, RequestHead, authorization_of, check_may_write
+from appliance.ingest.influx.collisions import Collisions
 from appliance.ingest.influx.parsing_queue import ATOMIC_PART_BYTES, PART_BYTES, ParsingQueue
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.responses import empty_response, json_response, text_response
@@ -38,7 +41,8 @@ from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.ingest.influx.write_options import WriteOptions, options_of
 from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.left_out import FORBIDDEN, REFUSED, ROUNDED, TEXT, UNREADABLE, LeftOut, Losses
-from appliance.ingest.readings import Readings
+from appliance.ingest.readings import Field, Readings
+from appliance.names.buckets import prefix_of, prefixed
 from appliance.node.access.access import Caller, token_of
 from appliance.node.interfaces import Authorizer
 from appliance.node.membership.new_cluster import NewCluster
@@ -98,6 +102,7 @@ class SharedIngest(Struct, frozen=True):
     bodies: Bodies = field(default_factory=Bodies)
     queue: ParsingQueue = field(default_factory=ParsingQueue)
     cache: LineCache = field(default_factory=LineCache)
+    collisions: Collisions = field(default_factory=Collisions)
     new_cluster: NewCluster = field(default_factory=NewCluster)
 
 
@@ -110,6 +115,7 @@ class WriteEndpoints:
         self._bodies = common.bodies
         self._queue = common.queue
         self._cache = common.cache
+        self._collisions = common.collisions
         self._tallies = common.tallies
         self._new_cluster = common.new_cluster
 
@@ -164,13 +170,19 @@ class WriteEndpoints:
         async with reading as received:
             body = received.removeprefix(BOM_UTF8)
             appender = Appender(
-                self._node, STORE_NS, caller, options.sequence, connection=Connection(sender, port)
+                self._node,
+                STORE_NS,
+                caller,
+                options.sequence,
+                connection=Connection(sender, port),
+                on_stored=partial(self._collisions.note, options.bucket),
             )
             vocabulary = self._cache.current()[0]
-            line = read_single_line(body, options.unit_ns, vocabulary, caller)
+            prefix = self._prefix(options)
+            line = read_single_line(body, options.unit_ns, vocabulary, (caller, prefix))
             if line is not None and await appender.append_known(*line, self._cache.current()[1]):
                 if entry := arrivals.note_write(sender, len(body), is_logged=True):
-                    entry.add_series(vocabulary.describe(field).series for field, _ in line[0])
+                    entry.add_series(_describe(vocabulary, prefix, field).series for field, _ in line[0])
                 return _STORED
             del vocabulary
             await self._new_cluster.wait_for_level(self._node)
@@ -197,6 +209,10 @@ class WriteEndpoints:
                 arrivals.note_contact(sender)
             return response
 
+    def _prefix(self, options: WriteOptions) -> str:
+        separated = self._node.state.settings.separated
+        return prefix_of(separated, options.bucket) if separated else ""
+
     async def _fault_of(self, body: bytes, options: WriteOptions, caller: Caller) -> str:
         """Parse a body without writing. Return why a line or a number of it would not be stored, or "".
 
@@ -219,12 +235,13 @@ class WriteEndpoints:
         Return the error of the first bad line, or "".
         """
         part_bytes = PART_BYTES if options.sequence is None else ATOMIC_PART_BYTES
+        prefix = self._prefix(options)
         complaint = ""
         start = 0
         while start < len(body):
             async with self._queue.slot(len(body)):
                 vocabulary, known = self._cache.current()
-                reader = LineReader(body, options.unit_ns, vocabulary, writer=caller, start=start)
+                reader = LineReader(body, options.unit_ns, vocabulary, writer=(caller, prefix), start=start)
                 await run_steps(reader.read(part_bytes))
             start = reader.cursor
             if options.sequence is not None and start < len(body):
@@ -237,7 +254,7 @@ class WriteEndpoints:
                 losses.add(UNREADABLE, reader.unreadable_count, f"a line does not parse: {reason}")
                 complaint = complaint or f"{_UNPARSED} '{_shown(line)}': {reason}"
             with self._queue.storing(reader.size_bytes):
-                await take(reader.take(), known)
+                await take(replace(reader.take(), describe=partial(_describe, vocabulary, prefix)), known)
             # A body that waits in the queue must not keep a cache alive that was replaced.
             del vocabulary, known, reader
         return complaint
@@ -275,6 +292,12 @@ class WriteEndpoints:
                 return text_response(503, f"this node is not serving now; {error.message}")
             case _:
                 return text_response(503, error.message)
+
+
+def _describe(vocabulary: Vocabulary, prefix: str, number: int) -> Field:
+    """Return the series and the origin of a field in the bucket with this prefix."""
+    (sensor, metric), origin = vocabulary.describe(number)
+    return Field((prefixed(prefix, sensor), metric), origin)
 
 
 def _check_permitted(appender: Appender) -> None:

@@ -8,6 +8,7 @@ from appliance.errors import InvalidArgument
 from appliance.ingest.appender import Sequence
 from appliance.ingest.http.tokens import RequestHead
 from appliance.ingest.influx.values import PRECISIONS, PRECISIONS_V3
+from appliance.names.buckets import Bucket
 from appliance.names.from_tags import sensor_name
 from appliance.node.access.access import Caller, token_of
 
@@ -20,13 +21,14 @@ class WriteOptions(NamedTuple):
 
     unit_ns: int
     sequence: Sequence | None
+    bucket: Bucket
     accepts_partial: bool = True
     """Whether the other lines are stored if one is unreadable or refused."""
 
 
 def options_of(request: RequestHead, caller: Caller) -> WriteOptions:
     """Return the options of a write to InfluxDB 1 or 2. Raises InvalidArgument."""
-    return WriteOptions(_unit_of(request, PRECISIONS), _sequence_of(request, caller))
+    return WriteOptions(_unit_of(request, PRECISIONS), _sequence_of(request, caller), _bucket_of(request))
 
 
 def options_of_v3(request: RequestHead, caller: Caller) -> WriteOptions:
@@ -37,7 +39,20 @@ def options_of_v3(request: RequestHead, caller: Caller) -> WriteOptions:
     partial = request.query_params.get("accept_partial", "true").lower()
     if partial not in ("true", "false"):
         raise InvalidArgument("accept_partial", "it is true or false")
-    return WriteOptions(_unit_of(request, PRECISIONS_V3), _sequence_of(request, caller), partial == "true")
+    return WriteOptions(
+        _unit_of(request, PRECISIONS_V3),
+        _sequence_of(request, caller),
+        _bucket_of(request),
+        partial == "true",
+    )
+
+
+def _bucket_of(request: RequestHead) -> Bucket:
+    """Return `db` and `rp`, or else `bucket`, which InfluxDB 1 reads as DATABASE/POLICY."""
+    parameters = request.query_params
+    if database := parameters.get("db", ""):
+        return Bucket(database, parameters.get("rp", ""))
+    return Bucket(*parameters.get("bucket", "").split("/", 1))
 
 
 def _unit_of(request: RequestHead, precisions: dict[str, int]) -> int:

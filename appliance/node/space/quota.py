@@ -47,7 +47,17 @@ LOG_SLACK_PART: Final = 32
 _DROPPING: Final = "the oldest readings are being dropped, retry later"
 
 _OFF_LIMITS_WHEN_FULL: Final = frozenset(
-    {"write", "write_batch", "write_listed", "write_one", "put", "set_series", "set_discovery", "set_feeds"}
+    {
+        "write",
+        "write_batch",
+        "write_listed",
+        "write_one",
+        "put",
+        "set_series",
+        "set_discovery",
+        "set_feeds",
+        "add_origins",
+    }
 )
 
 

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 from appliance.limits import MIB
+from appliance.names.buckets import Bucket, Separated
 from appliance.node.budget import Budget, Limit, Reservation
 from appliance.node.interfaces import IsVisible
 from appliance.node.standby import AnyNode
@@ -45,6 +46,14 @@ class Context(Struct, frozen=True):
     budget: Budget
     memory: Reservation
     """The statement's own reservation. It is released when its answer is encoded."""
+
+    separated: Separated
+    bucket: Bucket
+    """The request's `db` and `rp`."""
+
+    def completed(self, named: Bucket) -> Bucket:
+        """Return the bucket that a statement means, which may leave its database and its policy to the request."""
+        return Bucket(named.database or self.bucket.database, named.policy or self.bucket.policy)
 
 
 class AnswerTooLarge(StatementError):

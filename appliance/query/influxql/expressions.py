@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
+from appliance.names.buckets import Bucket
 from appliance.query.fill import Fill
 from appliance.query.values import Type
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
@@ -103,6 +104,8 @@ class Select(Struct, frozen=True):
     series_offset: int = 0
     zone: ZoneInfo | None = None
     time_name: str = "time"
+    buckets: tuple[Bucket, ...] = ()
+    """The database and policy of each source that is no subquery. Empty if none names any."""
 
 
 def children(expression: Expression) -> tuple[Expression, ...]:

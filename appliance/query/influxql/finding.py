@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
+from appliance.names.buckets import Bucket, names_test
 from appliance.node.yielding import maybe_yield
 from appliance.query.influxql.costs import Context
 from appliance.query.influxql.lexer import UnfitStatement
 from appliance.query.influxql.matching import match_of
 from appliance.tsdb.index.inherited import with_inherited
-from appliance.tsdb.index.search import Schema, Search
+from appliance.tsdb.index.search import Schema, Search, both_visible
 from appliance.tsdb.index.sources import FieldSource, TagKeepsChanging, tags_test
 from appliance.tsdb.index.tag_index import IndexView
 from appliance.tsdb.selector import Condition, Pattern, Selector
@@ -25,10 +26,11 @@ TAG_BYTES: Final = 130
 class Catalog:
     """The series that a statement may see. Its methods are for one thread at a time, and not for the loop."""
 
-    def __init__(self, context: Context, view: IndexView) -> None:
+    def __init__(self, context: Context, view: IndexView, buckets: Collection[Bucket]) -> None:
         budget = context.budget
         self._memory = context.memory
-        self.search = Search(view, context.is_visible, partial(match_of, budget=budget), budget.check)
+        is_visible = both_visible(context.is_visible, names_test(context.separated, buckets))
+        self.search = Search(view, is_visible, partial(match_of, budget=budget), budget.check)
 
     def schemas(
         self, measurement: str | Pattern | None, names: Iterable[str], times: range | None
@@ -52,8 +54,8 @@ class Catalog:
         return tags_test(condition, self.search.match_of)
 
 
-async def open_catalog(context: Context) -> Catalog:
-    """Bring the index of tags up to date, and return a Catalog on a snapshot of it."""
+async def open_catalog(context: Context, buckets: Collection[Bucket]) -> Catalog:
+    """Bring the index of tags up to date, and return a Catalog of these buckets on a snapshot of it."""
     while not (index := context.node.state.tag_index).catch_up():
         context.budget.check()
         await maybe_yield()
@@ -62,7 +64,7 @@ async def open_catalog(context: Context) -> Catalog:
         view = await context.budget.in_thread(
             partial(with_inherited, view, context.budget.check, context.memory.add)
         )
-    return Catalog(context, view)
+    return Catalog(context, view, buckets)
 
 
 def size_of(source: FieldSource) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from appliance.names.buckets import Bucket
 from appliance.query.influxql.lexer import Kind, Tokens, integer
 from appliance.tsdb.selector import Pattern
 
@@ -28,13 +29,15 @@ def take_name(tokens: Tokens, understood: str) -> str:
     return token.text
 
 
-def take_measurement(tokens: Tokens) -> str | Pattern:
-    """Consume and return a measurement's name or pattern. A database and a retention policy before it are skipped."""
+def take_measurement(tokens: Tokens, buckets: list[Bucket]) -> str | Pattern:
+    """Consume and return a measurement's name or pattern. Add the database and policy before it to `buckets`."""
     understood = f"a measurement's {NAME_SYNTAX}, or a regular expression between slashes"
     measurement = tokens.take_pattern() or take_name(tokens, understood)
+    before = ["", ""]
     while isinstance(measurement, str) and tokens.take_sign("."):
-        tokens.take_sign(".")
+        before += [measurement, ""] if tokens.take_sign(".") else [measurement]
         measurement = tokens.take_pattern() or take_name(tokens, understood)
+    buckets.append(Bucket(*before[-2:]))
     return measurement
 
 

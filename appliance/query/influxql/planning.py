@@ -11,6 +11,7 @@ from typing import Final, cast
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from appliance.names.buckets import Bucket, names_test
 from appliance.names.origins import FieldType
 from appliance.query.influxql import costs
 from appliance.query.influxql.checks import leaves
@@ -190,7 +191,7 @@ class Planner:
         names = {name.text for name in _names(expressions, statement.condition)}
         names.update(tag for tag in statement.group_tags if isinstance(tag, str))
         self._names |= names
-        for measurement in self._context.budget.checked(_measurements(statement)):
+        for measurement, _ in self._context.budget.checked(_measurements(statement)):
             for found in self._catalog.schemas(measurement, names, self._times).values():
                 schema.tags |= found.tag_keys
                 for name, types in found.fields.items():
@@ -261,8 +262,12 @@ class Planner:
             (test.tag for test in tests if isinstance(test, TagCondition)),
         )
         fields = frozenset(name.text for name in names if name.role == "field")
-        for measurement in self._context.budget.checked(_measurements(plan.statement) if fields else ()):
-            selector = Selector(measurement, fields, tag_condition, tag_keys, tag_keys - self._names)
+        context = self._context
+        for measurement, bucket in context.budget.checked(_measurements(plan.statement) if fields else ()):
+            is_visible = names_test(context.separated, [context.completed(bucket)])
+            selector = Selector(
+                measurement, fields, tag_condition, tag_keys, tag_keys - self._names, is_visible=is_visible
+            )
             plan.series += self._series(plan, selector)
             costs.check_series(len(self.keys) + len(plan.series))
         if plan.is_streamable:
@@ -342,8 +347,14 @@ def _looks_back(statement: Select) -> bool:
     return any(isinstance(node, Call) and isinstance(FUNCTIONS[node.name], Transform) for node in nodes)
 
 
-def _measurements(statement: Select) -> list[str | Pattern]:
-    return [source for source in statement.sources if not isinstance(source, Select)]
+def _measurements(statement: Select) -> list[tuple[str | Pattern, Bucket]]:
+    names = [source for source in statement.sources if not isinstance(source, Select)]
+    return list(zip(names, statement.buckets or [Bucket()] * len(names), strict=True))
+
+
+def buckets_of(statement: Select) -> set[Bucket]:
+    """Return the buckets that a statement and its subqueries read, as they name them."""
+    return {bucket for select in _selects(statement) for _, bucket in _measurements(select)}
 
 
 def _names(expressions: list[Expression], condition: Expression | None) -> Iterator[Name]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 
+from appliance.names.buckets import Bucket
 from appliance.node.budget import Budget
 from appliance.node.interfaces import IsVisible
 from appliance.node.standby import AnyNode
@@ -18,9 +19,9 @@ from appliance.query.influxql.evaluation import Workspace
 from appliance.query.influxql.execution import readable_span
 from appliance.query.influxql.expressions import Select
 from appliance.query.influxql.finding import open_catalog
-from appliance.query.influxql.planning import Planner
+from appliance.query.influxql.planning import Planner, buckets_of
 from appliance.query.influxql.results import BEGINNING, END, Table, encode_result
-from appliance.query.influxql.show import RETENTION_POLICIES, databases, show
+from appliance.query.influxql.show import databases, retention_policies, show
 from appliance.query.influxql.statements import (
     CreateDatabase,
     Show,
@@ -56,9 +57,10 @@ async def answer(
             if streams:
                 buffer.drain()
 
+    bucket = Bucket(parameters.get("db", ""), parameters.get("rp", ""))
     for number, statement in enumerate(statements):
         with budget.reservation() as memory:
-            context = Context(node, is_visible, budget, memory)
+            context = Context(node, is_visible, budget, memory, node.state.settings.separated, bucket)
             if isinstance(statement, Select):
                 await _select(
                     context, statement, now_ns, parameters.get("epoch", ""), partial(encode, number)
@@ -77,7 +79,7 @@ async def _shown(
         case ShowDatabases():
             return [databases(parameters.get("db", ""))]
         case ShowRetentionPolicies():
-            return [RETENTION_POLICIES]
+            return [retention_policies(context, statement.bucket)]
         case _:
             return await show(context, statement)
 
@@ -91,7 +93,7 @@ async def _select(
 ) -> None:
     """Plan a SELECT, run it on a snapshot of its series, and pass its tables and warnings to `encode`."""
     budget = context.budget
-    catalog = await open_catalog(context)
+    catalog = await open_catalog(context, [*map(context.completed, buckets_of(statement))])
     planner = Planner(context, catalog)
     plan = await budget.in_thread(partial(planner.plan, statement))
     if not planner.keys:

@@ -12,6 +12,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct, field
 
+from appliance.names.buckets import Bucket
 from appliance.query.fill import Fill
 from appliance.query.influxql.checks import check_select
 from appliance.query.influxql.expression_parser import deeper, parse_condition, parse_value
@@ -68,9 +69,10 @@ def _select(tokens: Tokens, now_ns: int, depth: int) -> Select:
         "`raftberry correction continue`",
     )
     tokens.expect_word("FROM", "+ - * / % & | or ^, AS, a comma or FROM")
-    sources = [_source(tokens, now_ns, depth)]
+    buckets: list[Bucket] = []
+    sources = [_source(tokens, now_ns, depth, buckets)]
     while tokens.take_sign(","):
-        sources.append(_source(tokens, now_ns, depth))
+        sources.append(_source(tokens, now_ns, depth, buckets))
     where = parse_condition(tokens, depth) if tokens.take_word("WHERE") else None
     groups = _groups(tokens, now_ns, depth)
     fill = _fill(tokens, depth)
@@ -97,6 +99,7 @@ def _select(tokens: Tokens, now_ns: int, depth: int) -> Select:
         series_limit=series_limit,
         series_offset=series_offset or 0,
         zone=zone,
+        buckets=tuple(buckets) if any(map(any, buckets)) else (),
         time_name=times[-1].name if times else "time",
     )
 
@@ -106,10 +109,10 @@ def _item(tokens: Tokens, depth: int) -> Item:
     return Item(expression, take_name(tokens, f"a {NAME_SYNTAX}") if tokens.take_word("AS") else "")
 
 
-def _source(tokens: Tokens, now_ns: int, depth: int) -> str | Pattern | Select:
+def _source(tokens: Tokens, now_ns: int, depth: int, buckets: list[Bucket]) -> str | Pattern | Select:
     """Parse a measurement, or a subquery."""
     if not tokens.take_sign("("):
-        return take_measurement(tokens)
+        return take_measurement(tokens, buckets)
     tokens.expect_word("SELECT")
     statement = _select(tokens, now_ns, deeper(depth))
     tokens.expect_sign(")")

@@ -10,20 +10,15 @@ from itertools import chain, groupby, islice
 from operator import itemgetter
 from typing import Final
 
+from appliance.names.buckets import Bucket
 from appliance.query.influxql.costs import Context
 from appliance.query.influxql.finding import open_catalog, refusing_changing_tags
 from appliance.query.influxql.results import Table
 from appliance.query.influxql.show_rows import Row, ShowSearch
 from appliance.query.influxql.show_times import written_in
-from appliance.query.influxql.statements import ShowSeries, ShowStored
+from appliance.query.influxql.statements import ShowFieldKeys, ShowSeries, ShowStored
 
 DATABASE: Final = "raftberry"
-
-RETENTION_POLICIES: Final = Table(
-    None,
-    ("name", "duration", "shardGroupDuration", "replicaN", "default"),
-    [("autogen", "0s", "168h0m0s", 1, True)],
-)
 
 SORTED_AT_ONCE: Final = 2_000
 """The number of rows in one call of `sorted`. Meanwhile no other thread runs."""
@@ -37,12 +32,34 @@ def databases(wanted: str) -> Table:
     return Table("databases", ("name",), [(name,) for name in dict.fromkeys((DATABASE, wanted or DATABASE))])
 
 
+def retention_policies(context: Context, named: Bucket) -> Table:
+    """Return the table of SHOW RETENTION POLICIES: "autogen", and the database's policies that are kept apart."""
+    names = dict.fromkeys(one.policy or "autogen" for one in _all_policies(context, named))
+    return Table(
+        None,
+        ("name", "duration", "shardGroupDuration", "replicaN", "default"),
+        [(name, "0s", "168h0m0s", 1, name == "autogen") for name in names],
+    )
+
+
+def _all_policies(context: Context, named: Bucket) -> list[Bucket]:
+    database = context.completed(named).database
+    return [Bucket(database), *sorted(one for one in context.separated if one.database == database)]
+
+
 async def show(context: Context, statement: ShowStored) -> Iterable[Table]:
     """Run a SHOW statement on the series that the caller may read, and return its tables.
 
     Raises StatementError, NotApplied.
     """
-    catalog = await open_catalog(context)
+    # InfluxDB answers these from one policy's data, and the others from the index of the whole database.
+    reads_data = isinstance(statement, ShowFieldKeys) or (
+        isinstance(statement, ShowSeries) and statement.time_range_ns
+    )
+    named = statement.bucket
+    catalog = await open_catalog(
+        context, [context.completed(named)] if reads_data else _all_policies(context, named)
+    )
     shown = ShowSearch(catalog.search, statement)
     with refusing_changing_tags():
         if statement.time_range_ns is not None:

@@ -6,6 +6,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
+from appliance.names.buckets import Bucket
 from appliance.query.influxql.expression_parser import parse_condition
 from appliance.query.influxql.expressions import JUNCTIONS, Constant, Expression, Name, Operation, walk
 from appliance.query.influxql.lexer import Kind, StatementError, Tokens
@@ -38,23 +41,31 @@ def parse_show(tokens: Tokens, now_ns: int) -> Show:
     """Parse a statement after the word SHOW."""
     if tokens.take_word("DATABASES"):
         return ShowDatabases()
+    buckets = [Bucket()]
+    statement = _of_database(tokens, now_ns, buckets)
+    database = next((one.database for one in buckets if one.database), "")
+    return replace(statement, bucket=Bucket(database, buckets[-1].policy))
+
+
+def _of_database(tokens: Tokens, now_ns: int, buckets: list[Bucket]) -> ShowRetentionPolicies | ShowStored:
+    """Parse a SHOW about one database, and add what its ON and FROM name to `buckets`."""
     if tokens.take_word("RETENTION"):
         tokens.expect_word("POLICIES")
-        _skip_database(tokens)
+        _on(tokens, buckets)
         return ShowRetentionPolicies()
     if tokens.take_word("MEASUREMENTS"):
-        _skip_database(tokens)
-        return _rest(tokens, now_ns, ShowMeasurements, _with_measurement(tokens))
+        _on(tokens, buckets)
+        return _rest(tokens, now_ns, ShowMeasurements, _with_measurement(tokens, buckets))
     if tokens.take_word("SERIES"):
-        return _rest(tokens, now_ns, ShowSeries, _from(tokens))
+        return _rest(tokens, now_ns, ShowSeries, _from(tokens, buckets))
     if tokens.take_word("FIELD"):
         tokens.expect_word("KEYS")
-        return ShowFieldKeys(_from(tokens), None, None, *_page(tokens, "FROM"))
+        return ShowFieldKeys(_from(tokens, buckets), None, None, *_page(tokens, "FROM"))
     tokens.expect_word("TAG", f"SHOW with {_SHOWN}")
     if tokens.take_word("KEYS"):
-        return _rest(tokens, now_ns, ShowTagKeys, _from(tokens))
+        return _rest(tokens, now_ns, ShowTagKeys, _from(tokens, buckets))
     tokens.expect_word("VALUES", "KEYS or VALUES")
-    measurements = _from(tokens)
+    measurements = _from(tokens, buckets)
     return _rest(tokens, now_ns, partial(ShowTagValues, key=_with_key(tokens)), measurements)
 
 
@@ -127,35 +138,35 @@ def _page(tokens: Tokens, earlier_parts: str) -> tuple[int | None, int]:
     return page
 
 
-def _skip_database(tokens: Tokens) -> None:
-    """Skip ON and a database's name: each database holds the same series."""
+def _on(tokens: Tokens, buckets: list[Bucket]) -> None:
+    """Parse an optional ON with a database's name."""
     if tokens.take_word("ON"):
-        take_name(tokens, f"a database's {NAME_SYNTAX}")
+        buckets.append(Bucket(take_name(tokens, f"a database's {NAME_SYNTAX}")))
 
 
-def _from(tokens: Tokens) -> Measurements:
+def _from(tokens: Tokens, buckets: list[Bucket]) -> Measurements:
     """Parse optional ON and FROM clauses, and return the measurements after FROM."""
-    _skip_database(tokens)
+    _on(tokens, buckets)
     if not tokens.take_word("FROM"):
         return ()
-    measurements = [take_measurement(tokens)]
+    measurements = [take_measurement(tokens, buckets)]
     while tokens.take_sign(","):
         if len(measurements) == MEASUREMENTS_MAX:
             raise StatementError(
                 f"FROM has more than {MEASUREMENTS_MAX} measurements; write a regular expression"
             )
-        measurements.append(take_measurement(tokens))
+        measurements.append(take_measurement(tokens, buckets))
     return tuple(measurements)
 
 
-def _with_measurement(tokens: Tokens) -> Measurements:
+def _with_measurement(tokens: Tokens, buckets: list[Bucket]) -> Measurements:
     """Parse an optional WITH MEASUREMENT, and return its name or pattern. As in InfluxDB, = and =~ mean the same."""
     if not tokens.take_word("WITH"):
         return ()
     tokens.expect_word("MEASUREMENT")
     if not (tokens.take_sign("=") or tokens.take_sign("=~")):
         raise tokens.refusal("= with a name, or =~ with a regular expression between slashes")
-    return (take_measurement(tokens),)
+    return (take_measurement(tokens, buckets),)
 
 
 def _with_key(tokens: Tokens) -> KeyChoice:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from appliance.names.buckets import Bucket
 from appliance.query.influxql.expressions import Select
 from appliance.tsdb.selector import Condition, Operator, Pattern
 
@@ -14,6 +15,8 @@ class ShowDatabases(Struct, frozen=True):
 
 class ShowRetentionPolicies(Struct, frozen=True):
     """SHOW RETENTION POLICIES."""
+
+    bucket: Bucket = Bucket()
 
 
 class CreateDatabase(Struct, frozen=True):
@@ -28,6 +31,7 @@ class ShowStored(Struct, frozen=True):
     time_range_ns: tuple[int, int] | None = None
     limit: int | None = None
     offset: int = 0
+    bucket: Bucket = Bucket()
 
 
 class ShowMeasurements(ShowStored, frozen=True):

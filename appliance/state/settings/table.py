@@ -3,6 +3,7 @@
     key        value, after the format byte 1
     a          the shared address as text
     b          BrokerSwitches
+    d NAMES    the prefix of a separated database. NAMES: its name, a zero byte, and its retention policy
     h          the heartbeats' id, 8 bytes, big-endian
     i FILTER   MqttIgnoreRule
     k          BackupSchedule
@@ -31,7 +32,16 @@ from appliance.errors import (
     NotFound,
     Overloaded,
 )
-from appliance.limits import MQTT_FILTERS_MAX, MQTT_IGNORED_BYTES_MAX, MQTT_USERS_BYTES_MAX, MQTT_USERS_MAX
+from appliance.limits import (
+    DATABASE_BYTES_MAX,
+    DATABASES_MAX,
+    MQTT_FILTERS_MAX,
+    MQTT_IGNORED_BYTES_MAX,
+    MQTT_USERS_BYTES_MAX,
+    MQTT_USERS_MAX,
+)
+from appliance.names.buckets import Bucket
+from appliance.names.from_tags import sensor_name
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.record_format import FORMAT, check_format, copy_of
 from appliance.state.settings.backups import BackupSchedule
@@ -48,6 +58,7 @@ from raftberry.internal.v1.settings_pb2 import BrokerSwitches, LastBackup, Servi
 
 _ADDRESS: Final = b"a"
 _BROKER: Final = b"b"
+_DATABASE: Final = b"d"
 _HEARTBEAT_ID: Final = b"h"
 _IGNORED: Final = b"i"
 _BACKUP_SCHEDULE: Final = b"k"
@@ -58,7 +69,7 @@ _DISCOVERY_PREFIX: Final = b"p"
 _SOURCE: Final = b"s"
 _USER: Final = b"u"
 _KINDS: Final = (
-    *(_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
+    *(_ADDRESS, _BROKER, _DATABASE, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
     *(_BACKUP_SCHEDULE, LAST_BACKUP_KEY, _NO_BACKUP_REMINDER, _HEARTBEAT_ID),
 )
 
@@ -73,6 +84,7 @@ class SettingsTable:
         self.source: StoredSource | None = None
         self.discovery_prefix = ""
         self.ignore_rules: dict[str, IgnoreRule] = {}
+        self.separated: dict[Bucket, str] = {}
         self.serving = ServingNode()
         self.backup_schedule: BackupSchedule | None = None
         self.last_backup = LastBackup()
@@ -113,6 +125,8 @@ class SettingsTable:
             case "delete_ignore_rule":
                 self.ignore_rules.pop(change.delete_ignore_rule, None)
                 self._store(_IGNORED + change.delete_ignore_rule.encode(), b"")
+            case "set_database":
+                self._set_database(change.set_database)
             case "name_serving":
                 self._name_serving(copy_of(change.name_serving))
             case "set_backup_schedule":
@@ -190,6 +204,27 @@ class SettingsTable:
         self.ignore_rules = rules
         self._store(_IGNORED + rule.filter.encode(), rule.message().SerializeToString())
 
+    def _set_database(self, change: settings_pb2.SeparatedDatabase) -> None:
+        bucket, prefix = Bucket(change.name, change.policy), change.prefix
+        is_bad = any("\0" in text or len(text.encode()) > DATABASE_BYTES_MAX for text in (*bucket, prefix))
+        if is_bad or not change.name or sensor_name(prefix) != prefix:
+            raise InvalidArgument(
+                "database",
+                f"it needs a name. Name, policy and prefix have at most {DATABASE_BYTES_MAX} bytes each, and the "
+                "prefix none of * ? [",
+            )
+        if not prefix and bucket not in self.separated:
+            raise NotFound(f"{bucket} is not kept apart; `raftberry database list` shows those that are")
+        others = {one: its for one, its in self.separated.items() if one != bucket}
+        if len(others) >= DATABASES_MAX:
+            raise Overloaded(f"{DATABASES_MAX} databases can be kept apart: nothing was changed")
+        for one, its in others.items():
+            if prefix not in ("", its) and (prefix.startswith(its) or its.startswith(prefix)):
+                raise InvalidArgument("prefix", f"it overlaps {its}, that of {one}: nothing was changed")
+        # A new dict, because queries read the old one in their threads.
+        self.separated = others | {bucket: prefix} if prefix else others
+        self._store(_DATABASE + "\0".join(bucket).encode(), prefix.encode())
+
     def _name_serving(self, serving: ServingNode) -> None:
         if serving.epoch != self.epoch + 1 or not self.needs_serving_node:
             raise ConditionFailed("the settings have changed since this node was chosen: it was not named")
@@ -235,6 +270,8 @@ class SettingsTable:
             self.broker = checked_switches(BrokerSwitches.FromString(content))
         elif key == _DISCOVERY_PREFIX:
             self.discovery_prefix = check_discovery_prefix(content.decode())
+        elif key[:1] == _DATABASE:
+            self.separated[Bucket(*key[1:].decode().split("\0", 1))] = content.decode()
         elif key == _SERVING:
             self.serving = copy_of(ServingNode.FromString(content))
         elif key[:1] == _IGNORED:

@@ -153,7 +153,7 @@ class Plan:
         self._measurements = match.literals
         self._is_measurement = match.test
         self._names_test = replace(
-            selector, is_visible=_both(search.shapes.is_visible, selector.is_visible)
+            selector, is_visible=both_visible(search.shapes.is_visible, selector.is_visible)
         ).names_test()
         self._passes = tags_test(selector.condition, search.match_of)
         named = {each.tag for each in comparisons_of(selector.condition)}
@@ -380,7 +380,7 @@ class Plan:
             self._search.changed_tags.setdefault(key, source)
 
 
-def _both(one: IsVisible | None, other: IsVisible | None) -> IsVisible | None:
+def both_visible(one: IsVisible | None, other: IsVisible | None) -> IsVisible | None:
     if one is None or other is None:
         return one or other
     return lambda sensor, metric: one(sensor, metric) and other(sensor, metric)

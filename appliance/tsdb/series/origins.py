@@ -14,8 +14,8 @@ import numpy as np
 
 from appliance.names.origin_sets import OriginSet, is_plain, unpack, with_origin
 from appliance.names.origins import FieldType
-from appliance.tsdb.encoding.kinds import DELETED, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import NO_SERIES, SeriesKey
+from appliance.tsdb.encoding.kinds import DELETED, NO_KIND, TEXT_KIND
+from appliance.tsdb.encoding.series_keys import NO_SERIES, SeriesKey, text_key
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import KIND
 from appliance.tsdb.series.table import SeriesTable
@@ -108,6 +108,26 @@ class OriginTable:
             if has_replaced:
                 self.replaced_count += 1
                 self._replaced.append(stats.ref[row])
+
+    def note_imported(self, origins: Iterable[tuple[SeriesKey, bytes, int]]) -> None:
+        """Add origins, each with the key of its names and the time of its last line, to the series that have readings.
+
+        One from before a series' last reading replaces none that the series had before this call. So history leaves the
+        tags of newer lines alone, and importing it twice does not count as a tag that keeps changing.
+        """
+        stats = self._series.stats
+        before: dict[int, bytes] = {}
+        for key, origin, last_ns in origins:
+            row = self._series.rows.get(text_key(key) if origin.startswith(_STRING) else key)
+            if row is not None and stats.kind[row] > NO_KIND:
+                _, replaces = with_origin(before.setdefault(row, stats.origins[row]), origin)
+                if not replaces or last_ns >= stats.last_time[row]:
+                    self.note([(row, origin)])
+
+    def name_of(self, ref: int) -> str:
+        """Return the name of a series for a message, or "" if it was deleted."""
+        row = self._series.stats.row_of(ref)
+        return "" if row is None else Series(self._series.stats, row).name
 
     @property
     def left_out_count(self) -> int:

@@ -15,7 +15,7 @@ from tests.memory_node import memory_cluster
 # tests/state/broker divides change_broker by its changes. Without any, it needs space.
 NEEDS_SPACE = {
     *("write", "write_listed", "write_one", "write_batch", "change_broker"),
-    *("put", "set_series", "set_discovery", "set_feeds"),
+    *("put", "set_series", "set_discovery", "set_feeds", "add_origins"),
 }
 DELETES_READINGS = {"delete_series", "delete_listed_series", "delete_readings", "drop_readings"}
 FREES_SPACE = {*DELETES_READINGS, "delete", "expire"}

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from appliance.names.buckets import Bucket
 from appliance.query.influxql.expressions import (
     Call,
     Constant,
@@ -78,6 +79,7 @@ def test_the_statement_of_a_grafana_panel_is_parsed() -> None:
         newest_first=True,
         row_limit=5,
         series_limit=3,
+        buckets=(Bucket("", "autogen"),),
         zone=find_zone("Europe/Rome"),
     )
 
@@ -96,7 +98,7 @@ def test_the_statement_of_home_assistant_is_parsed() -> None:
     ("query", "statement"),
     [
         ("SHOW DATABASES", ShowDatabases()),
-        ('SHOW RETENTION POLICIES on "home"', ShowRetentionPolicies()),
+        ('SHOW RETENTION POLICIES on "home"', ShowRetentionPolicies(Bucket("home"))),
         ("SHOW MEASUREMENTS LIMIT 100", ShowMeasurements(limit=100)),
         ("SHOW FIELD KEYS", ShowFieldKeys()),
         ('CREATE DATABASE "home" WITH DURATION 7d', CreateDatabase()),

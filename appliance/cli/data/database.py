@@ -1,0 +1,84 @@
+"""database: commands that keep a database or a retention policy of InfluxDB's clients apart from the others."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+from appliance.cli.common import output_option
+from appliance.cli.connecting import pass_connection
+from appliance.cli.output import emit, emit_one
+from appliance.names.from_tags import sensor_name
+from appliance.rpc.methods import LIST_DATABASES, SET_DATABASE
+from raftberry.v1.database_pb2 import Database, ListDatabasesRequest, SetDatabaseRequest
+from raftberry_grpc.connection import Connection
+
+_policy_option: Final = click.option(
+    "--policy", default="", metavar="NAME", help="Only this retention policy."
+)
+
+
+@click.group()
+def database() -> None:
+    """Keep a database or a retention policy of InfluxDB's clients apart. All others share their series.
+
+    \b
+    Example: raftberry database separate balcony
+    """
+
+
+@database.command()
+@click.argument("name")
+@_policy_option
+@click.option(
+    "--prefix",
+    metavar="TEXT",
+    help="The beginning of its sensors' names.  [default: db:NAME/ or db:NAME:POLICY/]",
+)
+@pass_connection
+@output_option
+def separate(connection: Connection, name: str, policy: str, prefix: str | None, output: str) -> None:
+    """Give a database series of its own, for line protocol, import and InfluxQL. Stored series keep their names.
+
+    \b
+    Example: raftberry database separate home --policy daily
+    """
+    prefix = prefix or sensor_name(f"db:{name}:{policy}/" if policy else f"db:{name}/")
+    connection.call(
+        SET_DATABASE, SetDatabaseRequest(database=Database(name=name, policy=policy, prefix=prefix))
+    )
+    emit_one({"database": name, "policy": policy, "prefix": prefix}, output)
+
+
+@database.command()
+@click.argument("name")
+@_policy_option
+@pass_connection
+@output_option
+def share(connection: Connection, name: str, policy: str, output: str) -> None:
+    """Undo `separate`. The series with its prefix stay, and InfluxQL then finds them beside the shared ones.
+
+    \b
+    Example: raftberry database share balcony
+    """
+    request = SetDatabaseRequest(database=Database(name=name, policy=policy))
+    connection.call(SET_DATABASE, request, is_repeatable=False)
+    emit_one({"database": name, "policy": policy}, output)
+
+
+@database.command(name="list")
+@pass_connection
+@output_option
+def list_databases(connection: Connection, output: str) -> None:
+    """List the databases and retention policies that are kept apart.
+
+    \b
+    Example: raftberry database list
+    """
+    found = connection.call(LIST_DATABASES, ListDatabasesRequest()).databases
+    emit(
+        ({"database": one.name, "policy": one.policy, "prefix": one.prefix} for one in found),
+        ("database", "policy", "prefix"),
+        output,
+    )
