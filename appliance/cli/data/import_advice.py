@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, redirect_stderr
 from functools import partial
 
@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from appliance.cli.common import note
 from appliance.cli.data.import_source import OpenSource, read_source
+from appliance.names.buckets import Separated
 from appliance.tools.importer.advice import Outcome, advise, advise_keeping_all
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import check_conflicts
@@ -27,6 +28,7 @@ class Adviser(Struct, frozen=True):
     prefix: str
     start_unix_nano: int | None
     policy: str
+    separated: Callable[[], Separated]
 
     @contextmanager
     def advising(self, sources: Sequence[OpenSource], *, is_alone: bool) -> Iterator[None]:
@@ -53,7 +55,7 @@ class Adviser(Struct, frozen=True):
     def _dry_run(self, sources: Sequence[OpenSource], options: ImportOptions) -> Outcome:
         # Hide the progress bars, which go to stderr.
         with (
-            closing(Collected(self.prefix, self.start_unix_nano)) as collected,
+            closing(Collected(self.prefix, self.start_unix_nano, self.separated)) as collected,
             redirect_stderr(io.StringIO()),
         ):
             summaries = [read_source(one, collected, options, self.policy) for one in sources]

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 import time
 from contextlib import ExitStack, closing
+from functools import cache, partial
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
@@ -23,12 +24,19 @@ from appliance.cli.questions import confirm
 from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType
 from appliance.errors import RaftberryError
+from appliance.names.buckets import Separated
 from appliance.names.roll_ups import format_width
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import check_conflicts, conflict_remedies
 from appliance.tools.importer.home_assistant_meters import correct_jumps
+from appliance.tools.importer.origins import describe_buckets, read_separated, write_origins
 from appliance.tools.importer.refusal import FileRefused
-from appliance.tools.importer.summary import describe_changes, describe_outcome, describe_series
+from appliance.tools.importer.summary import (
+    describe_changes,
+    describe_counts,
+    describe_outcome,
+    describe_series,
+)
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.writing import ImportWriter
 from appliance.tools.plural import counted
@@ -99,9 +107,9 @@ def import_files(
     # Fail before a long file is read. main says which argument is not UTF-8.
     f"{sensor}{metric}{prefix}".encode()
     options = ImportOptions(sensor=sensor, metric=metric, **decisions)
-    collected = Collected(prefix, start)
+    collected = Collected(prefix, start, cache(partial(_separated, connection, dry_run=dry_run)))
     with closing(collected), ExitStack() as copies:
-        adviser = Adviser(options, prefix, start, policy)
+        adviser = Adviser(options, prefix, start, policy, collected.separated)
         sources = []
         summaries = []
         for file in files:
@@ -129,7 +137,8 @@ def import_files(
             warning = check_conflicts(collected, tables, keeps_last=options.keeps_last)
         if warning:
             warning += adviser.keeping_all(with_tables, conflict_remedies(collected, tables))
-        for line in warning:
+        about_buckets = list(describe_buckets(collected, tables))
+        for line in warning + about_buckets:
             click.echo(line, err=not dry_run)
         copies.close()
         if dry_run:
@@ -158,7 +167,9 @@ def import_files(
         zones = zones_of(collected)
         roll_ups = _check_roll_ups(connection, collected, writer)
         dropped_count = _warn_of_retention(connection, collected, zones, roll_ups)
-        if may_ask and (len(series) > 1 or dropped_count or warnings or (roll_ups and roll_ups.missed)):
+        if may_ask and (
+            len(series) > 1 or dropped_count or warnings or about_buckets or (roll_ups and roll_ups.missed)
+        ):
             confirm(question)
         # Only now may the cluster change. If it refuses a zone, policies treat those roll-ups as readings.
         if (known := add_zones(connection, zones)) != zones:
@@ -172,9 +183,33 @@ def import_files(
             click.echo(line, err=True)
         for line in correct_jumps(connection, collected, [one for part in summaries for one in part.repairs]):
             click.echo(line, err=True)
+        for line in write_origins(connection, collected):
+            click.echo(line, err=True)
+        lost_count = (
+            collected.runs.count + collected.long_text_count - collected.reading_count + dropped_count
+        )
+        for file, summary in zip(files, summaries, strict=True):
+            if summary.database:
+                click.echo(
+                    "\n".join(describe_counts(source_name(file), summary.database, lost_count, start)),
+                    err=True,
+                )
         where = series[0].name if len(series) == 1 else f"{len(series)} series"
         rows = sum(summary.row_count for summary in summaries)
         click.echo(f"{names}: {rows} rows in {where}, {writer.counts.written} written now")
+        if any(summary.database and summary.database.missing for summary in summaries):
+            raise RaftberryError("the import is incomplete: keep the old server, and import again")
+
+
+def _separated(connection: Connection, *, dry_run: bool) -> Separated:
+    """Fetch the databases that are kept apart. A dry run needs no cluster."""
+    try:
+        return read_separated(connection)
+    except RaftberryError:
+        if not dry_run:
+            raise
+        note("the cluster was not reached, so this dry run keeps no database apart")
+        return {}
 
 
 def _check_roll_ups(connection: Connection, collected: Collected, writer: ImportWriter) -> RollUpCheck | None:

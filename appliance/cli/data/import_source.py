@@ -129,7 +129,9 @@ def _read_influxdb(
             on_measurement=show,
         )
     return SourceSummary(
-        report.reading_count + report.text_count, tuple(describe_database(str(database), report))
+        report.reading_count + report.text_count,
+        tuple(describe_database(str(database), report)),
+        database=report,
     )
 
 

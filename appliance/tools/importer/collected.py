@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Literal
 
 import numpy as np
-from msgspec import Struct
+from msgspec import Struct, field
 from numpy.typing import NDArray
 
-from appliance.limits import EXEMPT_SERIES_PER_SERIES, TEXT_BYTES_MAX
+from appliance.ingest.readings import Field
+from appliance.limits import EXEMPT_SERIES_PER_SERIES, ORIGINS_MAX, TEXT_BYTES_MAX
 from appliance.model import ValueType
-from appliance.names.from_tags import sensor_name
+from appliance.names.buckets import Bucket, Separated, prefix_of, prefixed
+from appliance.names.origins import FieldType
 from appliance.names.roll_ups import is_roll_up
 from appliance.tools.importer.conflicts import Conflicts, numbers_differ
 from appliance.tools.importer.numbers import INTEGER_MAX, CellState, Values
@@ -54,6 +56,11 @@ class CollectedSeries(Struct):
     needs_integers: bool = False
     """Whether the file says so, or a double cannot hold one of the whole numbers exactly."""
 
+    prefix: str = ""
+    buckets: list[Bucket] = field(default_factory=list)
+    origins: dict[bytes, int] = field(default_factory=dict)
+    """For a series of InfluxDB's lines: each encoded origin, with the time of its last line."""
+
     @property
     def key(self) -> tuple[str, str, bool]:
         """The identity of the series: (sensor, metric, is_text)."""
@@ -73,9 +80,15 @@ class CollectedSeries(Struct):
 class Collected:
     """The buffer of an import: all readings parsed so far, and the list of their series."""
 
-    def __init__(self, prefix: str = "", start_unix_nano: int | None = None) -> None:
-        """`prefix` is put before every sensor name. Readings before `start_unix_nano` are skipped."""
-        self._prefix = prefix
+    def __init__(
+        self, prefix: str = "", start_unix_nano: int | None = None, separated: Callable[[], Separated] = dict
+    ) -> None:
+        """`prefix` is put before every sensor name. Readings before `start_unix_nano` are skipped.
+
+        `separated` asks the cluster, so only sources that name a database call it.
+        """
+        self.separated = separated
+        self.prefix = prefix
         self.start_unix_nano = start_unix_nano
         self.series: list[CollectedSeries] = []
         self.gap_count = 0
@@ -130,10 +143,27 @@ class Collected:
 
         The prefix is applied to the sensor.
         """
-        if self._prefix:
-            sensor = sensor_name(f"{self._prefix}{sensor}")
-        number = self._index_of(sensor, metric, is_text)
+        number = self._index_of(prefixed(self.prefix, sensor), metric, is_text)
         self.set_unit(number, unit)
+        return number
+
+    def prefix_of(self, bucket: Bucket) -> str:
+        return self.prefix or (prefix_of(self.separated(), bucket) if bucket.database else "")
+
+    def field_index(self, named: Field, bucket: Bucket, last_ns: int) -> int:
+        """Return the index of the series of a line's field, and note its origin. `last_ns` is its newest time."""
+        (sensor, metric), origin = named
+        prefix = self.prefix_of(bucket)
+        number = self._index_of(prefixed(prefix, sensor), metric, origin[0] == FieldType.STRING)
+        series = self.series[number]
+        if self.start_unix_nano is None or last_ns >= self.start_unix_nano:
+            series.prefix = prefix
+            series.origins[origin] = max(last_ns, series.origins.get(origin, last_ns))
+            # One more than a series keeps lets the cluster report the loss.
+            if len(series.origins) > ORIGINS_MAX + 1:
+                del series.origins[min(series.origins, key=series.origins.__getitem__)]
+            if bucket.database and bucket not in series.buckets[:2]:
+                series.buckets = [*series.buckets[:1], bucket]
         return number
 
     def text_series_of(self, numbers: NDArray[np.uint32]) -> NDArray[np.uint32]:

@@ -46,6 +46,8 @@ class Compared(NamedTuple):
     """Another value is stored for its time."""
 
     first_differing: str = ""
+    between_count: int = 0
+    """The stored readings that lie between those of the file."""
 
 
 class Comparison:
@@ -75,12 +77,14 @@ class Comparison:
         if self._corrections_of(series.key):
             for shown, indexes, rows in self._matches(series.key, readings, step_ns, is_raw=False):
                 is_exported[rows[self._are_equal(readings.at(rows), shown, indexes)]] = True
+        between_count = 0
         examples: dict[int, str] = {}
         for stored, indexes, rows in (
             self._matches(series.key, readings, step_ns, is_raw=True) if exists else ()
         ):
             is_equal = self._are_equal(readings.at(rows), stored, indexes)
             is_exact = readings.times[rows] == np.array(stored.time_unix_nano, np.int64)[indexes]
+            between_count += len(stored.time_unix_nano) - len(rows)
             is_stored[rows[is_equal & is_exact]] = True
             is_exported[rows[is_equal]] = True
             differs[rows[is_exact]] = True
@@ -96,7 +100,7 @@ class Comparison:
             ),
             "",
         )
-        return Compared(is_stored, is_exported & ~is_stored, differs, first)
+        return Compared(is_stored, is_exported & ~is_stored, differs, first, between_count)
 
     def count_converted(self, series: CollectedSeries, times: NDArray[np.int64]) -> int:
         """Count the `times` that a convert correction of the series covers."""

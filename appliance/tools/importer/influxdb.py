@@ -1,12 +1,13 @@
 """Reads a running InfluxDB 1, with one query for each measurement and day.
 
 Invariant: only one chunk of one response is in memory, and numbers keep their type. JSON writes 21.0 as 21, so each
-field's type is queried.
+field's type is queried. A field may have another type in each week, and a query returns only one of them.
 """
 
 from __future__ import annotations
 
 import http.client
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from http import HTTPStatus
@@ -18,15 +19,23 @@ import msgspec
 import numpy as np
 from msgspec import Struct
 
+from appliance.ingest.readings import Field
+from appliance.names.buckets import Bucket
 from appliance.names.from_tags import series_name
+from appliance.names.origins import FieldType, encode_source, with_field
 from appliance.times.nanoseconds import DAY_NS
 from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.lines import OWN_DATABASE
 from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.influx_address import PORT, basic_login, split_address
+from appliance.util.batched import batched
 from appliance.util.tls_trust import client_context
 
 ROWS_AT_ONCE: Final = 10_000
 """The chunk size of responses, which bounds memory."""
+
+FIELDS_AT_ONCE: Final = 80
+"""The fields in one query, so that its URL fits the 8 KiB that a proxy takes."""
 
 RESPONSE_S_MAX: Final = 300
 """The longest wait for an answer. An old Pi may search for long before it sends the first row of a day."""
@@ -63,6 +72,12 @@ class DatabaseReport(Struct):
     """The number of numeric readings."""
 
     text_count: int = 0
+    other_databases: tuple[str, ...] = ()
+    missing: Counter[str] = msgspec.field(default_factory=Counter)
+    """For each measurement and field, the values that the server has counted and not sent."""
+
+    uncounted: list[str] = msgspec.field(default_factory=list)
+    """The measurements that the server could not count."""
 
 
 def parse_address(text: str) -> Database:
@@ -166,6 +181,15 @@ class _Server:
             dict(zip(series.columns, row, strict=True)) for series in self.ask(query) for row in series.values
         ]
 
+    def optional_rows(self, query: str) -> list[dict[str, Any]] | None:
+        """Return `rows`, or None if the server refuses or takes too long."""
+        try:
+            return self.rows(query)
+        except (FileRefused, TimeoutError):
+            # The rest of the answer is unread. The next query connects anew.
+            self.close()
+            return None
+
 
 class _Reader:
     """Reads one retention policy."""
@@ -180,7 +204,11 @@ class _Reader:
             listed = ", ".join(one["name"] for one in known) or "none"
             raise FileRefused(f"it has no such retention policy: choose one with --policy: {listed}")
         others = tuple(one["name"] for one in known if one["name"] != names[0])
-        self.report = DatabaseReport(names[0], others)
+        databases = {one["name"] for one in server.optional_rows("SHOW DATABASES") or ()}
+        self.report = DatabaseReport(
+            names[0], others, other_databases=tuple(sorted(databases - {database.name, OWN_DATABASE}))
+        )
+        self._bucket = Bucket(database.name, names[0])
 
     def read(self, start: int, on_measurement: Callable[[float], None]) -> None:
         """Import all measurements from time `start` on. `on_measurement` gets the fraction that is done."""
@@ -190,46 +218,72 @@ class _Reader:
             on_measurement((index + 1) / len(names))
 
     def _read_measurement(self, name: str, start: int) -> None:
-        kinds: dict[str, str] = {}
-        for row in self._server.rows(f"SHOW FIELD KEYS ON {self._database} FROM {_identifier(name)}"):
-            # A field that has had several types is read as float, because not all its values are integers.
-            kinds[row["fieldKey"]] = row["fieldType"] if row["fieldKey"] not in kinds else "float"
         source = f"{self._database}.{_identifier(self.report.policy)}.{_identifier(name)}"
+        types: defaultdict[str, list[str]] = defaultdict(list)
+        for row in self._server.rows(f"SHOW FIELD KEYS ON {self._database} FROM {source}"):
+            types[row["fieldKey"]].append(row["fieldType"])
+        for kinds in types.values():
+            # Either cast returns both kinds of numbers, and ::integer cuts fractions off.
+            if "float" in kinds and "integer" in kinds:
+                kinds.remove("integer")
+        for turn in range(max(map(len, types.values()), default=0)):
+            fields = [(field, kinds[turn]) for field, kinds in types.items() if turn < len(kinds)]
+            for some in batched(fields, FIELDS_AT_ONCE):
+                self._read_fields(name, source, dict(some), start)
+
+    def _read_fields(self, name: str, source: str, kinds: Mapping[str, str], start: int) -> None:
+        """Import some fields, each in one type, and compare their numbers of values with the server's."""
+        typed = [f"{_identifier(field)}::{kind}" for field, kind in kinds.items()]
+        columns, counts = ",".join(typed), ",".join(f"count({one})" for one in typed)
+        # Counted first, so that what a sensor writes meanwhile does not seem to be missing.
+        counted = self._server.optional_rows(f"SELECT {counts} FROM {source} WHERE time >= {start}")
+        if counted is None:
+            self.report.uncounted.append(name)
+        missing: Counter[str] = Counter()
+        for row in counted or ():
+            missing.update(
+                {field: count or 0 for field, count in zip(kinds, [*row.values()][1:], strict=True)}
+            )
         # Jump to the next row, and then read day by day up to an empty day. So long gaps cost no queries.
         while first := self._server.rows(
-            f"SELECT * FROM {source} WHERE time >= {start} ORDER BY time LIMIT 1"
+            f"SELECT {columns} FROM {source} WHERE time >= {start} ORDER BY time LIMIT 1"
         ):
             start = first[0]["time"]
             has_data = True
             while has_data:
                 end = min((start // DAY_NS + 1) * DAY_NS, _INTEGER_END - 1)
                 has_data = False
-                query = f"SELECT * FROM {source} WHERE time >= {start} AND time < {end} GROUP BY *"
+                query = f"SELECT {columns} FROM {source} WHERE time >= {start} AND time < {end} GROUP BY *"
                 for series in self._server.ask(query):
-                    self._add_chunk(name, series, kinds)
+                    missing.subtract(dict(self._add_chunk(name, series, kinds)))
                     has_data = True
                 start = end
+        self.report.missing.update({f"{name} {field}": count for field, count in (+missing).items()})
 
-    def _add_chunk(self, name: str, series: _Series, kinds: Mapping[str, str]) -> None:
-        """Add a chunk of rows with one tag set to the import, with one series for each field."""
+    def _add_chunk(self, name: str, series: _Series, kinds: Mapping[str, str]) -> Iterator[tuple[str, int]]:
+        """Add a chunk of rows with one tag set to the import, and yield each field with its number of values."""
         tags = {key: value for key, value in series.tags.items() if value}
+        source = encode_source(name, tuple(sorted(tags.items())))
         columns: list[Sequence[Any]] = list(zip(*series.values, strict=True))
-        times = np.array(columns[0], np.int64)
-        for field, column in zip(series.columns[1:], columns[1:], strict=True):
-            is_text = np.array([isinstance(value, str) for value in column])
-            if texts := list(compress(column, is_text)):
-                number = self._collected.series_index(*series_name(name, tags, field), is_text=True)
-                self._collected.add_texts(np.full(len(texts), number, np.uint32), times[is_text], texts)
-                self.report.text_count += len(texts)
-            has_data = np.array([value is not None for value in column]) & ~is_text
-            values = list(compress(column, has_data))
+        all_times = np.array(columns[0], np.int64)
+        for (field, kind), column in zip(kinds.items(), columns[1:], strict=True):
+            has_data = np.array([value is not None for value in column])
+            values, times = list(compress(column, has_data)), all_times[has_data]
             if not values:
                 continue
-            is_exact = kinds.get(field) in ("integer", "unsigned") and max(values) < _INTEGER_END
-            number = self._collected.series_index(*series_name(name, tags, field))
-            numbers = np.array(values, np.int64) if is_exact else np.array(values, np.float64)
-            self._collected.add_numbers(np.full(len(values), number, np.uint32), times[has_data], numbers)
-            self.report.reading_count += len(values)
+            named = Field(series_name(name, tags, field), with_field(source, field, FieldType[kind.upper()]))
+            number = self._collected.field_index(named, self._bucket, int(times.max()))
+            numbers = np.full(len(values), number, np.uint32)
+            if kind == "string":
+                self._collected.add_texts(numbers, times, values)
+                self.report.text_count += len(values)
+            else:
+                is_exact = kind in ("integer", "unsigned") and max(values) < _INTEGER_END
+                self._collected.add_numbers(
+                    numbers, times, np.array(values, np.int64) if is_exact else np.array(values, np.float64)
+                )
+                self.report.reading_count += len(values)
+            yield field, len(values)
 
 
 def _identifier(name: str) -> str:

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from appliance.ingest import readings as parsed
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
+from appliance.names.buckets import Bucket, separating_command
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, head_of, open_bytes
 from appliance.tools.importer.readings import Readings
@@ -90,8 +91,8 @@ def read_lines(
 ) -> LinesReport:
     """Parse a line protocol file into `collected`.
 
-    `policy` is the one retention policy to read, and may be empty if the file has only one. If `time_unit` is empty,
-    the first lines decide it.
+    `policy` is the one retention policy to read, and may be empty if all others are kept apart. If `time_unit` is
+    empty, the first lines decide it.
     """
     reader = _FileReader(collected, policy, time_unit, skips_bad=skips_bad)
     with open_bytes(path) as (content, raw):
@@ -139,9 +140,11 @@ class _FileReader:
         self._is_in_ddl = False
         """Lines such as CREATE DATABASE follow."""
 
-        self._database = ""
+        self._bucket = Bucket()
         self._is_wanted = True
-        self._chosen = policy
+        self._chosen: dict[str, Bucket] = {}
+        """The first bucket that was read under each prefix."""
+
         self._last_unix_nano = 0
 
     def read(self, content: IO[bytes], on_piece: Callable[[], None]) -> None:
@@ -198,16 +201,21 @@ class _FileReader:
     def _apply_directive(self, directive: bytes, name: str) -> None:
         """Apply a comment of an InfluxDB export: it sets the database or retention policy, or starts DDL or data."""
         if directive == b"CONTEXT-DATABASE:":
-            self._database = name
+            self._bucket = Bucket(name)
         elif directive == b"CONTEXT-RETENTION-POLICY:":
-            self._is_wanted = name == self._policy if self._policy else self._database != OWN_DATABASE
-            self.report.policies[f"{self._database}/{name}"] = self._is_wanted
-            if self._is_wanted and self._chosen not in ("", name):
+            bucket = self._bucket = Bucket(self._bucket.database, name)
+            self._is_wanted = name == self._policy if self._policy else bucket.database != OWN_DATABASE
+            self.report.policies["/".join(bucket)] = self._is_wanted
+            first = (
+                self._chosen.setdefault(self._collected.prefix_of(bucket), bucket)
+                if self._is_wanted
+                else bucket
+            )
+            if first.policy != name:
                 raise FileRefused(
-                    f"it has the retention policies {quoted(self._chosen)} and {quoted(name)}: import one after the "
-                    "other with --policy NAME, and averages with a --prefix"
+                    f"it has the retention policies {quoted(first.policy)} and {quoted(name)}: choose one with "
+                    f"--policy NAME, or first keep them apart: {separating_command(first, bucket)}"
                 )
-            self._chosen = name if self._is_wanted else self._chosen
         else:
             self._is_in_ddl = directive == b"DDL"
 
@@ -268,8 +276,9 @@ class _FileReader:
         """Return the series index of each reading. New series are registered in the order of the file."""
         fields, first_rows, rows = np.unique(found.fields, return_index=True, return_inverse=True)
         numbers = np.empty(len(fields), np.uint32)
+        lasts = found.times[first_rows]
+        np.maximum.at(lasts, rows, found.times)
         for index in first_rows.argsort().tolist():
-            one = int(fields[index])
-            is_text = one & parsed.TYPE_MASK == parsed.STRING
-            numbers[index] = self._collected.series_index(*found.describe(one).series, is_text=is_text)
+            named = found.describe(fields.item(index))
+            numbers[index] = self._collected.field_index(named, self._bucket, lasts.item(index))
         return numbers[rows]

@@ -8,6 +8,7 @@ from itertools import groupby, zip_longest
 from msgspec import Struct
 
 from appliance.limits import TEXT_BYTES_MAX
+from appliance.names.buckets import Bucket, separating_command
 from appliance.times.text import format_time
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import describe_conflict
@@ -44,6 +45,7 @@ class SourceSummary(Struct, frozen=True):
     """The input that --skip-bad has left out."""
 
     is_backup: bool = False
+    database: DatabaseReport | None = None
     repairs: tuple[Repair, ...] = ()
 
 
@@ -72,6 +74,32 @@ def describe_database(name: str, report: DatabaseReport) -> Iterator[str]:
     yield f"{name}: {_counted(report.reading_count, report.text_count)} of the retention policy {report.policy}"
     if report.other_policies:
         yield f"  not read: {', '.join(report.other_policies)}"
+
+
+def describe_counts(
+    name: str, report: DatabaseReport, lost_count: int, start_ns: int | None
+) -> Iterator[str]:
+    """Yield lines that say whether the cluster has all that a running InfluxDB has counted.
+
+    `lost_count` values of the import were read, and are not kept.
+    """
+    what = f"{name}, policy {report.policy}" + (
+        "" if start_ns is None else f", from {format_time(start_ns)} on"
+    )
+    if report.missing:
+        fields = listed(f"{count} of {field}" for field, count in report.missing.items())
+        yield f"{what}: warning: values are missing, which the server counts and did not send: {fields}"
+    if report.uncounted:
+        yield f"{what}: warning: not compared, because the server did not count {listed(report.uncounted)}"
+    if lost_count:
+        yield f"{what}: warning: {counted(lost_count, 'value is', 'values are')} missing, for the reasons above"
+    if not (report.missing or report.uncounted or lost_count):
+        yield f"{what}: the counts match the server's: all {report.reading_count + report.text_count} values are stored"
+    others = [f"policy {one}" for one in report.other_policies] + [
+        f"database {one}" for one in report.other_databases
+    ]
+    if others:
+        yield f"  the server also has: {listed(others)}"
 
 
 def describe_lines(name: str, report: LinesReport) -> Iterator[str]:
@@ -184,6 +212,13 @@ def describe_changes(counts: Written, *, keeps_stored: bool) -> Iterator[str]:
         yield (
             f"warning: {counted(counts.differing)} will replace another stored value, such as "
             f"{counts.first_differing}"
+        )
+    if counts.mixed:
+        bucket = counts.mixed.buckets[0]
+        yield (
+            f"warning: {counts.mixed.name} has other readings in the span of those of {bucket}. If they are of "
+            f"another database, first type `{separating_command(Bucket(), bucket)}`; if of another policy, "
+            "add --policy NAME to that"
         )
     if counts.converted:
         yield (

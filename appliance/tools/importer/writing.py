@@ -63,6 +63,8 @@ class Written(Struct):
     """The number of readings to write that a correction will convert."""
 
     first_converted: str = ""
+    mixed: CollectedSeries | None = None
+    """A series of a database for whose span the cluster has other readings."""
 
 
 class ImportWriter:
@@ -138,6 +140,8 @@ class ImportWriter:
             counts.exported += int(found.is_exported.sum())
             counts.differing += int(found.differs.sum())
             counts.first_differing = counts.first_differing or found.first_differing
+            if series.buckets and is_chosen.any() and (found.between_count or found.differs.any()):
+                counts.mixed = counts.mixed or series
             if converted := comparison.count_converted(series, readings.times[is_chosen & ~found.is_stored]):
                 counts.converted += converted
                 counts.first_converted = counts.first_converted or series.name

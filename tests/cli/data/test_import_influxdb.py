@@ -11,6 +11,7 @@ from threading import Thread
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
+import grpc
 import pytest
 
 from tests.cli.conftest import Raftberry
@@ -50,6 +51,8 @@ class FakeInfluxdb(ThreadingHTTPServer):
         self.login = ""
         """USER:PASSWORD, if one is wanted."""
 
+        self.unsent_count = 0
+        self.can_count = True
         self.breaks_off = False
         self.answer = b""
         """Sent instead of the right one."""
@@ -65,7 +68,9 @@ class FakeInfluxdb(ThreadingHTTPServer):
             yield {"columns": ["name", "default"], "values": [["autogen", True], ['ye"ar', False]]}
         elif query == 'SHOW MEASUREMENTS ON "home"':
             yield {"name": "measurements", "columns": ["name"], "values": [["cpu"]]}
-        elif query == 'SHOW FIELD KEYS ON "home" FROM "cpu"':
+        elif query == "SHOW DATABASES":
+            yield {"columns": ["name"], "values": [["_internal"], ["home"], ["garden"]]}
+        elif query.startswith('SHOW FIELD KEYS ON "home" FROM "home".'):
             kinds = [["usage", "float"], ["total", "integer"], ["note", "string"]]
             yield {"name": "cpu", "columns": ["fieldKey", "fieldType"], "values": kinds}
         else:
@@ -73,8 +78,8 @@ class FakeInfluxdb(ThreadingHTTPServer):
 
     def _select(self, query: str) -> Iterator[dict[str, Any]]:
         found = re.fullmatch(
-            r'SELECT \* FROM "home"\."(.+)"\."cpu" WHERE time >= (-?\d+)(?: AND time < (\d+))?'
-            r"( GROUP BY \*| ORDER BY time LIMIT 1)",
+            r'SELECT \S+ FROM "home"\."(.+)"\."cpu" WHERE time >= (-?\d+)(?: AND time < (\d+))?'
+            r"( GROUP BY \*| ORDER BY time LIMIT 1|)",
             query,
         )
         assert found, query
@@ -85,6 +90,10 @@ class FakeInfluxdb(ThreadingHTTPServer):
             if int(start) <= row["time"] and (end is None or row["time"] < int(end))
         ]
         columns = ["time", "usage", "total", "note"]
+        if not ending:
+            counts = [sum(row[name] is not None for row in rows) + self.unsent_count for name in columns]
+            yield {"columns": columns, "values": [counts]} if self.can_count else {}
+            return
         if ending.endswith("LIMIT 1"):
             rows = sorted(rows, key=lambda row: row["time"])[:1]
         for row in rows:
@@ -142,6 +151,8 @@ def test_every_number_is_there_once(raftberry: Raftberry, influxdb: FakeInfluxdb
     assert node.series == SERIES
     assert "4 numbers and 1 texts of the retention policy autogen" in result.err
     assert [(name[1], *texts.values()) for name, texts in node.texts.items()] == [("cpu.note", "warm")]
+    assert "the counts match the server's: all 5 values" in result.err
+    assert 'also has: policy ye"ar, database garden' in result.err
     assert 'not read: ye"ar' in result.err
     assert raftberry("import", influxdb.url, "--yes").out.endswith(" 0 written now\n")
 
@@ -209,3 +220,34 @@ def test_nothing_is_written_if_an_answer_breaks_off(
     assert result.status == 1
     assert "InfluxDB does not answer" in result.err
     assert not node.series
+
+
+@pytest.mark.parametrize(
+    ("change", "status", "words"),
+    [
+        ({"unsent_count": 2}, 1, "did not send: 2 of cpu usage"),
+        ({"can_count": False}, 0, "did not count cpu"),
+        ({"measurements": {"autogen": {"cpu": [CPU[0] | {"note": "x" * 2_000}]}}}, 0, "1 value is missing"),
+    ],
+)
+def test_the_counts_match_only_if_all_is_stored(
+    raftberry: Raftberry,
+    influxdb: FakeInfluxdb,
+    node: ServedNode,
+    change: dict[str, Any],
+    status: int,
+    words: str,
+) -> None:
+    vars(influxdb).update(change)
+    result = raftberry("import", influxdb.url, "--yes")
+    assert (result.status, words in result.err, "counts match" in result.err) == (status, True, False)
+    assert node.series
+
+
+def test_an_older_node_gets_the_readings_without_origins(
+    raftberry: Raftberry, influxdb: FakeInfluxdb, node: ServedNode
+) -> None:
+    node.answers |= dict.fromkeys(("ListDatabases", "AddOrigins"), grpc.StatusCode.UNIMPLEMENTED)
+    result = raftberry("import", influxdb.url, "--yes")
+    assert (result.status, node.series) == (0, SERIES)
+    assert "import again when all are upgraded" in result.err

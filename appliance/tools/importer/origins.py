@@ -1,0 +1,97 @@
+"""What InfluxQL needs of imported lines: the buckets that they belong to, and their origins."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from appliance.errors import ConditionFailed
+from appliance.limits import KIB, ORIGIN_BYTES_MAX, ORIGINS_PER_REQUEST_MAX
+from appliance.names.buckets import Bucket, Separated, separating_command
+from appliance.names.origins import decode_origin, texts_of
+from appliance.rpc.methods import ADD_ORIGINS, LIST_DATABASES
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.table.layout import TableForm
+from appliance.tools.importer.table.survey import TablePlan
+from appliance.util.shell import shell_command
+from raftberry.v1.database_pb2 import AddOriginsRequest, ImportedOrigin, ListDatabasesRequest
+from raftberry.v1.reading_pb2 import Origin
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed
+
+REQUEST_BYTES: Final = 48 * KIB
+"""The size at which a request ends. A node takes 64 KiB."""
+
+
+def read_separated(connection: Connection) -> Separated:
+    """Fetch the prefixes of the buckets that are kept apart. An older node has none."""
+    try:
+        found = connection.call(LIST_DATABASES, ListDatabasesRequest()).databases
+    except NotServed:
+        return {}
+    return {Bucket(one.name, one.policy): one.prefix for one in found}
+
+
+def describe_buckets(collected: Collected, tables: Sequence[TablePlan]) -> Iterator[str]:
+    """Yield warnings about buckets that InfluxQL will not tell apart."""
+    shared = {tuple(one.buckets)[:2]: one.name for one in collected.present() if len(one.buckets) > 1}
+    for (first, second), name in shared.items():
+        yield (
+            f"  warning: the databases {first} and {second} share series, such as {name}. Unless one only continues "
+            f"the other, first type: {separating_command(first, second)}"
+        )
+    if _has_own_prefix(collected, tables):
+        command = shell_command(
+            "sudo raftberry database separate NAME", options=["--prefix", collected.prefix]
+        )
+        yield (
+            "  warning: --prefix does not keep these series apart in InfluxQL, so Grafana may count them beside those "
+            f"without it, and they get no origins. To keep them apart, first type, perhaps with --policy: {command}"
+        )
+
+
+def _has_own_prefix(collected: Collected, tables: Sequence[TablePlan] = ()) -> bool:
+    """Return whether lines get a prefix that is no bucket's. With origins, they would count wherever their twins do."""
+    has_lines = any(one.origins for one in collected.series)
+    has_lines |= any(plan.layout.form is TableForm.INFLUX for plan in tables)
+    return bool(has_lines and collected.prefix and collected.prefix not in collected.separated().values())
+
+
+def write_origins(connection: Connection, collected: Collected) -> Iterator[str]:
+    """Give the imported series their origins, and yield a warning for those that do not get them."""
+    requests: list[list[ImportedOrigin]] = []
+    size_bytes = REQUEST_BYTES
+    too_long = ""
+    for series in () if _has_own_prefix(collected) else collected.present():
+        # The origins of a series stay together if they fit, so that its newest tags replace the older ones.
+        if (
+            size_bytes > REQUEST_BYTES // 2
+            or len(requests[-1]) + len(series.origins) > ORIGINS_PER_REQUEST_MAX
+        ):
+            size_bytes = REQUEST_BYTES
+        for encoded, time in sorted(series.origins.items(), key=lambda item: item[1]):
+            if len(encoded) - len(texts_of(encoded)) > ORIGIN_BYTES_MAX:
+                too_long = series.name
+                continue
+            if size_bytes >= REQUEST_BYTES:
+                requests.append([])
+                size_bytes = 0
+            measurement, tags, field, field_type = decode_origin(encoded)
+            origin = Origin(
+                measurement=measurement,
+                tags=dict(tags),
+                field=field,
+                field_type=f"FIELD_TYPE_{field_type.name}",
+            )
+            requests[-1].append(ImportedOrigin(origin=origin, prefix=series.prefix, last_time_unix_nano=time))
+            size_bytes += requests[-1][-1].ByteSize()
+    if too_long:
+        yield f"  warning: InfluxQL finds no series by tags of more than {ORIGIN_BYTES_MAX} bytes, such as {too_long}"
+    try:
+        for origins in requests:
+            connection.call(ADD_ORIGINS, AddOriginsRequest(origins=origins), is_repeatable=True)
+    except (NotServed, ConditionFailed):
+        yield (
+            "  warning: InfluxQL may not find these series by their tags, because a node is of an earlier version: "
+            "import again when all are upgraded"
+        )
