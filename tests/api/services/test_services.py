@@ -318,6 +318,8 @@ async def test_reflection_lists_and_describes_every_service(api: Api, version: s
         "raftberry.v1.DeviceService",
         "raftberry.v1.PolicyService",
         "raftberry.v1.CorrectionService",
+        "raftberry.v1.DatabaseService",
+        "raftberry.v1.WarningService",
         "raftberry.v1.ViewService",
         "raftberry.v1.PriceService",
         "raftberry.v1.AlarmService",
