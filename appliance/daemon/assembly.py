@@ -119,6 +119,7 @@ def assemble(
     *,
     on_quarantined: Callable[[str], None],
     on_left: Callable[[], None],
+    restart_for_log: Callable[[], bool],
     remedy: Callable[[], str],
 ) -> Parts:
     """Recover journal and store, and wire up the node, its peer links and its broker. Raises CorruptData.
@@ -163,6 +164,7 @@ def assemble(
         on_job_failed=lambda job, error: log.error("the job for %s has failed", job, exc_info=error),
         on_store_replaced=replaced,
         on_quarantined=quarantined,
+        restart_for_log=restart_for_log,
         on_diverged=diverged,
         on_removed=removed,
         # Only the committer writes the identity of a running node, so that no change undoes another.
@@ -194,6 +196,7 @@ def assemble(
             recovered_index=identity.recovered_index,
             recovered_term=identity.recovered_term,
             returned=identity.returned,
+            restored_from=identity.restored_from,
             has_changed_board=identity.has_changed_board,
             reached=dict(identity.reached),
             shared_settings=hash_settings(source, identity.cluster_id),

@@ -26,7 +26,7 @@ from appliance.daemon.moved_board import MovedBoard
 from appliance.daemon.own_addresses import is_advertised_dead
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent, rebuild_keeps_data
 from appliance.daemon.standby_notes import notify_stored_targets
-from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
+from appliance.errors import ConditionFailed, ConfigurationError, CorruptData, InvalidArgument
 from appliance.host import manual
 from appliance.host.machine_id import advertised_host, machine_id, present_host, primary_address
 from appliance.host.networks import own_addresses
@@ -38,6 +38,7 @@ from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.model import ClusterId, MemberId, hex_id
 from appliance.node.access.tokens import Secret, parse_invite
 from appliance.node.advice import data_option, salvage_advice, save_advice
+from appliance.node.integrity.old_log import DAMAGED_FILE, trim_damaged_log
 from appliance.node.membership.hints import Hints
 from appliance.node.recovery.moved_card import adopt_if_alone
 from appliance.node.status.report import REUSE
@@ -119,7 +120,8 @@ class Lifecycle:
         """False if this process began the present join, and no request of it can have reached a cluster."""
 
         self.secret_problems: list[Problem] = []
-        self._discarded: list[Path] = []
+        self._reported: dict[Path, Problem] = {}
+        self._has_restarted_for_log = False
         self._board_changed_ns: int | None = None
         self.rebuild_refusal = ""
         """Why the peers have refused for good to rebuild this node, or an empty string."""
@@ -129,9 +131,29 @@ class Lifecycle:
         if not self.is_ending:
             self.stopped.clear()
 
-    def find_discarded(self) -> None:
-        """List and cache the folders of data that a join has set aside, so that the status need not list them."""
-        self._discarded = discarded_folders(self.config.data)
+    def find_reported_files(self) -> None:
+        """List the files that the status reports until the owner deletes them, so that it need not look for them."""
+        folders, marker = discarded_folders(self.config.data), self.config.data / DAMAGED_FILE
+        self._reported = {folder: Problem("discarded_data", _set_aside_text(folder)) for folder in folders}
+        self._reported[marker] = Problem(
+            "disk_damaged",
+            "the disk has damaged an old part of the log. No reading is lost, but the disk may be failing: take a "
+            f"backup, and replace it. `{shell_command('sudo rm', str(marker))}` ends this warning",
+        )
+
+    def restart_for_log(self) -> bool:
+        """End the phase, so that the next start checks the log. Refuse if such a start has found nothing before."""
+        if self._has_restarted_for_log:
+            return False
+        self._has_restarted_for_log = True
+        self.restart()
+        return True
+
+    def mend_log(self, directory: DataDirectory, error: CorruptData) -> bool:
+        """Trim the log if the damage that a start found is only in its old part. Return whether to start again."""
+        self._has_restarted_for_log = False
+        with more_time(self.notifier, "checking damaged data"):
+            return trim_damaged_log(directory, str(error))
 
     def end(self) -> None:
         """End the current serving phase, and with it the process."""
@@ -173,9 +195,9 @@ class Lifecycle:
         return True
 
     def problems(self) -> list[Problem]:
-        """Return the status problems about set-aside data, the secret, and a recent change of the board."""
-        self._discarded = [folder for folder in self._discarded if folder.exists()]
-        found = [Problem("discarded_data", _set_aside_text(folder)) for folder in self._discarded]
+        """Return the status problems about set-aside data, a damaged disk, the secret, and a new board."""
+        self._reported = {path: problem for path, problem in self._reported.items() if path.exists()}
+        found = list(self._reported.values())
         found += self.secret_problems
         changed_ns = self._board_changed_ns
         is_new = changed_ns is not None and system_clock.monotonic_ns() - changed_ns < BOARD_CHANGE_SHOWN_NS

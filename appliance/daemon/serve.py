@@ -322,9 +322,12 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
                 on_quarantined=lifecycle.rebuild_later,
                 # A removed or diverged node stands by without links, so it disturbs no member.
                 on_left=lifecycle.restart,
+                restart_for_log=lifecycle.restart_for_log,
                 remedy=lifecycle.remedy,
             )
     except (CorruptData, DataDirectoryRefused) as error:
+        if isinstance(error, CorruptData) and lifecycle.mend_log(serving.directory, error):
+            return
         reason = f"quarantined: {error}"
         # A directory that belongs to no cluster has nothing to rebuild or to save.
         if serving.directory.identity.cluster_id and not isinstance(error, WrittenByNewer):
@@ -472,7 +475,7 @@ async def _run_until_stopped(lifecycle: Lifecycle, serving: Serving, parts: Part
     """Start node, broker and links, and report readiness to systemd. When the phase ends, stop the node cleanly."""
     parts.node.start()
     parts.node.other_problems.append(parts.broker.problems)
-    lifecycle.find_discarded()
+    lifecycle.find_reported_files()
     parts.node.other_problems.append(lifecycle.problems)
     parts.broker.start()
     await parts.links.start()

@@ -8,6 +8,7 @@ any: they share only the reference to an immutable `_Lap`.
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from typing import Final, Protocol
@@ -191,6 +192,8 @@ class RingJournal:
                 entries = self._backing.read(first_index, count_max=count_max, bytes_max=bytes_max)
             except CorruptData as error:
                 error.is_in_log = True
+                # The frames would keep the file open, and LMDB opens a file only once in a process.
+                traceback.clear_frames(error.__traceback__)
                 raise
             # A drain may have ended meanwhile. The ring's entries continue only a log that ends where they begin.
             if not entries or entries[-1][1:] != (drained.index, drained.term):

@@ -20,6 +20,7 @@ class Receiver:
 
         self.refused: list[int] = []
         self.paths: list[str] = []
+        self.sequences: list[str] = []
         self.answer: Callable[[dict[str, Any]], int] = lambda _: OK
         receiver = self
 
@@ -29,6 +30,10 @@ class Receiver:
                 if "json" not in self.headers["Content-Type"]:
                     self.send_response(OK)
                     self.end_headers()
+                    # ntfy repeats the id by which a message replaces an earlier one.
+                    if sequence := self.headers["X-Sequence-ID"]:
+                        receiver.sequences.append(sequence)
+                        self.wfile.write(json.dumps({"sequence_id": sequence}).encode())
                     return
                 message = json.loads(content)
                 receiver.paths.append(self.path)

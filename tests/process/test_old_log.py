@@ -1,0 +1,32 @@
+"""A single node goes on when its disk damages a log entry that it no longer needs."""
+
+from __future__ import annotations
+
+import random
+import re
+
+import pytest
+
+from tests.process.support.client import key_of
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["found by the start", "found by the scrub"])
+def test_a_single_node_trims_a_damaged_old_entry_and_reports_its_disk(start_cluster, is_running):
+    (node,) = start_cluster(size=1, settings={"RAFTBERRY_STORAGE__SCRUB_INTERVAL": "1s"})
+    mark = random.Random(1).randbytes(16).hex()
+    node.command("kv", "put", "note", mark)
+    node.command("kv", "put", "later", "1")
+    assert node.terminate() == 0
+    if is_running:
+        node.serve()
+    with (node.data / "journal/data.mdb").open("r+b") as file:
+        for found in re.finditer(mark.encode(), file.read()):
+            file.seek(found.start())
+            file.write(bytes(8))
+    if not is_running:
+        node.start()
+    node.wait_problem("the disk has damaged an old part of the log")
+    node.command("kv", "put", "new", "1")
+    assert key_of(node.channel, "note").value == mark.encode()
+    (node.data / "DISK_DAMAGED").unlink()
+    assert "damaged" not in node.problems()
