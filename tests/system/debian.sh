@@ -81,7 +81,8 @@ provide_sources() {
 
 # fetch_wheels FOLDER [PYTHON]: for the Python of $base, unless one is named, as python3.13.
 fetch_wheels() {
-  local wheels=$1 python platforms=() glibc
+  # protobuf's compiled wheel has only this older tag. Without it, pip takes the far slower one in pure Python.
+  local wheels=$1 python platforms=(--platform "manylinux2014_$(uname -m)") glibc
   python=${2:-$(basename "$(realpath "$base/usr/bin/python3")")}
   cmp -s packaging/requirements.lock "$wheels/requirements.lock" && return 0
   for glibc in 2_36 2_34 2_31 2_28 2_27 2_26 2_24 2_17 2_12 2_5; do
