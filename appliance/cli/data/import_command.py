@@ -163,6 +163,9 @@ def import_files(
             note(line)
         series = collected.present()
         question = f"Write {counted(collected.reading_count)} into {len(series)} series?"
+        if keeps_stored:
+            missing_count = collected.reading_count - writer.counts.present_before
+            question = f"Write the {counted(missing_count)} that the cluster lacks?"
         may_ask = not yes and sys.stdin is not None and sys.stdin.isatty()
         zones = zones_of(collected)
         roll_ups = _check_roll_ups(connection, collected, writer)
