@@ -28,7 +28,7 @@ class Adviser(Struct, frozen=True):
     prefix: str
     start_unix_nano: int | None
     policy: str
-    separated: Callable[[], Separated]
+    separated: Callable[[], Separated] = dict
 
     @contextmanager
     def advising(self, sources: Sequence[OpenSource], *, is_alone: bool) -> Iterator[None]:
