@@ -66,6 +66,10 @@ class WakeupCheck:
         # A leader notices at its next heartbeat that it has no majority, or that its disk has stalled.
         timeout_ns = core.consensus_options.election_timeout_min_ns
         has_majority = (engine.confirmed_ns() or 0) > core.scheduler.now_ns() - timeout_ns
+        # A confirmation by a member that has lost its vote since then proves none.
+        reads, replica = engine._reads, engine._replica
+        confirming = [one for one in replica.others if reads._echoed.get(one, 0) >= reads._confirmed]
+        has_majority &= len(confirming) + 1 >= replica.majority
         return not has_majority or core.pipeline.busy_ns() > timeout_ns
 
     def _run_out_of_turn(self, job: Job) -> None:
