@@ -150,12 +150,12 @@ export function Panels({ chart, touch, onSelect, onMoved, onTap, height, ...attr
     ${panels.map(({ drawn }) => html`<div class="panel">${chart?.drawn.length !== 1 && legendOf(drawn)}<div /></div>`)}
     ${pointer && panels[pointer.place] && html`<${Tip} pointer=${pointer} panels=${panels} range=${range} />`}
   </div>
-  ${chart?.earlier && panels.length > 0 && comparedLine(chart.earlier)}`;
+  ${chart?.earlier && panels.length > 0 && comparedLine(chart.earlier, chart.now)}`;
 }
 
-/** @param {NonNullable<Chart["earlier"]>} earlier */
-const comparedLine = ({ range, sameEnd }) => html`<p class="hint compared">
-  <${Dot} colour=${EARLIER} />Compared with ${sameEnd < range[1] && "the same part of "}${spanText(range)}
+/** @param {NonNullable<Chart["earlier"]>} earlier @param {number} now */
+const comparedLine = ({ range, sameEnd }, now) => html`<p class="hint compared">
+  <${Dot} colour=${EARLIER} />Compared with ${sameEnd(now) < range[1] && "the same part of "}${spanText(range)}
 </p>`;
 
 /** Return the time under a pointer, and how far it reaches. @param {Pointer} pointer @param {number[]} range @returns {[number, number]} */
