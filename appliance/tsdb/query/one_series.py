@@ -164,8 +164,10 @@ class SeriesQuery:
         """Record the span that the readings cover, and a SILENCE after the last one of a meter that is overdue."""
         spec, readings, parts = self.spec, self.readings, self._history.parts
         newest = readings.last_before(TIME_MAX + 1, 2, only_finite)
+        # Any reading up to the start will do, and the nearest is often decoded already.
+        oldest = readings.last_before(spec.first + 1, 1, only_finite).times.tolist()
         times = [
-            *readings.first_from(TIME_MIN, 1, only_finite).times.tolist(),
+            *(oldest or readings.first_from(spec.first, 1, only_finite).times.tolist()),
             *newest.times.tolist(),
             *(time for part in parts for time in (part.start, part.end)),
         ]
