@@ -57,6 +57,9 @@ class Scan:
         self.first_times = chosen.first_times
         """No reading of a series is earlier. After a drop, the first may be later."""
         self.last_times = chosen.last_times
+        self.dropped_before = chosen.dropped_before.copy()
+        for position, view in chosen.corrected.items():
+            self.dropped_before[position] = view.dropped_before
         self._chosen = chosen
         self._store = StoredReadings(reader)
         self._texts = TextReader(reader)
