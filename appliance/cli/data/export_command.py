@@ -25,7 +25,9 @@ from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadshe
 from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows
 from appliance.tools.export.spreadsheet_locales import Marks, marks_of
 from appliance.tools.export.wide import write_wide_rows
+from appliance.tools.lost_corrections import describe_lost
 from appliance.tools.plural import counted
+from appliance.tsdb.corrections import Correction, CorrectionKind
 from raftberry.v1 import correction_pb2, reading_pb2
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.failures import NotServed
@@ -95,8 +97,7 @@ def export_csv(
         require_text(connection, "--text", say=note)
     else:
         _note_text_left_out(connection, request)
-    if not is_raw:
-        _note_corrected(connection, sensor, metric)
+    _note_corrected(connection, sensor, metric, start, end, is_raw=is_raw)
 
     def write(out: IO[str]) -> Written:
         written = write_rows(connection.stream(QUERY, request), out, style)
@@ -117,17 +118,30 @@ def export_csv(
         )
 
 
-def _note_corrected(connection: Connection, sensor: str, metric: str) -> None:
-    """Tell the user if exported series have corrections, since the file then differs from the stored readings."""
+def _note_corrected(
+    connection: Connection, sensor: str, metric: str, start: int | None, end: int | None, *, is_raw: bool
+) -> None:
+    """Tell the user which corrections make the file differ from the stored readings, and which it loses."""
     request = correction_pb2.ListCorrectionsRequest(sensor=sensor, metric=metric)
     # An older node has no corrections.
     with suppress(NotServed):
         parts = connection.collect(LIST_CORRECTIONS, request)
-        if names := dict.fromkeys(f"{one.sensor} {one.metric}" for part in parts for one in part.corrections):
+        found = [Correction.of(one) for part in parts for one in part.corrections]
+        if not is_raw and (names := dict.fromkeys(f"{one.sensor} {one.metric}" for one in found)):
             note(
                 f"corrections apply to {len(names)} of the exported series, such as {next(iter(names))}: --raw "
                 "exports the stored readings"
             )
+        # A change of meter is no change of values, so even corrected ones lack it.
+        lost = [
+            one
+            for one in found
+            if (is_raw or one.new_meter or one.kind is CorrectionKind.NEW_METER)
+            and (start is None or start <= one.span.last)
+            and (end is None or one.span.first < end)
+        ]
+        for line in describe_lost(lost):
+            note(line)
 
 
 def _note_text_left_out(connection: Connection, asked: reading_pb2.QueryRequest) -> None:

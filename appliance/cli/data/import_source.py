@@ -38,6 +38,7 @@ from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import read_table
 from appliance.tools.importer.typed_export import TypedForm, read_typed_export, typed_form
 from appliance.tools.importer.workbook import read_workbook
+from appliance.tools.lost_corrections import describe_lost
 
 STANDARD_INPUT: Final = Path("-")
 PASSWORD_VARIABLE: Final = "INFLUX_PASSWORD"
@@ -184,10 +185,13 @@ def _read_backup(
     """Read the readings and roll-ups of a Raftberry backup into `collected`. Options for tables are rejected."""
     if policy or options.has_other_than():
         raise FileRefused("a backup names its series and times itself: leave out the options for tables")
-    count = read_backup(path, collected)
+    count, corrections = read_backup(path, collected)
     return SourceSummary(
         count,
-        (f"{name}: a backup, of which only the readings and values of roll-ups are taken: {count}",),
+        (
+            f"{name}: a backup, of which only the readings and values of roll-ups are taken: {count}",
+            *describe_lost(corrections),
+        ),
         is_backup=True,
     )
 

@@ -26,6 +26,7 @@ from appliance.storage.store import StoreReader
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.sorted_runs import temporary_folder
+from appliance.tsdb.corrections import Correction
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
@@ -35,13 +36,16 @@ def is_backup(path: Path) -> bool:
         return file.read(len(MAGIC)) == MAGIC
 
 
-def read_backup(path: Path, collected: Collected) -> int:
-    """Read the readings and roll-ups into `collected`, and return their number. Raises FileRefused."""
+def read_backup(path: Path, collected: Collected) -> tuple[int, list[Correction]]:
+    """Read the readings and roll-ups into `collected`. Return their number and corrections. Raises FileRefused."""
     try:
         with _unpacked(path) as (reader, spool):
             state = StateMachine.restore(reader)
             waiting = (each for each in spool if each.number > state.broker.cursors.of(each.writer))
-            return _collect(state, reader, collected) + _collect_spooled(waiting, collected)
+            corrections = [
+                one for series in state.corrections.present.by_names.values() for one in series.corrections
+            ]
+            return _collect(state, reader, collected) + _collect_spooled(waiting, collected), corrections
     except (CorruptData, WrittenByNewer) as error:
         raise FileRefused(str(error)) from error
 

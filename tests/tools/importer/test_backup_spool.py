@@ -31,7 +31,7 @@ async def test_the_readings_that_wait_are_taken_exactly_and_merged_ones_are_not(
         path.write_bytes(b"".join([chunk async for chunks in stream for chunk in chunks]))
         await stream.aclose()
     with closing(Collected()) as collected:
-        assert read_backup(path, collected) == len(VALUES)
+        assert read_backup(path, collected) == (len(VALUES), [])
         collected.finish()
         assert {
             collected.series[piece.series[index]].metric: (
