@@ -38,7 +38,8 @@ V0_4: Final = 14
 of spools, the records that detect a diverged history, and receipts for notifications about problems."""
 
 V0_5: Final = 15
-"""0.5.0 answers a numbered write as a duplicate only after it has compared the content."""
+"""0.5.0 answers a numbered write as a duplicate only after it has compared the content.
+Alarms count by the kinds of well-known meters."""
 
 LEVEL: Final = V0_5
 """The highest level that this version knows."""

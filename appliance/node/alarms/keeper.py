@@ -6,20 +6,23 @@ when, and a new leader continues from there. An idle cluster without a problem w
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from itertools import islice
 from typing import Final
 
 from appliance import features, limits
+from appliance.devices.descriptions import TEXTS_READ_EVERY_NS, Descriptions
+from appliance.model import MeterKind
+from appliance.names.roll_ups import rolled_from
 from appliance.node.alarms.blind_spots import BlindAlarms
 from appliance.node.alarms.silent_devices import SilentDevices
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import SLACK_NS, Event
 from appliance.node.status.status import Problem
 from appliance.node.writes.own_proposals import OwnProposals
-from appliance.state.alarms.instances import AlarmInstance
+from appliance.state.alarms.instances import AlarmInstance, InstanceKey
 from appliance.state.alarms.late_readings import LATE_FOR_NS
-from appliance.state.alarms.operations import end_silences, turn_alarms
+from appliance.state.alarms.operations import end_silences, set_known_kinds, turn_alarms
 from appliance.state.alarms.texts import duration_text
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
 from raftberry.internal.v1 import command_pb2
@@ -50,6 +53,7 @@ class AlarmKeeper:
         self._devices = SilentDevices()
         self._blind = BlindAlarms()
         self._revivals_ns = 0
+        self._kinds_version: Hashable = None
         self._term = 0
         self._proposals = OwnProposals(node)
         self._search_ns = 0
@@ -105,6 +109,7 @@ class AlarmKeeper:
     def _begin_term(self) -> None:
         """Forget the deadlines of an earlier term. They count idle time that the log may never have got."""
         self._term = self._node.engine.term
+        self._kinds_version = None
         self._revivals_ns = 0
         self._devices = SilentDevices()
         self._node.state.alarms.schedule.end_postponements()
@@ -116,6 +121,8 @@ class AlarmKeeper:
         elapsed_ns: the state's elapsed time, including `idle_ns`, the time since the last entry.
         """
         node = self._node
+        if kinds := self._changed_kinds():
+            return [set_known_kinds(kinds)]
         if revived := self._revived(elapsed_ns):
             return [end_silences(revived[:TRANSITIONS_MAX], node.me.member_id)]
         schedule = node.state.alarms.schedule
@@ -126,6 +133,31 @@ class AlarmKeeper:
         if due := self._postpone_held(review.due, elapsed_ns):
             return [turn_alarms(due[:TRANSITIONS_MAX], node.me.member_id)]
         return [] if idle_ns >= review.entry_every_ns else None
+
+    def _changed_kinds(self) -> dict[InstanceKey, MeterKind]:
+        """Return the kinds that well-known names give the watched meters, where the log has others.
+
+        Descriptions change all the time in a busy street, so only a change of the watched meters is followed at once.
+        """
+        state = self._node.state
+        version = state.alarms.meters_version, state.elapsed_ns // TEXTS_READ_EVERY_NS
+        if (
+            state.feature_level < features.V0_5
+            or not state.alarms.has_meters
+            or version == self._kinds_version
+        ):
+            return {}
+        describe = Descriptions(state).describe
+        changed = {
+            key: kind
+            for key, one in state.alarms.instances.items()
+            if one.meter
+            and (kind := describe(key[1], rolled_from(key[2])[0], without_owner=True).meter_kind)
+            is not one.known_kind
+        }
+        # The proposal may get lost, so the next step looks again.
+        self._kinds_version = None if changed else version
+        return changed
 
     def _revived(self, elapsed_ns: int) -> list[AlarmInstance]:
         """Return the firing silence alarms whose device sends again. Check at most once in REVIVALS_EVERY_NS."""

@@ -47,9 +47,11 @@ class InstanceTable:
 
         self.has_reserve = False
         self.has_meter_kinds = False
+        self.has_known_kinds = False
         self._counts: Counter[str] = Counter()
         """The number of instances by the name of their rule."""
 
+        self.meters_version = 0
         self.meter_count = 0
         self._meter_counts: Counter[str] = Counter()
 
@@ -80,6 +82,7 @@ class InstanceTable:
     def _count(self, rule: Rule, change: int) -> None:
         self._counts[rule.name] += change
         self._meter_counts[rule.name] += change * rule.is_on_count
+        self.meters_version += rule.is_on_count
         self.meter_count += change * rule.is_on_count
         if not self._counts[rule.name]:
             del self._counts[rule.name], self._meter_counts[rule.name]
@@ -151,7 +154,7 @@ class InstanceTable:
         new_meters = self._new_meters(*instance.key[1:])
         # Without a number the window is not added up again, and a node that restarts would count it by the new kind.
         if self.has_meter_kinds and np.isfinite(values).any():
-            instance.meter.kind = self.meter_kind(*instance.key[1:])
+            instance.meter.kind = self.meter_kind(instance)
         instance.meter.add(
             times, values, new_meters, horizon=self._present.horizon, elapsed_ns=now.elapsed_ns
         )
@@ -163,13 +166,15 @@ class InstanceTable:
         self.set_bad(instance, not was_bad, now)
         return True
 
-    def meter_kind(self, sensor: str, metric: str) -> MeterKind:
-        """Return the meter kind that the owner has declared for a series, or else METER.
+    def meter_kind(self, instance: AlarmInstance) -> MeterKind:
+        """Return the meter kind that the owner has declared for an instance's series, or else its known kind.
 
         Well-known names are not asked, because they differ between versions.
         """
+        _, sensor, metric = instance.key
         source = rolled_from(metric)[0]
-        kind = self._owner.of_series((sensor, source)).meter_kind or MeterKind.METER
+        owned = self._owner.of_series((sensor, source))
+        kind = owned.meter_kind or (MeterKind.METER if owned.kind else instance.known_kind)
         return kind if source == metric else rolled_meter_kind(kind, figure_of(metric)) or MeterKind.METER
 
     def _new_meters(self, sensor: str, metric: str) -> list[int]:

@@ -12,6 +12,7 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
+from appliance.model import MeterKind
 from appliance.state.alarms.meter_window import MeterWindow
 from appliance.state.alarms.rules import END_AFTER_MIN_NS, Rule
 from raftberry.internal.v1 import command_pb2
@@ -66,6 +67,7 @@ class AlarmInstance:
         "is_firing",
         "is_notified",
         "key",
+        "known_kind",
         "meter",
         "muted_until_ns",
         "named_by",
@@ -89,6 +91,9 @@ class AlarmInstance:
         self.remind_at_ns = 0
         self.silent_before_ns = 0
         self.meter = MeterWindow(rule.within_ns) if rule.is_on_count else None
+        self.known_kind = MeterKind.METER
+        """The kind of its meter unless the owner has declared one. The leader brings it into the log."""
+
         self.named_by = metric
         self.slot = -1
 
@@ -201,6 +206,7 @@ def instance_record(instance: AlarmInstance) -> bytes:
         never_heard=instance.is_never_seen,
         remind_at_nano=instance.remind_at_ns,
         meter=instance.meter.record() if instance.meter else None,
+        known_kind="" if instance.known_kind is MeterKind.METER else instance.known_kind,
     ).SerializeToString(deterministic=True)
 
 
@@ -216,4 +222,5 @@ def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
     instance.silent_before_ns = NEVER if record.never_heard else record.silent_before_nano
     if rule.is_on_count:
         instance.meter = MeterWindow(rule.within_ns, record.meter)
+        instance.known_kind = MeterKind(record.known_kind or MeterKind.METER)
     return instance

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
-from appliance.state.alarms.instances import AlarmInstance
+from appliance.model import MeterKind
+from appliance.state.alarms.instances import AlarmInstance, InstanceKey
 from appliance.state.alarms.rules import Rule, Target, rule_message, target_message
 from raftberry.internal.v1 import command_pb2
 
@@ -43,6 +44,15 @@ def turn_alarms(due: Iterable[AlarmInstance], taker: int) -> command_pb2.Operati
     """Return the operation that fires, repeats or ends these due alarms. taker: the member that notifies."""
     turns = [instance.turn() for instance in due]
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(turns=turns, taker=taker))
+
+
+def set_known_kinds(kinds: Mapping[InstanceKey, MeterKind]) -> command_pb2.Operation:
+    """Return the operation that gives watched meters the kinds of their well-known names. It needs features.V0_5."""
+    known = [
+        command_pb2.TurnAlarms.KnownKind(alarm=alarm, sensor=sensor, metric=metric, kind=kind)
+        for (alarm, sensor, metric), kind in kinds.items()
+    ]
+    return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(known_kinds=known))
 
 
 def end_silences(revived: Iterable[AlarmInstance], taker: int) -> command_pb2.Operation:

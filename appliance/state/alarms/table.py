@@ -113,7 +113,7 @@ class AlarmTable:
             "set_alarm_target": self._rules.set_target,
             "delete_alarm_target": self._rules.delete_target,
             "mute_alarm": self._firing.mute,
-            "turn_alarms": self._firing.turn,
+            "turn_alarms": self._turn,
             "take_notices": self._take_notices,
             "close_notices": self._close_notices,
             "report_node": self._report_node,
@@ -123,6 +123,7 @@ class AlarmTable:
         self._firing.feature_level = level
         self._keeps_mutes = level >= features.V0_3
         self._instances.has_meter_kinds = level >= features.V0_4
+        self._instances.has_known_kinds = level >= features.V0_5
         if self._links.ignores_offline != (level >= features.V0_3):
             self._links.ignores_offline = self._instances.has_reserve = level >= features.V0_3
             self._forget_links()
@@ -182,6 +183,11 @@ class AlarmTable:
     def present_of(self, series: Series | None) -> Reading | None:
         """Return the reading that alarms evaluate: the newest that is not dated in the future. None if it has none."""
         return None if series is None else self._present.of(series)
+
+    @property
+    def meters_version(self) -> int:
+        """A number that rises when a watched meter comes or goes. It is not replicated."""
+        return self._instances.meters_version
 
     @property
     def has_meters(self) -> bool:
@@ -258,6 +264,19 @@ class AlarmTable:
             if instance and series and self._instances.evaluate_corrected(instance, series, span, now):
                 self._firing.fire_if_due(instance, now)
 
+    def _turn(self, operation: command_pb2.Operation, now: Now) -> None:
+        """Apply the leader's kinds of meters, and its transitions. A count goes on, so an upgrade ends no alarm."""
+        for known in operation.turn_alarms.known_kinds if self._instances.has_known_kinds else ():
+            instance = self.instances.get((known.alarm, known.sensor, known.metric))
+            if instance and instance.meter and known.kind in tuple(MeterKind):
+                self._instances.change(instance)
+                instance.known_kind = MeterKind(known.kind)
+                if (series := self._live_series_of(instance)) and self._instances.evaluate(
+                    instance, series, now
+                ):
+                    self._firing.fire_if_due(instance, now)
+        self._firing.turn(operation, now)
+
     def follow_meter_kinds(self, now: Now) -> None:
         """Restart the sliding window of each watched meter whose kind the owner has changed."""
         if not (self.has_meters and self._instances.has_meter_kinds):
@@ -267,7 +286,7 @@ class AlarmTable:
             for key, instance in self.instances.items()
             if instance.meter
             and not instance.meter.is_empty
-            and (instance.meter.kind or MeterKind.METER) != self._instances.meter_kind(*key[1:])
+            and (instance.meter.kind or MeterKind.METER) != self._instances.meter_kind(instance)
         }
         for names in sorted(changed):
             self.corrected(names, Span(TIME_MIN, TIME_MAX), now)
@@ -378,7 +397,7 @@ class AlarmTable:
         is_notified = False
         if earlier is not None:
             if earlier.rule.within_ns == rule.within_ns:
-                instance.meter = earlier.meter
+                instance.meter, instance.known_kind = earlier.meter, earlier.known_kind
             due_ns = earlier.since_ns - earlier.silent_before_ns + rule.for_ns
             is_due = rule.for_ns <= earlier.rule.for_ns or due_ns <= earlier.muted_until_ns
             if earlier.is_muted(now.elapsed_ns) and is_due:

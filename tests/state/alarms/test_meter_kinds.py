@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from appliance import features
 from appliance.model import MeterKind
 from appliance.state.alarms.meter_window import PARTS, MeterWindow
-from appliance.state.alarms.operations import set_alarm
+from appliance.state.alarms.operations import set_alarm, set_known_kinds
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.descriptions.layer import Kind, Layer
 from appliance.state.operations import raise_feature_level
@@ -178,3 +178,18 @@ def test_a_roll_up_counts_by_the_kind_that_it_inherits(kind, expected):
     for time, value in (NOW - 1, 9.0), (NOW, 6.0):
         home.commit(*(write([time], [value], "s", one) for one in metrics))
     assert counts(home) == expected
+
+
+@pytest.mark.parametrize(
+    ("level", "owned", "expected"),
+    [(features.V0_5, None, -1), (features.V0_4, None, 5), (features.V0_5, Kind.METER, 5)],
+)
+def test_a_count_goes_on_by_the_known_kind_from_its_level_unless_the_owner_overrules_it(
+    level, owned, expected
+):
+    home = Home(TAP, level=level)
+    home.commit(own([("s", "m")], Layer(name="Grid", kind=owned)))
+    home.commit(write([NOW - 9, NOW - 8], [100.0, 105.0]), set_known_kinds({("tap", "s", "m"): NET}))
+    home.reopen()
+    home.commit(write(list(range(NOW - 7, NOW - 3)), [105.0] * 4), set_alarm(TAP), write([NOW], [99.0]))
+    assert counts(home) == [expected]
