@@ -15,12 +15,12 @@ const DETAILS_MAX = 20;
 
 /**
  * Return the span of the readings in doubt. A caveat begins at the last good reading. It ends at the next good one, or
- * at the one that has fallen. Of a jump, the reading before it is in doubt.
+ * at the one that has fallen or jumped.
  * @param {import("#api").ChartCaveat} caveat
  */
 const doubtedSpan = ({ reason, start, end }) => [
-  Math.floor(start) + (reason === "jump" ? 0 : 1),
-  Math.floor(end) + (reason === "restart" || reason === "fall" ? 1 : 0),
+  Math.floor(start) + 1,
+  Math.floor(end) + (reason === "skipped" ? 0 : 1),
 ];
 
 /**
