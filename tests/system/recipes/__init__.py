@@ -1,0 +1,1 @@
+"""The recipes of docs/operating.md, typed on systemd machines. Run by script/check recipes."""

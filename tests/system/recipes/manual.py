@@ -1,0 +1,42 @@
+"""Types commands only if the manual has them, and knows which ones of it were never typed."""
+
+from __future__ import annotations
+
+import re
+import time
+from pathlib import Path
+from typing import Final
+
+from tests.process.support.nodes import ROOT
+from tests.system.house.machines import Machine
+from tests.system.house.terminal import type_at_terminal
+
+PAGE: Final = ROOT / "docs/operating.md"
+_BLOCK_COMMAND: Final = re.compile(r"^    ((?:sudo|raftberry) .*)", re.MULTILINE)
+_ASKS: Final = re.compile(r"sudo raftberry (restore |import |recover$)")
+
+
+class Manual:
+    def __init__(self, transcript: Path) -> None:
+        page = PAGE.read_text()
+        recipes = page[page.index("\n## Backups\n") : page.index("\n## A new router\n")]
+        self.untyped = set(_BLOCK_COMMAND.findall(recipes))
+        self._commands = self.untyped | set(re.findall(r"`(sudo [^`]+)`", recipes))
+        self._transcript = transcript
+
+    def type(self, pi: Machine, line: str, **placeholders: str) -> str:
+        """Type a command of the manual, with words such as FILE filled in, and return its output."""
+        assert line in self._commands, f"{PAGE.name} does not say: {line}"
+        self.untyped.discard(line)
+        return self.type_any(pi, " ".join(placeholders.get(word, word) for word in line.split()))
+
+    def type_any(self, pi: Machine, line: str) -> str:
+        began_s = time.monotonic()
+        output = type_at_terminal(pi, line, {"[y/N]: ": "y"} if _ASKS.match(line) else {})
+        print(
+            f"  [{time.monotonic() - began_s:5.1f} s] {pi.name}$ {re.sub('rbj1_[^ ]+', '…', line)}",
+            flush=True,
+        )
+        with self._transcript.open("a") as file:
+            file.write(f"{pi.name}$ {line}\n{output}\n")
+        return output
