@@ -220,6 +220,9 @@ def _dropouts(readings: Columns, tops: Indexes, kind: MeterKind) -> Outliers:
 def _spikes(readings: Columns, tops: Indexes, kind: MeterKind) -> Outliers:
     """Return the rises that a fall at `tops` undoes. They are the dropouts of the mirrored series."""
     values = readings.values
+    # No meter goes on at 0, and most falls end there.
+    if not len(tops := tops[values[tops + 1] != 0]):
+        return NO_OUTLIERS
     last = len(values) - 1
     falls = _Falls(Columns(~readings.times[::-1], _mirrored(values)), last - 1 - tops[::-1], RULES[kind])
     # Without a declared kind, a looser test would take days of real use for the beginning of a spike.
