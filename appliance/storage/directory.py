@@ -82,10 +82,20 @@ class DataDirectory:
     """
 
     def __init__(
-        self, path: Path, *, lock: int, identity: Identity, options: StorageOptions, is_suspect: bool
+        self,
+        path: Path,
+        *,
+        lock: int,
+        identity: Identity,
+        options: StorageOptions,
+        was_closed: bool,
+        always_walks: bool = False,
     ) -> None:
-        """is_suspect: walk the LMDB files at any size, because a bad page may have ended the last process."""
-        self._is_suspect = is_suspect
+        """Walk the LMDB files at any size unless the directory `was_closed`: a bad page may have ended its process."""
+        self._is_suspect = always_walks or not was_closed
+        self._is_untouched = was_closed
+        """Whether nobody has tried to open an LMDB file since the last clean end."""
+
         self._path = path
         self._lock: int | None = lock
         self._identity = identity
@@ -113,7 +123,7 @@ class DataDirectory:
         directory = Path(path)
         _ensure_directory(directory)
         finish_restore(directory)
-        is_suspect = not _was_closed(directory)
+        was_closed = _was_closed(directory)
         lock = _take_lock(directory)
         try:
             expected = Identity(
@@ -133,7 +143,7 @@ class DataDirectory:
         except BaseException:
             os.close(lock)
             raise
-        return cls(directory, lock=lock, identity=identity, options=options, is_suspect=is_suspect)
+        return cls(directory, lock=lock, identity=identity, options=options, was_closed=was_closed)
 
     @classmethod
     def open_as_found(cls, path: Path, *, name: str = "") -> DataDirectory:
@@ -145,6 +155,7 @@ class DataDirectory:
         finish_restore(path)
         check_holds_node(path)
         _ensure_directory(path)
+        was_closed = _was_closed(path)
         lock = _take_lock(path)
         try:
             identity = _read_identity(path)
@@ -153,7 +164,14 @@ class DataDirectory:
         except BaseException:
             os.close(lock)
             raise
-        return cls(path, lock=lock, identity=identity, options=DEFAULT_OPTIONS, is_suspect=True)
+        return cls(
+            path,
+            lock=lock,
+            identity=identity,
+            options=DEFAULT_OPTIONS,
+            was_closed=was_closed,
+            always_walks=True,
+        )
 
     @property
     def path(self) -> Path:
@@ -168,6 +186,7 @@ class DataDirectory:
         """The journal, opened at first use. Raises CorruptData if its file is damaged."""
         assert self._lock is not None, "the data directory is closed"
         if self._journal is None:
+            self._is_untouched = False
             self._journal = open_journal(
                 self._path / JOURNAL_DIRECTORY,
                 map_bytes=self._options.journal_map_bytes,
@@ -188,6 +207,7 @@ class DataDirectory:
         """The store, opened at first use. Raises CorruptData if its file is damaged. See also `replace_store`."""
         assert self._lock is not None, "the data directory is closed"
         if self._store is None:
+            self._is_untouched = False
             self._store = LmdbStore.open(
                 self._path, map_bytes=self._options.store_map_bytes, is_suspect=self._is_suspect
             )
@@ -337,7 +357,7 @@ class DataDirectory:
         if self._store is not None:
             self._store.close()
         if self._lock is not None:
-            if self._journal is not None and self._store is not None:
+            if self._is_untouched or (self._journal is not None and self._store is not None):
                 # Neither this nor the pid is synced. A power cut can cost one walk, or one crash before the walk.
                 with suppress(OSError):
                     os.ftruncate(self._lock, 0)
@@ -465,7 +485,7 @@ def _ensure_directory(path: Path) -> None:
 
 
 def _was_closed(path: Path) -> bool:
-    """Return whether the directory's last user has opened journal and store, and closed them again."""
+    """Return whether the last user of journal or store has opened both, and closed them again."""
     with suppress(OSError):
         return (path / LOCK_FILE).stat().st_size == 0
     return False

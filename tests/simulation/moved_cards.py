@@ -64,7 +64,9 @@ class Card(DataDirectory):
             known.version,
             reached=tuple(machine.reached.items()),
         )
-        super().__init__(Path("/nonexistent"), lock=-1, identity=identity, options=DEFAULT_OPTIONS)
+        super().__init__(
+            Path("/nonexistent"), lock=-1, identity=identity, options=DEFAULT_OPTIONS, was_closed=True
+        )
         self._machine = machine
         parts: Any = open_disk(machine.disk)
         self._journal, self._store = parts

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from appliance.state import StateMachine
 from appliance.state.operations import put_key
 from appliance.storage import lmdb_files
 from appliance.storage.batch import Append, SetHardState
+from appliance.storage.directory import DataDirectory
 from appliance.storage.recovery import recover
 from tests.node.recovery.test_force_new_cluster import entry_of, open_directory
 
@@ -123,3 +125,16 @@ def test_a_large_file_is_walked_after_an_unclean_end_until_it_passes(tmp_path, m
     for _ in range(2):
         with open_directory(tmp_path / "crashed") as directory, pytest.raises(CorruptData, match="damaged"):
             getattr(directory, part)
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_a_look_at_the_identity_neither_causes_nor_spares_a_walk(tmp_path, monkeypatch, has_crashed):
+    make_node(tmp_path, LAST)
+    if has_crashed:
+        (tmp_path / "data/LOCK").write_text("7\n")
+    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 0)
+    monkeypatch.setattr(lmdb_files, "_walk_tree", walk := Mock())
+    DataDirectory.open_as_found(tmp_path / "data").close()
+    with open_directory(tmp_path) as directory:
+        assert directory.store.checkpoint().index == LAST
+    assert walk.called == has_crashed
