@@ -56,7 +56,7 @@ TEXT_NEEDS_UPGRADE: Final = "text is stored when every node is upgraded"
 _OUTDATED: Final = (ConditionFailed, SeriesGone)
 """Errors after which a batch must be built again. This node has applied the change that caused them."""
 
-_FINAL: Final = (InvalidArgument, Quarantined, SequenceReused, SequenceTooOld, SeriesLimitReached, *_OUTDATED)
+_FINAL: Final = (InvalidArgument, SequenceReused, SequenceTooOld, SeriesLimitReached, *_OUTDATED)
 """Errors that another try of the same operation would not change."""
 
 
@@ -286,15 +286,14 @@ class Appender:
             self._times.check_arrival()
             try:
                 await self._node.write(operation, deadline_ns=deadline_ns, connection=self._connection)
+            except _FINAL:
+                raise
             except (NotApplied, OutcomeUnknown) as error:
-                # A sender with a short timeout would never see the reason. Other callers would only try again.
-                is_sender_waiting = self._connection is not None
-                if isinstance(error, OutOfSpace) and is_sender_waiting:
-                    raise
-                if isinstance(error, _FINAL):
-                    raise
                 doubt = error if isinstance(error, OutcomeUnknown) else doubt
-                if time.monotonic_ns() + int(RETRY_S * 1e9) >= deadline_ns:
+                # A sender with a short timeout would never see the reason. Other callers would only try again.
+                is_full = isinstance(error, OutOfSpace) and self._connection is not None
+                is_late = time.monotonic_ns() + int(RETRY_S * 1e9) >= deadline_ns
+                if is_full or is_late or isinstance(error, Quarantined):
                     # The refusal of the last try says nothing about an earlier one.
                     raise doubt or error from None
                 await asyncio.sleep(RETRY_S)

@@ -4,7 +4,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from appliance.errors import NoLeader, OutcomeUnknown, OutOfSpace, Overloaded
+from appliance.errors import NoLeader, OutcomeUnknown, OutOfSpace, Overloaded, Quarantined
 from appliance.ingest.influx import handler
 from appliance.ingest.left_out import LeftOut
 from tests.ingest.line_port import LinePort
@@ -28,6 +28,13 @@ async def test_a_refused_retry_does_not_deny_a_try_that_may_be_stored(port):
     with patch("appliance.ingest.appender.time") as time:
         time.monotonic_ns = lambda: 0 if port.node.write_errors else handler.STORE_NS
         assert (await port.write("a x=1")).text == "may be applied\n"
+
+
+@pytest.mark.parametrize("refusal", [Quarantined, OutOfSpace])
+async def test_a_node_that_stops_taking_writes_does_not_deny_an_earlier_try(port, refusal):
+    port.node.write_errors += [OutcomeUnknown("may be applied"), refusal("nothing was done")]
+    answer = await port.write("a x=1")
+    assert (answer.status_code, answer.text) == (503, "may be applied\n")
 
 
 async def test_a_write_waits_for_the_next_leader(port):
