@@ -18,7 +18,7 @@ from appliance.names.roll_ups import ALL_FIGURES
 from appliance.names.spelling import kept_name
 from appliance.node.alarms.blind_spots import range_warning
 from appliance.node.reads.newest import first_result
-from appliance.node.reads.series_search import series_filter
+from appliance.node.reads.series_search import CheckRead, series_filter
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
 from appliance.state import OperationResult
@@ -49,7 +49,9 @@ class CorrectionService(Service):
         self, request: correction_pb2.AddCorrectionRequest, context: Context
     ) -> correction_pb2.AddCorrectionResponse:
         await read_barrier(self._node, context)
-        correction = await _completed(self._node, request.correction, self._node.state.corrections.present)
+        correction = await _completed(
+            self._node, request.correction, self._node.state.corrections.present, check_list
+        )
         correction = replace(correction, request_id=request.request_id)
         outcome = await commit_correction(self._node, add_correction(correction), deadline_ns(context))
         correction = replace(correction, id=outcome.correction_id)
@@ -136,7 +138,9 @@ async def _set_newest(node: AnyNode, change: ChangeCorrections, names: Names, ch
             window.MergeFrom(corrected_window(metric, newest.time, newest.value))
 
 
-async def previewed(node: AnyNode, added: Sequence[reading_pb2.Correction]) -> Corrections:
+async def previewed(
+    node: AnyNode, added: Sequence[reading_pb2.Correction], check_read: CheckRead
+) -> Corrections:
     """Return the stored corrections plus the unsaved ones in `added`, for a query's preview. Raises NotApplied."""
     if len(added) > limits.PREVIEWED_CORRECTIONS_MAX:
         raise InvalidArgument(
@@ -144,20 +148,22 @@ async def previewed(node: AnyNode, added: Sequence[reading_pb2.Correction]) -> C
         )
     corrections = node.state.corrections.present
     for message in added:
-        correction = await _completed(node, message, corrections)
+        correction = await _completed(node, message, corrections, check_read)
         corrections = node.state.corrections.with_added(corrections, correction)
         await maybe_yield()
     return corrections
 
 
-async def _completed(node: AnyNode, message: reading_pb2.Correction, others: Corrections) -> Correction:
+async def _completed(
+    node: AnyNode, message: reading_pb2.Correction, others: Corrections, check_read: CheckRead
+) -> Correction:
     """Convert a Correction message, fill in its defaults, and give its names their stored spelling.
 
-    Raises PermissionDenied unless the caller may read its series.
+    Raises PermissionDenied unless `check_read` allows its series.
     """
     message.DiscardUnknownFields()
     correction = Correction.of(message)
-    sensor, metric = _readable_names(node, "", *correction.names)
+    sensor, metric = _readable_names(node, check_read, "", *correction.names)
     correction = replace(correction, id=0, sensor=sensor, metric=metric)
     if correction.kind is CorrectionKind.CONVERT:
         if correction.factor is None and correction.offset is None:
@@ -165,20 +171,20 @@ async def _completed(node: AnyNode, message: reading_pb2.Correction, others: Cor
         factor = 1.0 if correction.factor is None else correction.factor
         return replace(correction, factor=factor, offset=correction.offset or 0.0)
     if correction.kind is CorrectionKind.CONTINUE:
-        old_sensor, old_metric = _readable_names(node, "old_", *correction.old_names)
+        old_sensor, old_metric = _readable_names(node, check_read, "old_", *correction.old_names)
         at = correction.at_time_unix_nano
         at = await first_time(node, correction.names, others) if at is None else at
         return replace(correction, old_sensor=old_sensor, old_metric=old_metric, at_time_unix_nano=at)
     return correction
 
 
-def _readable_names(node: AnyNode, prefix: str, sensor: str, metric: str) -> Names:
+def _readable_names(node: AnyNode, check_read: CheckRead, prefix: str, sensor: str, metric: str) -> Names:
     names = kept_name(
         node.state.keeps_spelling,
         validate.name(f"{prefix}sensor", sensor),
         validate.name(f"{prefix}metric", metric),
     )
-    check_list(*names)
+    check_read(*names)
     return names
 
 

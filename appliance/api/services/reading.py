@@ -168,7 +168,9 @@ class ReadingService(Service):
         spec = replace(spec, sensor=sensor, metric=metric, is_visible=is_visible)
         await read_barrier(self._node, context, request.consistency)
         if request.preview:
-            spec = replace(spec, corrections=await previewed(self._node, request.preview))
+            spec = replace(
+                spec, corrections=await previewed(self._node, request.preview, present_caller().check_read)
+            )
         result = await self._node.query(spec)
         respond = partial(
             wire_pb2.ReadingsResponseColumns,

@@ -10,7 +10,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 from starlette.requests import Request
 
-from appliance.api.access import calling_as
 from appliance.api.services.correction import previewed
 from appliance.errors import InvalidArgument
 from appliance.node.access.logins import VIEWER
@@ -89,8 +88,7 @@ async def get_preview(request: Request) -> PreviewAnswer:
     parts = stored_corrections(wanted, survey.node.state.corrections.present)
     messages = [reading_pb2.Correction(**part.message_fields()) for part in parts]
     # The web port lets only readers of all series reach this route.
-    with calling_as(VIEWER):
-        corrections = await previewed(survey.node, messages)
+    corrections = await previewed(survey.node, messages, VIEWER.check_read)
     warning = range_warning(survey.node.state.alarms, corrections.of_series(survey.name))
     with reading_with(corrections):
         return PreviewAnswer(list(map(_json, parts)), await get_chart(request), warning)
