@@ -65,7 +65,10 @@ class AlarmListing:
 
     async def answer(self, request: alarm_pb2.ListAlarmsRequest) -> alarm_pb2.ListAlarmsResponse:
         """Build the ListAlarms response. The caller fills in index and term."""
-        response = alarm_pb2.ListAlarmsResponse(targets=self.targets() if self._may_read is None else ())
+        is_limited = self._may_read is not None
+        response = alarm_pb2.ListAlarmsResponse(
+            targets=() if is_limited else self.targets(), are_targets_hidden=is_limited
+        )
         async for listed in self.alarms():
             response.alarms.append(await self._alarm_state(listed))
         if request.history:

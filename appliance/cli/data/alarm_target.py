@@ -16,6 +16,7 @@ from appliance.cli.main import EXIT_ERROR
 from appliance.cli.output import Row, emit, emit_change, emit_one
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.warnings import warn_of
+from appliance.errors import PermissionDenied
 from appliance.rpc.methods import (
     DELETE_ALARM_TARGET,
     LIST_ALARMS,
@@ -123,6 +124,8 @@ def list_targets(connection: Connection, output: str) -> None:
     response = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
     emit(map(_row, response.targets), COLUMNS, output)
     sys.stdout.flush()
+    if response.are_targets_hidden:
+        note("this token may not see the targets: that needs --operator, or --read '*'")
     for one in response.targets:
         if one.failure:
             note(f"warning: the last message to {one.name} failed: {one.failure}")
@@ -158,6 +161,8 @@ def test(context: click.Context, connection: Connection, name: str | None, outpu
     Example: raftberry alarm test phone
     """
     listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
+    if listed.are_targets_hidden:
+        raise PermissionDenied("testing a target needs a token with --operator: nothing was sent")
     targets = {one.name: one for one in listed.targets}
     names = [name] if name else list(targets)
     if not given("--timeout"):
