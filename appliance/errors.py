@@ -82,7 +82,6 @@ class ApplyFailed(Fatal):
             "disk is intact. Install a version that mends it, or save all but that entry with "
             "`sudo raftberry backup --data DIRECTORY --salvage FILE`"
         )
-        self.index = index
 
 
 class Diverged(Fatal):
