@@ -150,7 +150,7 @@ class Outbox:
         self._queue_bytes = 0
         self._growing: dict[tuple[Key, bool], Column] = {}
         self._dequeued = spool.count if spool else 0
-        self._settled = 0
+        self._settled = self._dropped = 0
         self._flush_until = 0
         self._batch: list[Column] = []
         self._batch_ids: tuple[int, int] | None = None
@@ -218,8 +218,12 @@ class Outbox:
         return self._give_up_s < math.inf
 
     def flush(self, timeout_s: float = 10.0) -> bool:
-        """Wait until every reading so far is on disk on a majority, or refused. Return False after timeout_s."""
+        """Wait until every reading so far is on disk on a majority, or refused.
+
+        Return False after timeout_s, or if readings were dropped from memory meanwhile.
+        """
         with self._changed:
+            dropped_before = self._dropped
             # Later readings begin new columns, so they are settled after these.
             self._growing.clear()
             until = self._flush_until = self._settled + self.waiting
@@ -233,7 +237,7 @@ class Outbox:
                 return self._settled >= until
 
             self._changed.wait_for(lambda: is_done() or self._is_ended, min(timeout_s, threading.TIMEOUT_MAX))
-            return is_done()
+            return is_done() and self._dropped == dropped_before
 
     def close(self, timeout_s: float = 5.0) -> None:
         """Send waiting readings for at most timeout_s. The rest goes to the spool, or is dropped with a log line."""
@@ -315,6 +319,8 @@ class Outbox:
                 is_due = wait_s <= 0 or self._flush_until > self._settled or self._queue_bytes >= BATCH_BYTES
                 if self._parts or self._has_spooled() or (is_due and self._is_datable()):
                     return True
+                if is_due and self._queue:
+                    self._complain("clock", "this machine's clock is not set: readings wait until it is")
                 # Nothing announces that the clock was set, or that the spool works again.
                 self._changed.wait((1.0 if is_due else wait_s) if self._queue or self._dequeued else None)
         return False
@@ -466,6 +472,7 @@ class Outbox:
 
     def _lose(self, columns: Sequence[Column], why: str) -> None:
         if count := sum(map(len, columns)):
+            self._dropped += count
             self._report(f"{count} readings are lost: {why}", count, columns, None)
 
     def _complain(self, subject: str, text: str) -> None:

@@ -10,6 +10,7 @@ import sqlite3
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ import pytest
 import raftberry_client
 from raftberry_client import Writer
 from tests.clients.fake_node import fake_node
+from tests.process.support.nodes import wait_for
 
 PACKAGE = Path(__file__).resolve().parents[2] / "clients" / "python"
 
@@ -340,3 +342,24 @@ def test_the_log_is_quiet_while_all_is_well(caplog):
         writer.write("kitchen", temperature=1.0)
         assert writer.flush()
     assert caplog.text == ""
+
+
+def test_a_flush_fails_when_full_memory_drops_its_readings(monkeypatch):
+    monkeypatch.setattr(raftberry_client, "MEMORY_BYTES_MAX", 1_000)
+    with fake_node() as node, Writer(node.address) as writer, ThreadPoolExecutor() as thread:
+        node.status = 503
+        writer.write("door", open=1.0)
+        flushed = thread.submit(writer.flush, 120)
+        wait_for("the flush", lambda: writer._flush_until or None)
+        for _ in range(200):
+            writer.write("door", open=1.0)
+        node.status = 204
+        assert not flushed.result()
+
+
+def test_readings_that_wait_for_the_clock_are_logged(monkeypatch, caplog):
+    monkeypatch.setattr(raftberry_client, "CLOCK_SET_NS", 2**63)
+    with fake_node() as node, Writer(node.address) as writer:
+        writer.write("kitchen", temperature=1.0)
+        wait_for("the warning", lambda: "clock is not set" in caplog.text or None)
+        writer.close(0)
