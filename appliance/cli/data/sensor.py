@@ -69,7 +69,8 @@ def sensor(connection: Connection, name: str | None, interval: Duration, count: 
         for number in _ticks(interval, count):
             values = read_sensors()
             try:
-                client.write(name, values)
+                # Without a time, readings would wait for ever on a machine whose clock is never set.
+                client.write(name, values, time.time_ns())
             except ValueError as error:
                 raise InvalidArgument("sensor", str(error)) from error
             if number == 1:

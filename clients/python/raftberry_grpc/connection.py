@@ -195,7 +195,7 @@ class Connection:
                 channel = channel or self.credentials.channel(endpoint, _OPTIONS)
             except WrongAuthority as error:
                 # One machine that was set up anew must not keep a sensor from the others.
-                if self.is_unattended and len(self.endpoints) > 1:
+                if self.is_unattended:
                     raise failures.Unreachable(str(error)) from error
                 raise
             # With only one endpoint, a busy node gets the whole timeout.
@@ -338,6 +338,8 @@ def _final_error(
 
 def _most_informative(refusals: list[errors.RaftberryError]) -> errors.RaftberryError:
     """Return the first error from a node that answered. If none did, combine the connection errors."""
+    if all(isinstance(one.__cause__, WrongAuthority) for one in refusals):
+        return WrongAuthority(str(refusals[0]))
     if _are_all_unreachable(refusals):
         return failures.no_node_answers([str(refusal) for refusal in refusals])
     return next(one for one in refusals if not isinstance(one, failures.Unreachable))

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from appliance import errors
 from appliance.cli.data import sensor
+from raftberry_grpc.authority import WrongAuthority
+from raftberry_grpc.credentials import ClientCredentials
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 
@@ -52,3 +55,21 @@ def test_the_sensor_ends_when_its_token_is_refused(
 def test_a_bad_name_is_a_mistake_of_the_command_line(raftberry: Raftberry) -> None:
     result = raftberry("sensor", "--name", "a*", "--count", "1")
     assert (result.status, "'--name'" in result.err) == (2, True)
+
+
+def test_the_sensor_writes_on_a_machine_whose_clock_is_never_set(
+    raftberry: Raftberry, node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftberry_client.CLOCK_SET_NS", 2**63)
+    assert raftberry("sensor", "--name", "pi-1", "--count", "1").status == 0
+    assert len(node.series["pi-1", "load_1m"]) == 1
+
+
+def test_the_sensor_ends_when_all_nodes_are_of_another_cluster(
+    raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ClientCredentials, "channel", Mock(side_effect=WrongAuthority("another cluster")))
+    endpoints = ("-e", "unix:/dev/null/a", "-e", "unix:/dev/null/b")
+    result = raftberry("sensor", "--name", "pi-1", "--interval", "10ms", *endpoints)
+    assert result.status == raftberry("latest", *endpoints).status != 0
+    assert "another cluster" in result.err
