@@ -295,6 +295,19 @@ def test_the_spool_of_a_writer_is_sent_and_a_damaged_line_is_reported(node, tmp_
         assert (values(client.query()), [one.count for one in reported]) == ([3, 3.5, 1], [1])
 
 
+def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
+    needed_bytes_per_s = []
+
+    def call_at(_self, _endpoint, _method, request, *, timeout_s):
+        needed_bytes_per_s.append(request.ByteSize() / timeout_s)
+
+    monkeypatch.setattr(connection.Connection, "call_at", call_at)
+    with Client([NOWHERE, NOWHERE + "2"]) as client:
+        client.write_many("pump", "bar", range(T, T + 70_000), range(70_000))
+        assert client.flush(LONG_S)
+    assert max(needed_bytes_per_s) < 10_000
+
+
 def test_a_spool_serves_one_client(tmp_path, monkeypatch):
     monkeypatch.setattr(base, "RESPONSE_TIMEOUT_S", 0)
     with (

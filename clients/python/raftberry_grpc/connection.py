@@ -39,6 +39,9 @@ ROUND_S_MIN: Final = 2.0
 With less, a slow node would time out, and turn a clear refusal into an unknown outcome.
 """
 
+SLOW_LINK_BYTES_PER_S: Final = 10_000
+"""An unattended call gets the time to send its request at this rate. Otherwise a large one might fail at each retry."""
+
 _ABORTED: Final = "the connection was closed"
 _HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
 
@@ -126,9 +129,10 @@ class Connection:
 
         If it is not `is_repeatable`, it is retried only after an attempt that certainly had no effect.
         """
+        sending_s = request.ByteSize() / SLOW_LINK_BYTES_PER_S if self.is_unattended else 0.0
 
         def attempt(endpoint: str, timeout_s: float) -> Response:
-            return self.call_at(endpoint, method, request, timeout_s=timeout_s)
+            return self.call_at(endpoint, method, request, timeout_s=timeout_s + sending_s)
 
         return self._with_failover(attempt, is_repeatable=is_repeatable)
 
