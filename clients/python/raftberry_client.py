@@ -541,6 +541,8 @@ class Writer(Outbox):
 
     def _deliver(self, part: list[Column]) -> None:
         """Try each node once, beginning with the one that answered last."""
+        if any(column.series.startswith(b"\0") for column in part):
+            raise Forbidden("only raftberry_grpc, which has spooled them, can send these names")
         body = b"".join(_lines_of(part))
         reasons = []
         for _ in range(len(self._nodes)):

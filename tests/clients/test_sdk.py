@@ -28,6 +28,7 @@ from raftberry.v1 import reading_pb2
 from raftberry_grpc import Client, Reading, channels, connection, endpoints, sending
 from raftberry_grpc.client import Aggregate
 from tests.cli.served_node import served_cluster
+from tests.clients.fake_node import fake_node
 from tests.process.support.nodes import ROOT, free_address, wait_for
 
 T = 1_700_000_040 * 10**9
@@ -293,6 +294,18 @@ def test_the_spool_of_a_writer_is_sent_and_a_damaged_line_is_reported(node, tmp_
     with Client(node.address, spool=tmp_path / "spool.db", on_error=reported.append) as client:
         assert not client.flush(LONG_S)
         assert (values(client.query()), [one.count for one in reported]) == ([3, 3.5, 1], [1])
+
+
+def test_a_writer_leaves_names_that_only_the_sdk_can_send_in_the_spool(node, tmp_path):
+    with Client(NOWHERE, spool=tmp_path / "spool.db") as client:
+        client.write("#1", {"bar": 1, "#starts": 2}, T)
+        client.close(0)
+    with fake_node() as web, base.Writer(web.address, spool=tmp_path / "spool.db") as writer:
+        assert writer.flush(LONG_S)
+    assert list(web.lines) == [f"bar,sensor=#1 value=1.0 {T}"]
+    with Client(node.address, spool=tmp_path / "spool.db") as client:
+        assert client.flush(LONG_S)
+    assert node.series == {("#1", "#starts"): {T: 2}}
 
 
 def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
