@@ -150,7 +150,6 @@ def import_files(
             is_integer=options.is_integer,
             writes_all=again,
             keeps_stored=keeps_stored,
-            give_up_s=connection.timeout_s,
             on_trouble=note,
         )
         with click.progressbar(

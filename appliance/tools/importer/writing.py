@@ -19,7 +19,7 @@ import numpy as np
 from msgspec import Struct
 
 from appliance.client.texts import stores_text
-from appliance.client.writer import Batch, ResumingWriter
+from appliance.client.writer import Batch, write_batches
 from appliance.errors import PermissionDenied
 from appliance.model import IMPORT_PRODUCER_PREFIX, ValueType
 from appliance.names.roll_ups import BASIS_FIGURE, figure_of, rolled_from
@@ -78,7 +78,6 @@ class ImportWriter:
         is_integer: bool,
         writes_all: bool,
         keeps_stored: bool,
-        give_up_s: float,
         on_trouble: Callable[[str], None],
     ) -> None:
         """Fetch the existing series, and check the import's units and size against the cluster.
@@ -106,7 +105,6 @@ class ImportWriter:
             check_capacity(connection, collected, known)
         self._writes_all = writes_all
         self._keeps_stored = keeps_stored
-        self._give_up_s = give_up_s
         self._skipped = 0
         self._on_trouble = on_trouble
         self._value_types = _value_types(collected, self._known, is_integer=is_integer)
@@ -164,18 +162,14 @@ class ImportWriter:
         if not self._may_read and not self._writes_all:
             producer_id = self._producer_of_readings()
             self._skip_applied(producer_id)
-        writer = ResumingWriter(
-            self._connection,
-            producer_id=producer_id,
-            capacity=1,
-            give_up_s=self._give_up_s,
-            on_trouble=self._on_trouble,
-        )
         batches = (batch for batch in self._batches() if not self._is_skipped(batch, on_progress))
-        with closing(writer.acknowledgements(batches)) as acknowledgements:
-            for one in acknowledgements:
-                count = sum(len(readings.time_unix_nano) for readings in one.batch.readings)
-                if one.is_duplicate:
+        written = write_batches(
+            self._connection, batches, producer_id=producer_id, on_trouble=self._on_trouble
+        )
+        with closing(written):
+            for batch, response in written:
+                count = sum(len(readings.time_unix_nano) for readings in batch.readings)
+                if response.duplicate:
                     self.counts.present_before += count
                 else:
                     self.counts.written += count

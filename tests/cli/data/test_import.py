@@ -40,7 +40,7 @@ def test_an_import_goes_on_through_another_node_without_writing_twice(
     result = raftberry("import", str(file), *SERIES)
     assert result.status == 0
     assert "node-1 is going down" in result.err
-    assert "StreamWrite" in nodes[1].calls
+    assert "Write" in nodes[1].calls
     assert {one.sequence for one in nodes[1].writes} == {1, 2}
     assert nodes[1].node.core.writes.reading_count == ROWS
 
