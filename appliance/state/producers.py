@@ -120,7 +120,8 @@ class Producer:
         if below > limits.PRODUCER_WINDOW:
             raise SequenceTooOld(
                 f"sequence {sequence} of producer {self._name} is more than {limits.PRODUCER_WINDOW} "
-                f"below its highest, {self.highest}: whether it was applied is no longer known"
+                f"below its highest, {self.highest}: whether it was applied is no longer known; "
+                "take a new producer id at each start"
             )
         is_applied = bool(self.bits >> below & 1)
         if is_applied and needs_details and not self._has_details(sequence):
@@ -145,7 +146,8 @@ class Producer:
         if known != fingerprint and (fingerprint_before is None or known != fingerprint_before()):
             raise SequenceReused(
                 f"sequence {sequence} of producer {self._name} was applied before with other content "
-                f"(index {self.indexes[slot]}): nothing was written; use a higher sequence"
+                f"(index {self.indexes[slot]}): nothing was written; use a higher sequence, "
+                "or a new producer id at each start"
             )
         return FirstTime(self.indexes[slot], self.results[slot] if self.results else 0)
 
