@@ -134,6 +134,7 @@ def test_every_method_is_a_read_or_may_change_something() -> None:
         ),
         *(
             "CreateToken",
+            "SetToken",
             "RevokeToken",
             "CreateInvite",
             "Open",
