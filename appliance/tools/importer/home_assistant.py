@@ -1,7 +1,7 @@
 """Reads the history of Home Assistant: the SQLite database that its recorder writes.
 
 The database holds each state of the last days, and hourly statistics of all years. Statistics are read only for the
-time before the first state of their series. home_assistant_meters.py finds the repairs in those of meters.
+time before the first state of their series. home_assistant_meters.py compares the states of meters with their sums.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from appliance.tools.importer.home_assistant_fields import (
     read_state,
     unit_of,
 )
-from appliance.tools.importer.home_assistant_meters import Repair, find_repairs
+from appliance.tools.importer.home_assistant_meters import Mismatch, Repair, compare_with_sums
 from appliance.tools.importer.opening import SQLITE_MAGIC
 from appliance.tools.importer.refusal import FileRefused, listed, quoted
 
@@ -57,6 +57,8 @@ class HistoryReport(Struct):
     """States that are other text."""
 
     repairs: list[Repair] = field(default_factory=list)
+    mismatches: dict[int, Mismatch] = field(default_factory=dict)
+    """The meters whose `sum` is imported too, by the series that receives it."""
 
 
 class _Target(Struct, frozen=True):
@@ -289,7 +291,7 @@ class _HistoryReader:
         columns = {row[1] for row in self._database.execute("PRAGMA table_info(statistics)")}
         reset = "coalesce(last_reset_ts, 0)" if "last_reset_ts" in columns else "0"
         start_ns = self._collected.start_unix_nano
-        for number, (name, _) in self._statistics.items():
+        for number, (name, unit) in self._statistics.items():
             # An integration has supplied the statistics without an entity. Their `state` is often the hour's amount.
             value = "coalesce(sum, state)" if ":" in name else "coalesce(state, sum)"
             rows = self._database.execute(
@@ -302,8 +304,15 @@ class _HistoryReader:
             hours = np.flatnonzero(ends_s < self._first_state_s.get(series, math.inf))
             self.report.statistic_count += len(hours)
             self._collected.add_numbers(np.full(len(hours), series, np.uint32), ends[hours], states[hours])
-            repairs = find_repairs(series, ends, states, sums, resets)
-            self.report.repairs += [one for one in repairs if start_ns is None or one.end_ns >= start_ns]
+            # The step to the first imported statistic begins at the one before it.
+            span = slice(0 if start_ns is None else max(int((ends < start_ns).sum()) - 1, 0), None)
+            repairs, mismatch = compare_with_sums(series, ends[span], states[span], sums[span], resets[span])
+            self.report.repairs += repairs
+            if mismatch:
+                series = self._collected.series_index(*name_field(name, unit, "statistics_sum"))
+                self.report.mismatches[series] = mismatch
+                hours = np.flatnonzero(np.isfinite(sums))
+                self._collected.add_numbers(np.full(len(hours), series, np.uint32), ends[hours], sums[hours])
 
     def _series_of(self, number: int) -> int:
         return self._collected.series_index(*name_field(*self._statistics[number], "value"))

@@ -1,4 +1,4 @@
-"""Carries the jumps that an owner has repaired in Home Assistant over, as corrections.
+"""Compares a meter's states with what Home Assistant has counted, and carries repaired jumps over as corrections.
 
 An hourly statistic has the meter's last `state`, and `sum`, all that was counted until then. The recorder adds each
 change of the state to `sum`, and counts from 0 after a reset. A repair adds an amount to `sum` from one hour on, and
@@ -36,7 +36,7 @@ _RESTART_SHARE: Final = 0.9
 
 
 class Repair(NamedTuple):
-    """The span between two statistics of a meter, in which its states count more than Home Assistant does."""
+    """The span between two statistics of a meter, with a jump that Home Assistant does not count."""
 
     series: int
     start_ns: int
@@ -45,39 +45,54 @@ class Repair(NamedTuple):
     step: float
     counted: float
 
-    @property
-    def is_jump(self) -> bool:
-        """Whether a correction, which makes the step count 0, comes nearer to Home Assistant's count than none."""
-        return abs(self.counted) < self.step / 2
+
+class Mismatch(NamedTuple):
+    """The number of hours in which a meter's states do not give Home Assistant's count, and the worst of them."""
+
+    series: int
+    hour_count: int
+    end_ns: int
+    step: float
+    counted: float
 
 
-def find_repairs(
+def compare_with_sums(
     series: int, ends: NDArray[np.int64], states: Floats, sums: Floats, resets: Floats
-) -> list[Repair]:
-    """Find the repairs in one meter's ascending statistics. `resets` has the `last_reset` of each, or 0."""
-    steps, counted = _steps(states), np.diff(sums)
+) -> tuple[list[Repair], Mismatch | None]:
+    """Find the repaired jumps in one meter's ascending statistics, and the mismatch of the other hours.
+
+    `resets` has the `last_reset` of each statistic, or 0.
+    """
+    steps, changes, counted = _steps(states), np.diff(states), np.diff(sums)
     tolerance = _ROUNDING * (np.abs(states) + np.abs(sums))[1:]
-    is_adjusted = np.abs(np.diff(states) - counted) > tolerance
-    # Where the sensor has announced a reset, the earlier state says nothing of what the hour should count.
-    is_repaired = is_adjusted & (np.diff(resets) == 0) & (steps - np.abs(counted) > tolerance)
-    return [
-        Repair(series, int(ends[hour]), int(ends[hour + 1]), states[hour], steps[hour], counted[hour])
-        for hour in np.flatnonzero(is_repaired).tolist()
+    is_adjusted = np.abs(changes - counted) > tolerance
+    # A correction makes the step count 0, which must be nearer to Home Assistant's count than the step is. Where
+    # the sensor has announced a reset, the earlier state says nothing of what the hour should count.
+    is_jump = is_adjusted & (np.diff(resets) == 0) & (np.abs(counted) + tolerance < np.abs(steps) / 2)
+    repairs = [
+        Repair(series, int(ends[hour]), int(ends[hour + 1]), states[hour], abs(steps[hour]), counted[hour])
+        for hour in np.flatnonzero(is_jump).tolist()
     ]
+    errors = np.abs(steps - counted)
+    hours = np.flatnonzero((errors > tolerance) & ~is_jump)
+    # The states suffice if all hours fit a meter that restarts, or all fit a net meter.
+    if not len(hours) or not (is_adjusted & ~is_jump).any():
+        return repairs, None
+    worst = hours[errors[hours].argmax()]
+    return repairs, Mismatch(series, len(hours), int(ends[worst + 1]), steps[worst], counted[worst])
 
 
 def _steps(states: Floats) -> Floats:
-    """Return the size of each step of a meter, which counts from 0 after a restart."""
+    """Return each step of a meter, which counts from 0 after a restart."""
     is_restart = (states[1:] >= 0) & (states[1:] < _RESTART_SHARE * states[:-1])
-    return np.where(is_restart, states[1:], np.abs(np.diff(states)))
+    return np.where(is_restart, states[1:], np.diff(states))
 
 
 def correct_jumps(connection: Connection, collected: Collected, repairs: Sequence[Repair]) -> Iterator[str]:
     """Add a new-meter correction for each repaired jump that lacks one, and yield lines that say so."""
     jumps: defaultdict[int, dict[Repair, dict[int, float]]] = defaultdict(dict)
     for repair in repairs:
-        if repair.is_jump:
-            jumps[repair.series][repair] = {repair.start_ns: repair.state_before}
+        jumps[repair.series][repair] = {repair.start_ns: repair.state_before}
     for piece in collected.readings() if jumps else ():
         for number, readings in piece.by_series():
             for jump, values in jumps.get(number, {}).items():
@@ -113,7 +128,7 @@ def _correct(
             if one.kind == Correction.KIND_NEW_METER
         ]
     times = sorted(values)
-    step = int(np.nan_to_num(_steps(np.array([values[time] for time in times]))).argmax())
+    step = int(np.nan_to_num(np.abs(_steps(np.array([values[time] for time in times])))).argmax())
     before, at = times[step : step + 2]
     if any(before < time <= at for time in corrected_at):
         return

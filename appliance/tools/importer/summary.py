@@ -28,6 +28,7 @@ from appliance.tools.importer.typed_export import TypedReport
 from appliance.tools.importer.workbook import WorkbookReport
 from appliance.tools.importer.writing import Written
 from appliance.tools.plural import counted
+from appliance.util.shell import shell_command
 
 _SEPARATORS = {"\t": "tabs", ";": "';'", ",": "','"}
 _UNITS = {BY_SIZE: "s, ms, us or ns by their size", SECONDS_OR_NANO: "s or ns by their size"}
@@ -55,18 +56,22 @@ def describe_history(name: str, report: HistoryReport, collected: Collected) -> 
     yield f"{name}: {states} states, and {report.statistic_count} hourly statistics before them"
     if report.text_count:
         yield f"  {report.text_count} of the states are text"
-    repairs = sorted(report.repairs, key=lambda one: (one.series, one.is_jump))
-    for (series, is_jump), found in groupby(repairs, lambda one: (one.series, one.is_jump)):
+    for series, found in groupby(report.repairs, lambda one: one.series):
         hours = listed(
             f"{one.counted:g} instead of {one.step:g} in the hour before {format_time(one.end_ns)}"
             for one in found
         )
-        counts = f"for {collected.series[series].name}, Home Assistant counts {hours}"
+        yield f"  repaired jumps: for {collected.series[series].name}, Home Assistant counts {hours}"
+    for series, one in report.mismatches.items():
+        names = collected.series[series].sensor, collected.series[series].metric
         yield (
-            f"  repaired jumps: {counts}"
-            if is_jump
-            else f"  warning: {counts}; such small repairs are not imported"
+            f"  warning: the hourly states of {collected.series[one.series].name} differ from Home Assistant's count "
+            f"in {counted(one.hour_count, 'hour', 'hours')}, most in the hour before {format_time(one.end_ns)}, "
+            f"where it counts {one.counted:g} instead of {one.step:g}"
         )
+        yield "    its running sum is imported too; for Home Assistant's totals:"
+        yield "    " + shell_command("sudo raftberry series set", *names, options=["--kind", "net"])
+        yield "    " + shell_command("sudo raftberry query", *names, options=["--aggregate", "increase"])
 
 
 def describe_database(name: str, report: DatabaseReport) -> Iterator[str]:

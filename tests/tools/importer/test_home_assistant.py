@@ -156,21 +156,31 @@ def test_a_meter_gets_the_values_that_it_showed(
 
 
 @pytest.mark.parametrize(
-    ("hours", "expected"),
+    ("hours", "repair_count", "keeps_sum"),
     [
-        pytest.param([(100, 0), (3100, 0.5)], [True], id="a repaired rise"),
-        pytest.param([(5000, 0), (3000, 0.5)], [True], id="a repaired fall"),
-        pytest.param([(100, 0), (110, 8)], [False], id="a small repair"),
-        pytest.param([(100, 0), (3100, 3000)], [], id="no repair"),
-        pytest.param([(23, 0), (0.4, 0.9)], [], id="a reset within the hour"),
-        pytest.param([(10, 0), (8, -2), (-3, -13), (-1, -11)], [], id="a net meter"),
+        pytest.param([(100, 0), (3100, 0.5)], 1, False, id="a repaired rise"),
+        pytest.param([(5000, 0), (3000, 0.5)], 1, False, id="a repaired fall"),
+        pytest.param([(100, 0), (3100, 3000)], 0, False, id="no repair"),
+        pytest.param([(10, 0), (8, -2), (-3, -13), (-1, -11)], 0, False, id="a net meter"),
+        pytest.param([(100, 0), (110, 8)], 0, True, id="a small repair"),
+        pytest.param([(100, 0), (101, 51)], 0, True, id="an added amount"),
+        pytest.param([(100, 0), (5101, 5001), (5102, 2)], 0, True, id="a repair in the next hour"),
+        pytest.param([(23, 0), (0.4, 0.9)], 0, True, id="a reset within the hour"),
+        pytest.param([(1, 0), (1.5, 1.5), (0.5, 2)], 0, True, id="a reset in each hour"),
+        pytest.param([(10, 0), (5, -5), (1, -4)], 0, True, id="a net meter that restarts"),
+        pytest.param([(0, 0), (0, 1), (102, 2)], 1, True, id="sums with the state 0"),
     ],
 )
-def test_only_a_repair_counts_as_one(
-    recorder: Recorder, hours: list[tuple[float | None, float]], expected: list[bool]
+def test_what_the_states_do_not_count_is_a_repair_or_keeps_the_sum(
+    recorder: Recorder, hours: list[tuple[float | None, float]], repair_count: int, keeps_sum: bool
 ) -> None:
     recorder.add_sums("sensor.meter", *hours)
-    assert [one.is_jump for one in read(recorder.path)[0].repairs] == expected
+    report, found = read(recorder.path)
+    values = {name: [value for _, value in readings] for name, readings in found.items()}
+    states, sums = map(list, zip(*hours, strict=True))
+    assert values.pop("sensor.meter kWh") == states
+    assert values == ({"sensor.meter kWh.statistics_sum": sums} if keeps_sum else {})
+    assert len(report.repairs) == repair_count
 
 
 def test_the_announced_reset_of_a_negative_total_is_no_repair(recorder: Recorder) -> None:
