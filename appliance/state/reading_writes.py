@@ -21,6 +21,7 @@ from appliance.model import IMPORT_PRODUCER_PREFIX, Verdict
 from appliance.state.alarms.instances import Now
 from appliance.state.broker.latest_times import latest_checksum
 from appliance.state.broker.stamps import LAST_ORDERED
+from appliance.state.legacy_operations import batch_by_ref
 from appliance.state.producers import Subject, check_sequence
 from appliance.state.results import OperationResult
 from appliance.state.tables import Tables
@@ -42,6 +43,7 @@ from appliance.tsdb.series.batch_writes import (
     rows_by_ref,
 )
 from appliance.tsdb.series.fingerprints import fingerprint_one, fingerprint_parts
+from appliance.tsdb.series.stats import LAST_TIME
 from appliance.tsdb.series.texts import keep_texts
 from raftberry.internal.v1 import command_pb2
 
@@ -255,7 +257,6 @@ class ReadingWrites:
         producers = self.tables.producers
         checksum = fingerprint()
         token = operation.token
-        times_checksum = operation.times_checksum if producers.requires_comparison else 0
         # A reading replaces the one with its time, so these count once even if they are stored twice.
         is_idempotent = operation.has_own_times and producers.requires_comparison
         try:
@@ -266,10 +267,7 @@ class ReadingWrites:
             if not is_idempotent:
                 raise
             first_time = None
-        # The same values at other times are new readings, as of a door that is still closed after a reboot.
-        if first_time is not None and (
-            first_time.result == times_checksum or not producers.requires_comparison
-        ):
+        if first_time is not None and not self._has_other_times(operation, first_time.result):
             return OperationResult(Verdict.DUPLICATE, first_time.index, plain.term)
         apply()
         producers.record(
@@ -277,11 +275,26 @@ class ReadingWrites:
             sequence,
             fingerprint=checksum,
             index=plain.index,
-            result=times_checksum,
+            result=operation.times_checksum if producers.requires_comparison else 0,
             token=token,
             subject=subject,
         )
         return plain
+
+    def _has_other_times(self, operation: command_pb2.Operation, first_checksum: int) -> bool:
+        """Return whether a write repeats only the values of an earlier one, as of a door that is still closed."""
+        if not self.tables.producers.requires_comparison or operation.times_checksum == first_checksum:
+            return False
+        if first_checksum or not operation.has_own_times:
+            return bool(first_checksum)
+        # A lower feature level kept no checksum of times. Its retry must not replace later values, so the series
+        # decide: a reading after their last one cannot have been stored.
+        if operation.HasField("write") or operation.write_batch.names:
+            return True
+        is_batch = operation.HasField("write_batch")
+        batch = decode_batch(operation.write_batch).batch if is_batch else batch_by_ref(operation)
+        stats = self.tables.series.stats
+        return bool((batch.times > stats.array[LAST_TIME].take(rows_by_ref(stats, batch.series))).any())
 
 
 def _origin_positions(batch: Batch) -> list[int]:

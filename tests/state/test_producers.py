@@ -233,3 +233,13 @@ def test_own_times_change_nothing_beside_a_member_that_does_not_know_them():
         old = nodes[0].result(numbered(sequence, time, 1.0))
         assert nodes[1].result(numbered(sequence, time, 1.0, has_own_times=True)).verdict is old.verdict
     assert nodes[0].hash() == nodes[1].hash()
+
+
+def test_a_write_from_before_the_upgrade_is_told_from_a_later_reading_with_its_value():
+    node = Cluster(level=features.V0_4)
+    node.apply(numbered(1, 10, 1.0, has_own_times=True))
+    node.raise_level()
+    partly_timed = numbered(1, 11, 1.0)
+    partly_timed.times_checksum = 7
+    writes = [partly_timed, *(numbered(1, time, 1.0, has_own_times=True) for time in (10, 11, 11, 9))]
+    assert [node.result(one).is_duplicate for one in writes] == [True, True, False, True, False]
