@@ -10,6 +10,7 @@ from appliance.limits import NAME_BYTES_MAX
 from appliance.names.globs import other_splits
 from appliance.names.roll_ups import is_roll_up
 from appliance.rpc.methods import LIST_SERIES
+from appliance.util.shell import shell_word
 from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection
 
@@ -48,5 +49,5 @@ def describe_mismatch(connection: Connection, series: str, *, is_text: bool | No
     slashed = [(first, second.replace("/", "?")) for first, second in other_splits(sensor, metric)]
     for other in ((f"{sensor}/{metric}", "*"), (f"{sensor}/*", metric), *slashed):
         if found := matching(connection, *other, is_text=is_text):
-            return f"{text}. '{'/'.join(other)}' matches {len(found)} series, such as {found[0]}"
+            return f"{text}. {shell_word('/'.join(other))} matches {len(found)} series, such as {found[0]}"
     return text

@@ -19,6 +19,7 @@ from appliance.node.access.tokens import parse_token, read_word
 from appliance.rpc.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN, SET_TOKEN
 from appliance.times.iso import TIME_UNIX_NANO_MAX
 from appliance.times.text import Instant
+from appliance.util.shell import shell_word
 from appliance.util.units import Duration
 from raftberry.v1 import access_pb2, join_pb2
 from raftberry_grpc.connection import Connection
@@ -197,8 +198,8 @@ def _warn_of_sensors(connection: Connection, glob: str) -> None:
         found = matching(connection, glob, "*")
         if found and not any(map(matcher(glob), found)) and not matching(connection, *split_globs(glob)):
             note(
-                f"warning: '{glob}' matches no series now, as its last part names a metric. "
-                f"'{glob}/*' matches {len(found)} series, such as {found[0]}"
+                f"warning: {shell_word(glob)} matches no series now, as its last part names a metric. "
+                f"{shell_word(glob + '/*')} matches {len(found)} series, such as {found[0]}"
             )
 
 

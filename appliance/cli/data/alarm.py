@@ -28,6 +28,7 @@ from appliance.names.globs import is_pattern, other_splits
 from appliance.rpc.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, PREVIEW_ALARM, SET_ALARM
 from appliance.times.text import Instant
 from appliance.util.quoting import quoted
+from appliance.util.shell import shell_word
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2
 from raftberry_grpc.connection import Connection
@@ -394,7 +395,10 @@ def _resolve_pattern(
                 if matches(*other):
                     return *other, f"the alarm watches sensor {other[0]!r}, metric {other[1]!r}"
             if matches(series, "*"):
-                remark = f"no series matches '{series}', but sensors do: the alarm watches '{series}/*'"
+                remark = (
+                    f"no series matches {shell_word(series)}, but sensors do: "
+                    f"the alarm watches {shell_word(series + '/*')}"
+                )
                 return series, "*", remark
         if found := matching(connection, sensor, metric, is_text=not is_text):
             reason = (
@@ -407,7 +411,7 @@ def _resolve_pattern(
         if is_silent and series == f"{sensor}/*" and not is_pattern(sensor):
             mismatch += (
                 f". The alarm fires unless a sensor named exactly {sensor!r} writes; "
-                f"for sensors whose names begin with '{sensor}/', type '{series}/*'"
+                f"for sensors whose names begin with {sensor + '/'!r}, type {shell_word(series + '/*')}"
             )
         # Not "watches": an alarm on silence also watches a sensor that has never written.
         return sensor, metric, f"it matches no series now: {mismatch}"
