@@ -255,5 +255,7 @@ PAGE_METHODS: Final = {one.name: one for one in METHODS if one.page is not Page.
 
 def is_administrative(path: str) -> bool:
     """Return whether a method changes more than the readings and keys that a token's globs cover."""
-    is_for_data = any(one.path == path and one.token is Token.ANY for one in METHODS)
+    is_for_data = path != SET_SERIES.path and any(
+        one.path == path and one.token is Token.ANY for one in METHODS
+    )
     return not is_for_data and not path.rpartition("/")[2].startswith(_READS)

@@ -44,6 +44,12 @@ async def test_a_switch_to_off_is_named(api: Api, caplog) -> None:
     assert "action=SetBroker on=False " in caplog.text
 
 
+async def test_a_unit_is_logged_although_any_writer_may_set_it(api: Api, caplog) -> None:
+    await api.call(methods.SET_SERIES, sensor="meter", metric="e", unit="kWh", labels={"pin": "s3cret"})
+    assert "action=SetSeries sensor=meter metric=e unit=kWh " in caplog.text
+    assert "s3cret" not in caplog.text
+
+
 async def test_reads_writes_and_refusals_leave_no_line(api: Api, caplog) -> None:
     await api.call(methods.LIST_TOKENS)
     await api.call(methods.PUT, key="k")
