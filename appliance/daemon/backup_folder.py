@@ -148,6 +148,10 @@ class BackupFolder:
         self._thread = ThreadPoolExecutor(1, "backup")
         self._files: dict[Path, BackupFile] = {}
         self._cluster_id = 0
+        self._free_bytes = 0
+        self._knows_space = False
+        self.deleted_damaged: list[Path] = []
+        """The damaged backups that were deleted. `damaged` names them until the caller clears this."""
 
     def close(self) -> None:
         self._thread.shutdown(wait=False, cancel_futures=True)
@@ -163,6 +167,7 @@ class BackupFolder:
         known = {one.cluster_id for one in self.others()}
         self._files = await self._in_thread(self._list)
         self._cluster_id = cluster_id
+        await self._measure_space()
         for one in self.others():
             if one.cluster_id not in known:
                 log.info(
@@ -180,6 +185,25 @@ class BackupFolder:
         """Return this node's backups that are dated in the future. Their age is unknown, so rotation ignores them."""
         return sorted(
             one.path for one in self._in_rotation() if is_of_the_future(one.time_unix_nano, now_unix_nano)
+        )
+
+    def damaged(self) -> list[Path]:
+        """Return this node's backups that were found damaged. Without a header, the name tells whose a file is."""
+        return [
+            path
+            for path, file in self._files.items()
+            if self._is_named_for_node(path.name)
+            and (file.is_complete is False or (not file.cluster_id and hex_id(self._cluster_id) in path.name))
+        ] + self.deleted_damaged
+
+    def count(self) -> int:
+        """Return the number of this node's backups in the rotation."""
+        return len(self._in_rotation())
+
+    def is_full(self) -> bool:
+        """Return whether the free space is too small for another backup like the newest."""
+        return self._knows_space and any(
+            self._free_bytes < file.size_bytes for file in self._in_rotation()[:1]
         )
 
     def beyond(self, index: int) -> list[Path]:
@@ -245,21 +269,23 @@ class BackupFolder:
         file.is_complete = True
         return file.time_unix_nano
 
-    async def keep(self, count: int, now_unix_nano: int, *, index: int) -> int:
-        """Delete this node's backups except for the newest `count` complete ones. Return how many are left.
+    async def keep(self, count: int, now_unix_nano: int, *, index: int) -> None:
+        """Delete this node's backups except for the newest `count` complete ones, which are verified.
 
         index: the last log entry that the node holds. A backup with a later one stays.
         """
         for file in await self._surplus(count, now_unix_nano, index):
             await self._delete(file)
-        return len(self._in_rotation())
+        for file in self._past(now_unix_nano):
+            await self._is_complete(file)
+        await self._measure_space()
 
     async def make_space(self, size_bytes: int, now_unix_nano: int, *, index: int) -> bool:
-        """Delete the oldest backups until one of this size fits, or none if it cannot. Return whether any went.
+        """Delete backups until one of this size fits, or none if it cannot. Return whether any went.
 
-        The newest complete one stays. It is read again first, because no new backup replaces the others yet.
+        All are read again first. Damaged ones go before the oldest, and the newest complete one stays.
         """
-        free_bytes = (await self._in_thread(partial(shutil.disk_usage, self._folder))).free
+        free_bytes = await self._measure_space()
         wanted_bytes = size_bytes * GROWTH_MARGIN
         if free_bytes >= wanted_bytes:
             # The write has failed all the same, so a quota hides how little is left.
@@ -270,12 +296,20 @@ class BackupFolder:
         surplus = await self._surplus(1, now_unix_nano, index)
         if not surplus or free_bytes + sum(file.size_bytes for file in surplus) < size_bytes:
             return False
-        for file in sorted(surplus, key=lambda one: (one.is_complete is not False, one.time_unix_nano)):
+        for file in surplus:
+            await self._is_complete(file)
+        for file in sorted(surplus, key=lambda one: (bool(one.is_complete), one.time_unix_nano)):
             if free_bytes < wanted_bytes:
                 log.warning("the disk for backups is full, so an old one makes space file=%s", file.path)
                 await self._delete(file)
                 free_bytes += file.size_bytes
         return True
+
+    async def _measure_space(self) -> int:
+        usage = await self._in_thread(partial(shutil.disk_usage, self._folder))
+        # Some FUSE file systems report a size of 0.
+        self._free_bytes, self._knows_space = usage.free, bool(usage.total)
+        return self._free_bytes
 
     async def _surplus(self, count: int, now_unix_nano: int, index: int) -> list[BackupFile]:
         """Return the damaged backups, and those older than `count` complete ones. Empty if none is complete."""
@@ -294,6 +328,8 @@ class BackupFolder:
     async def _delete(self, file: BackupFile) -> None:
         await self._in_thread(file.path.unlink)
         del self._files[file.path]
+        if file.is_complete is False:
+            self.deleted_damaged.append(file.path)
         log.info("deleted a backup file=%s", file.path)
 
     def _newest_first(self) -> list[BackupFile]:

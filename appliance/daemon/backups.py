@@ -49,8 +49,8 @@ class Backups:
         """Whether backups were deleted for one that is not written yet. No more go then: a NAS's snapshots may hold
         their space."""
 
-        self._reduced_count = 0
-        """The number of backups that a full disk has left at the last one, if that is less than `keep`. Else 0."""
+        self._is_at_quota = False
+        """Whether older backups had to go for the last one, although the disk shows space for another."""
 
     async def run(self) -> None:
         """Poll until cancelled, taking a backup whenever one is due."""
@@ -78,7 +78,7 @@ class Backups:
             self._recorded_ns = newest_ns
 
     def problem(self) -> str:
-        """Return the status text for a backup that is overdue, ahead, dated in the future or deleted early, or ""."""
+        """Return the status text for an overdue, ahead, future or damaged backup, or for a full disk, or ""."""
         # The record knows manual backups, and this node's last one before its start. Another node's backups would
         # hide for ever that this one writes none.
         last = last_backup(self._node)
@@ -92,11 +92,14 @@ class Backups:
             )
         if future := self.folder.future(self._clock.wall_ns()):
             return f"a backup has a date of the future: {_listed(future)}; check the clock, or move it away"
-        if self._reduced_count:
+        if damaged := self.folder.damaged():
             return (
-                f"the oldest backups were deleted for a new one, and {self._reduced_count} of {self._schedule.keep} "
-                f"are left: {self._describe_full()}"
+                f"a backup was found damaged: {_listed(damaged)}; its disk may be failing. Check or replace the disk, "
+                "and delete that file if it is still there"
             )
+        count, keep = self.folder.count(), self._schedule.keep
+        if count < keep and (self._is_at_quota or self.folder.is_full()):
+            return f"only {count} of {keep} backups fit, so the oldest go early: {self._describe_full()}"
         return ""
 
     def _is_fresh(self, made_ns: int) -> bool:
@@ -135,6 +138,7 @@ class Backups:
 
     async def _take_and_rotate(self) -> None:
         """Take a backup and delete the surplus ones. If the disk is full, make space, and try once more."""
+        self.folder.deleted_damaged.clear()
         try:
             await self._take()
         except OSError as error:
@@ -143,8 +147,8 @@ class Backups:
             self._has_made_space = True
             await self._take()
         keep = self._schedule.keep
-        count = await self.folder.keep(keep, self._clock.wall_ns(), index=self._node.state.position.index)
-        self._reduced_count = count if self._has_made_space and count < keep else 0
+        await self.folder.keep(keep, self._clock.wall_ns(), index=self._node.state.position.index)
+        self._is_at_quota = self._has_made_space and not self.folder.is_full()
         self._has_made_space = False
 
     async def _make_space(self) -> bool:

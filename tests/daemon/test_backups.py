@@ -94,8 +94,9 @@ class Home:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     def disk_usage(self, _: Path) -> Mock:
-        """Report the space of a full disk: half a backup, unless it is overfull."""
-        return Mock(free=self.files[-1].stat().st_size // 2 if 0 < len(self.files) <= self.capacity else 0)
+        """Report the free space. A full disk has half a backup, unless it is overfull."""
+        size_bytes = max((file.stat().st_size for file in self.files), default=0)
+        return Mock(free=max(0, self.capacity - len(self.files) + 0.5) * size_bytes)
 
     @contextmanager
     def asleep(self) -> Iterator[None]:
@@ -303,10 +304,48 @@ async def test_a_full_disk_gets_new_backups_for_its_oldest_and_the_owner_is_told
     home.restart(keep=7)
     home.capacity = 3
     problems = [await home.later(DAY_NS) for _ in range(5)]
-    assert (home.days, problems[:3]) == ([3, 4, 5], ["", "", ""])
-    assert all("were deleted for a new one, and 3 of 7 are left" in one for one in problems[3:])
+    assert (home.days, problems[:2]) == ([3, 4, 5], ["", ""])
+    home.restart(keep=7)
+    assert all("only 3 of 7 backups fit" in one for one in (*problems[2:], await home.later()))
+    home.capacity = 7
+    assert await home.later() == ""
+
+
+async def test_a_share_that_reports_no_size_is_not_full(home, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=0, total=0))
+    assert await home.later() == ""
+
+
+async def test_a_quota_that_the_free_space_hides_is_reported_when_it_costs_a_backup(home, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=10**9))
+    home.restart(keep=7)
+    home.capacity = 3
+    assert ["of 7 backups fit" in await home.later(DAY_NS) for _ in range(4)] == [False, False, False, True]
     home.capacity = 7
     assert await home.later(DAY_NS) == ""
+
+
+async def test_a_damaged_backup_makes_space_before_an_older_sound_one_and_is_named(home):
+    home.restart(keep=7)
+    home.capacity = 3
+    for _ in range(3):
+        await home.later(DAY_NS)
+    damage(damaged := home.files[1])
+    assert f"a backup was found damaged: {damaged};" in await home.later(DAY_NS)
+    assert home.days == [1, 3, 4]
+    assert "damaged" not in await home.later(DAY_NS)
+
+
+@pytest.mark.parametrize("harm", [damage, lambda file: os.truncate(file, 9)], ids=["end", "header"])
+async def test_a_damaged_backup_is_named_until_the_owner_deletes_it(home, harm):
+    for _ in range(2):
+        await home.later(DAY_NS)
+    harm(damaged := home.files[0])
+    home.restart(keep=7)
+    for _ in range(2):
+        assert f"a backup was found damaged: {damaged};" in await home.later(DAY_NS)
+    damaged.unlink()
+    assert await home.later() == ""
 
 
 @pytest.mark.parametrize(
