@@ -49,6 +49,7 @@ from appliance.security.proof import invite_public_key, make_request
 from appliance.state import StateMachine
 from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name
 from appliance.storage.identity import Identity
+from appliance.storage.replacement import BUILDING
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.addresses import check_host, is_loopback, split_address
@@ -135,6 +136,13 @@ class Lifecycle:
         """List the files that the status reports until the owner deletes them, so that it need not look for them."""
         folders, marker = discarded_folders(self.config.data), self.config.data / DAMAGED_FILE
         self._reported = {folder: Problem("discarded_data", _set_aside_text(folder)) for folder in folders}
+        # The node cannot delete it: after `sudo` it belongs to root.
+        building = self.config.data / BUILDING
+        self._reported[building] = Problem(
+            "discarded_data",
+            "a restore was interrupted, and has replaced nothing. Restore again, or free the space that it took: "
+            f"`{shell_command('sudo rm -r', building)}`",
+        )
         self._reported[marker] = Problem(
             "disk_damaged",
             "the disk has damaged an old part of the log. No reading is lost, but the disk may be failing: take a "

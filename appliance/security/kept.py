@@ -8,7 +8,9 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 
+from appliance.model import ClusterId
 from appliance.security.keyring import AUTHORITY_FILE, SECURITY_DIRECTORY, Authority
+from appliance.storage.directory import stored_identity
 from appliance.util.shell import shell_command
 
 
@@ -17,6 +19,16 @@ def readable_authority(data: Path) -> Authority | None:
     with suppress(OSError, ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion):
         authority = Authority.parse((data / SECURITY_DIRECTORY / AUTHORITY_FILE).read_bytes())
         return authority if authority.key else None
+    return None
+
+
+def folder_with_authority(data: Path, cluster_id: ClusterId) -> Path | None:
+    """Return the folder in a data directory into which a restore has moved this cluster's CA, or None."""
+    for folder in sorted(data.glob("*")):
+        authority, identity = readable_authority(folder), stored_identity(folder)
+        # A CA that was kept before has the id of an earlier cluster.
+        if authority and (authority.is_of(cluster_id) or (identity and identity.cluster_id == cluster_id)):
+            return folder
     return None
 
 

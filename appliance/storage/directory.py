@@ -13,7 +13,7 @@
                names a folder for it
     discarded.ID/  the data directory as it was before a restore or a join with --discard-data, until it is deleted
     restore.STAGE/ the new content during a restore (replacement.py)
-    unused.ID/  the data directory of an unused node, as it was before the node started anew
+    unused.ID/  the data directory of an unused node, as it was before a restore or before the node started anew
 
 Invariant: a directory is used only if it is complete and belongs to this node. A member id is
 handed out only after everything it needs is durable, so an unfinished first start can be redone.
@@ -25,6 +25,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -42,8 +43,10 @@ from appliance.storage.lmdb_files import DATA_FILE, page_bytes_of_file
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES, LmdbJournal
 from appliance.storage.lmdb_store import CURRENT_FILE, STORE_MAP_BYTES, LmdbStore
 from appliance.storage.replacement import (
+    DISCARDED_PREFIX,
     LOCK_FILE,
     NO_CONTENT,
+    UNUSED_PREFIX,
     finish_replacement,
     move_entries,
     pending_replacement,
@@ -57,8 +60,6 @@ CREATING_FILE: Final = "CREATING"
 QUARANTINE_FILE: Final = "QUARANTINED"
 DIVERGED_FILE: Final = "DIVERGED"
 REMOVED_FILE: Final = "REMOVED"
-DISCARDED_PREFIX: Final = "discarded."
-UNUSED_PREFIX: Final = "unused."
 _OURS: Final = (IDENTITY_FILE, JOURNAL_DIRECTORY, CURRENT_FILE, QUARANTINE_FILE, DIVERGED_FILE, REMOVED_FILE)
 _REJOIN: Final = "to make it a new node, name an empty directory with --data and let it rejoin"
 _DOUBT: Final = "it takes no part, and what is there is kept"
@@ -121,7 +122,7 @@ class DataDirectory:
         new directory.
         """
         directory = Path(path)
-        _ensure_directory(directory)
+        ensure_directory(directory)
         finish_restore(directory)
         was_closed = _was_closed(directory)
         lock = _take_lock(directory)
@@ -154,7 +155,7 @@ class DataDirectory:
         """
         finish_restore(path)
         check_holds_node(path)
-        _ensure_directory(path)
+        ensure_directory(path)
         was_closed = _was_closed(path)
         lock = _take_lock(path)
         try:
@@ -379,7 +380,7 @@ def discard(path: str | os.PathLike[str], *, keep_in: str = "") -> None:
     data into that folder instead, which needs no space and works with damaged files too.
     """
     directory = Path(path)
-    _ensure_directory(directory)
+    ensure_directory(directory)
     with kept_from_others(directory):
         if not _is_new_already(directory):
             write_file(directory / CREATING_FILE, keep_in.encode())
@@ -397,7 +398,7 @@ def discarded_name(successor: MemberId, *, is_empty: bool = False) -> str:
 
     is_empty: the node had no readings or keys, so `discarded_folders` does not bother the owner with it.
     """
-    return f"{'discarded-empty.' if is_empty else DISCARDED_PREFIX}{hex_id(successor)}"
+    return f"{UNUSED_PREFIX if is_empty else DISCARDED_PREFIX}{hex_id(successor)}"
 
 
 def discarded_folders(path: Path) -> list[Path]:
@@ -472,7 +473,14 @@ def _is_new_already(path: Path) -> bool:
         return False
 
 
-def _ensure_directory(path: Path) -> None:
+def ensure_directory(path: Path) -> None:
+    """Create a data directory if it is missing. Raises DataDirectoryRefused."""
+    for link in (path, *path.parents):
+        if os.path.islink(link) and not link.exists():
+            raise DataDirectoryRefused(
+                f"{link} is a link to {link.readlink()}, which does not exist: nothing was changed; mount its disk, "
+                "or create that directory"
+            )
     if path.exists() and not path.is_dir():
         raise DataDirectoryRefused(f"{path} is a file, a directory is expected; name another with --data")
     try:
@@ -560,7 +568,9 @@ def _create(
 
 
 def _data_entries(path: Path) -> list[Path]:
-    return [one for one in sorted(path.iterdir()) if one.name in _OURS or one.name.startswith("store.")]
+    return [
+        one for one in sorted(path.iterdir()) if one.name in _OURS or re.fullmatch(r"store\.\d+", one.name)
+    ]
 
 
 def _set_aside(path: Path) -> None:

@@ -110,6 +110,15 @@ async def test_no_automatic_rebuild_sets_a_second_store_aside(tmp_path: Path, is
     assert intent.keeps_data == is_replica
 
 
+async def test_what_an_interrupted_restore_left_is_named_until_it_is_gone(tmp_path: Path) -> None:
+    made, folder = lifecycle(tmp_path, 1), tmp_path / "restore.building"
+    folder.mkdir()
+    made.find_reported_files()
+    assert [f"`sudo rm -r {folder}`" in one.text for one in made.problems()] == [True]
+    folder.rmdir()
+    assert made.problems() == []
+
+
 INVITE = format_invite(Secret(bytes(16), bytes(32)))
 MISTYPED = Intent(
     "pi-9.local",

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import io
 import os
+import re
 import shutil
 from pathlib import Path
 
 import pytest
 
+import appliance
 from appliance.errors import DataDirectoryRefused
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.restoring import restore
-from appliance.storage.directory import DataDirectory, stored_name
+from appliance.storage.directory import DataDirectory, discard, stored_name
 from appliance.storage.remains.at_rest import at_rest
 from appliance.storage.replacement import pending_replacement
 from tests.node.recovery.test_backup_file import a_backup, a_node, a_state
@@ -51,6 +53,44 @@ def test_a_link_to_a_fresh_disk_and_its_directory_stay_as_they_are(tmp_path):
     restore_in(link)
     assert (link.readlink(), disk.stat().st_ino, sorted(tmp_path.iterdir())) == (disk, inode, [link, disk])
     assert (start(disk), (disk / "lost+found").exists()) == (("new", 4), True)
+
+
+@pytest.mark.parametrize("way", ["restore", "join", "rebuild"])
+def test_the_owners_files_and_data_that_was_set_aside_stay_in_place(tmp_path, way):
+    start(tmp_path)
+    others = [
+        tmp_path / one for one in ("photos/1.jpg", "store.backup", "store.1.copy/x", "unused.2/identity")
+    ]
+    for file in others:
+        file.parent.mkdir(exist_ok=True)
+        file.touch()
+    if way == "restore":
+        restore_in(tmp_path)
+    else:
+        discard(tmp_path, keep_in=ASIDE if way == "join" else "")
+    start(tmp_path)
+    assert [file for file in others if not file.exists()] == []
+
+
+def test_every_documented_file_of_a_node_is_set_aside(tmp_path):
+    page = (Path(appliance.__file__).parent / "tsdb/format/README.md").read_text()
+    table = page.partition("## The data directory")[2].split("\n\n")[2]
+    cells = "".join(row.split("|")[1] for row in table.splitlines())
+    names = set(re.findall(r" `([\w.-]+)", cells.replace(".N", ".7").replace("MEMBER_ID", "0a")))
+    names = {one for one in names if not one.startswith(("LOCK", "restore.", "discarded.", "unused."))}
+    for name in names:
+        (tmp_path / name).touch()
+    restore_in(tmp_path)
+    assert set(os.listdir(tmp_path / ASIDE)) == names
+
+
+@pytest.mark.parametrize("use", [restore_in, start])
+@pytest.mark.parametrize("below", ["", "data"])
+def test_a_link_to_a_missing_disk_is_named(tmp_path, use, below):
+    (tmp_path / "link").symlink_to(tmp_path / "ssd")
+    with pytest.raises(DataDirectoryRefused, match=r"link is a link to .*ssd, which does not exist"):
+        use(tmp_path / "link" / below)
+    assert os.listdir(tmp_path) == ["link"]
 
 
 def test_a_mount_in_the_way_is_refused_before_any_change(tmp_path, monkeypatch):

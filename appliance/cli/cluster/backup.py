@@ -28,14 +28,14 @@ from appliance.errors import DataDirectoryRefused, RaftberryError
 from appliance.host import container
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, machine_id
 from appliance.host.whole_file import whole_file
-from appliance.model import MemberId, hex_id
+from appliance.model import ClusterId, MemberId, hex_id
 from appliance.node.recovery.backup_file import BLOCK_BYTES_MAX, BackupReader
 from appliance.node.recovery.restoring import NewNode, Restored, opened_for_its_owner, restore
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP, RECORD_BACKUP
 from appliance.security.cluster_secret import is_from_secret
-from appliance.security.kept import readable_authority
+from appliance.security.kept import folder_with_authority, readable_authority
 from appliance.security.keyring import AUTHORITY_FILE, SECURITY_DIRECTORY, Authority, Keyring
 from appliance.state.alarms.urls import shown
 from appliance.storage.directory import discarded_name, finish_restore, stored_identity
@@ -44,6 +44,7 @@ from appliance.storage.spool_file import SPOOL_FILE
 from appliance.times.clock import system_random
 from appliance.times.text import Instant
 from appliance.util.addresses import is_loopback, split_address
+from appliance.util.shell import shell_command
 from raftberry.v1 import cluster_pb2, login_pb2, maintenance_pb2, reading_pb2
 from raftberry_grpc.connection import Connection
 
@@ -195,7 +196,7 @@ def _chunks_from_directory(data: Path) -> Generator[bytes, None, None]:
 @click.option(
     "--replace",
     is_flag=True,
-    help="If the data directory is not empty, move its content into a folder there.",
+    help="Use a data directory that is not empty. A node's data moves into a folder there, and other files stay.",
 )
 @click.option(
     "--keep-ca",
@@ -305,6 +306,9 @@ def _authority_to_keep(data: Path, backup: BackupReader) -> Authority:
     """Return the data directory's CA, and warn if it cannot be the backup's. Raises DataDirectoryRefused."""
     file = data / SECURITY_DIRECTORY / AUTHORITY_FILE
     remedy = "copy that file there from the old SD card or from another member"
+    if earlier := folder_with_authority(data, ClusterId(backup.header.cluster_id)):
+        copy = shell_command("sudo cp -a", earlier / SECURITY_DIRECTORY, data)
+        remedy = f"bring back the CA that an earlier restore has set aside, with `{copy}`"
     authority = readable_authority(data)
     if authority is None:
         raise DataDirectoryRefused(
@@ -342,7 +346,7 @@ def _confirm_restore(
     if status:
         note(f"this node has {status.reading_count:,} readings now, in a cluster of {len(status.peers)}")
     beside = f", beside the cluster at {other}" if other else ""
-    kept = f" What is in {config.data} is kept in a folder there." if has_content else ""
+    kept = f" A node's data in {config.data} is kept in a folder there." if has_content else ""
     confirm(f"Make a new cluster of one from the backup{beside}?{kept}")
 
 

@@ -21,8 +21,9 @@ from appliance.state.descriptions.records import FEED, FEEDS_BEGINNING
 from appliance.state.entry import command_of
 from appliance.state.operations import decode_command
 from appliance.state.settings.table import LAST_BACKUP_KEY
-from appliance.storage.directory import UNUSED_PREFIX, DataDirectory, discard
+from appliance.storage.directory import DataDirectory, discard
 from appliance.storage.recovery import recover
+from appliance.storage.replacement import UNUSED_PREFIX
 
 log = logging.getLogger(__name__)
 

@@ -30,14 +30,16 @@ from appliance.state.configuration import CONFIGURATION_KEY, encode_record, foun
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
 from appliance.state.settings.table import LAST_BACKUP_KEY
-from appliance.storage.directory import DataDirectory, kept_from_others
+from appliance.storage.directory import DataDirectory, ensure_directory, kept_from_others
 from appliance.storage.files import file_errors, make_directory, remove
 from appliance.storage.replacement import (
     BUILDING,
     LOCK_FILE,
+    NODE_ENTRY,
     commit_replacement,
     content_of,
     finish_replacement,
+    node_entries,
 )
 from appliance.storage.store import Record
 from appliance.tsdb.format.ids import encode_id
@@ -81,25 +83,24 @@ class Restored(Struct, frozen=True):
 def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: str | None) -> Restored:
     """Make the data directory at path from a backup.
 
-    set_aside: the folder in it for what is there already, from `discarded_name`. None: refuse a directory with content.
+    set_aside: the folder in it for the old node's files, from `discarded_name`. None: refuse a directory with content.
     Raises CorruptData (the backup), DataDirectoryRefused (the directory), StorageFailed.
     """
     if content_of(path) and set_aside is None:
         raise DataDirectoryRefused(
             f"{path} is not empty: nothing was changed; name another directory with --data, or give --replace to "
-            "keep what is there aside"
+            "set a node's data there aside. Other files stay"
         )
     owner = owner_of(path)
     building = path / BUILDING
-    with file_errors(f"creating {path}"):
-        make_directory(path)
+    ensure_directory(path)
     with kept_from_others(path):
         give(path / LOCK_FILE, owner)
         finish_replacement(path)
         remove(building)
         try:
             restored = _build(backup, building, node)
-            if set_aside and content_of(path):
+            if set_aside and node_entries(path):
                 make_directory(building / set_aside)
             give(building, owner)
             commit_replacement(path)
@@ -233,7 +234,9 @@ def opened_for_its_owner(path: Path, *, name: str = "") -> Iterator[DataDirector
         try:
             yield directory
         finally:
-            give(path, owner)
+            for entry in path.iterdir():
+                if (entry.name == LOCK_FILE or NODE_ENTRY.fullmatch(entry.name)) and not entry.is_symlink():
+                    give(entry, owner)
 
 
 @contextmanager

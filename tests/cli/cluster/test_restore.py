@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -11,10 +12,12 @@ from msgspec.structs import replace
 
 from appliance.cli.cluster import backup
 from appliance.model import ClusterId
-from appliance.node.recovery.restoring import give
+from appliance.node.recovery.backup_file import BackupReader
+from appliance.node.recovery.restoring import give, opened_for_its_owner
 from appliance.security.kept import restore_advice
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import stored_identity
+from appliance.storage.directory import discarded_folders, stored_identity
+from raftberry.v1.cluster_pb2 import GetStatusResponse
 from tests.cli.conftest import Raftberry
 from tests.node.recovery import test_backup_file
 from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
@@ -80,7 +83,7 @@ def test_restore_names_the_spool_that_it_sets_aside(
     file, data = tmp_path / "home.backup", tmp_path / "data"
     file.write_bytes(a_backup(an_alarmed_state()))
     data.mkdir()
-    name = "spool" if has_spool else "other"
+    name = "spool" if has_spool else "wear"
     (data / name).write_bytes(b"waiting")
     done = without_node("restore", str(file), "--data", str(data), "--name", "new", "--replace")
     assert done.status == 0, done.err
@@ -116,6 +119,17 @@ def test_giving_a_card_to_its_owner_follows_no_link(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(os, "chown", chown)
     give(card, (os.geteuid() + 1, 0))
     assert given == {(card / name).lstat().st_ino for name in (".", "file", "link", "dangling")}
+
+
+def test_a_command_as_root_gives_only_the_nodes_files_to_the_service(tmp_path, monkeypatch):
+    make_founder(tmp_path)
+    (tmp_path / "data/photo.jpg").touch()
+    (tmp_path / "data/security").symlink_to(tmp_path)
+    given = set()
+    with opened_for_its_owner(tmp_path / "data"):
+        monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+        monkeypatch.setattr(os, "chown", lambda path, *_, **__: given.add(Path(path).name))
+    assert given & {"photo.jpg", "LOCK", "identity", "data.mdb"} == {"LOCK", "identity", "data.mdb"}
 
 
 @pytest.fixture
@@ -163,3 +177,30 @@ def test_keep_ca_warns_of_the_ca_that_a_fresh_installation_has_made(restore_over
     restore_over()
     Keyring(tmp_path / "data").found(stored_identity(tmp_path / "data").cluster_id)
     assert "is the CA of another cluster than the backup's" in restore_over("--keep-ca").err
+
+
+@pytest.mark.parametrize("has_new_ca", [False, True])
+def test_a_forgotten_keep_ca_is_made_up_for_by_the_suggested_command(restore_over, tmp_path, has_new_ca):
+    data = tmp_path / "data"
+    with (tmp_path / "home.backup").open("rb") as source:
+        (data / "security/authority.pem").unlink()
+        Keyring(data).found(BackupReader(source).header.cluster_id)
+    old = Keyring(data).authority.full_pem
+    restore_over()
+    if has_new_ca:
+        Keyring(data).found(stored_identity(data).cluster_id)
+    command = restore_over("--keep-ca").err.partition("`sudo cp")[2].partition("`")[0]
+    subprocess.run(["sh", "-c", f"cp{command}"], check=True)
+    assert "warning" not in restore_over("--keep-ca").err
+    assert Keyring(data).authority.full_pem == old
+
+
+@pytest.mark.parametrize("counts", [{}, {"reading_count": 1}, {"key_count": 1}])
+def test_only_a_node_without_readings_and_keys_is_set_aside_as_unused(
+    restore_over, tmp_path, monkeypatch, counts
+):
+    monkeypatch.setattr(backup.OwnService, "status", lambda _: GetStatusResponse(**counts))
+    assert restore_over().status == 0
+    (kept,) = tmp_path.glob("data/*/identity")
+    assert kept.parent.stem == ("discarded" if counts else "unused")
+    assert bool(discarded_folders(tmp_path / "data")) == bool(counts)

@@ -224,7 +224,7 @@ def test_a_directory_in_use_is_left_alone_unless_it_may_be_set_aside(tmp_path: P
         restore(BackupReader(io.BytesIO(data)), occupied, a_node(), set_aside=None)
     assert [entry.name for entry in tmp_path.iterdir()] == ["data"]
     restore(BackupReader(io.BytesIO(data)), occupied, a_node(), set_aside="discarded.1")
-    assert (tmp_path / "data/discarded.1" / "precious").read_bytes() == b"1"
+    assert (occupied / "precious").read_bytes() == b"1"
     assert (occupied / "identity").exists()
 
 
