@@ -150,8 +150,10 @@ class BackupFolder:
         self._cluster_id = 0
         self._free_bytes = 0
         self._knows_space = False
-        self.deleted_damaged: list[Path] = []
-        """The damaged backups that were deleted. `damaged` names them until the caller clears this."""
+        self.damage_marker = data / "BACKUP_DAMAGED"
+        """Names the last backup that was found damaged, so that the warning outlasts that file and a restart."""
+
+        self._marked: list[Path] = []
 
     def close(self) -> None:
         self._thread.shutdown(wait=False, cancel_futures=True)
@@ -161,6 +163,7 @@ class BackupFolder:
 
         Only the header of a new or changed file is read.
         """
+        self._marked = await self._in_thread(self._read_marker)
         if trouble := await self._in_thread(partial(folder_trouble, self._folder, self._data)):
             raise OSError(trouble)
         await self._in_thread(self._note_disk)
@@ -189,12 +192,13 @@ class BackupFolder:
 
     def damaged(self) -> list[Path]:
         """Return this node's backups that were found damaged. Without a header, the name tells whose a file is."""
-        return [
+        return self._marked + [
             path
             for path, file in self._files.items()
-            if self._is_named_for_node(path.name)
+            if path not in self._marked
+            and self._is_named_for_node(path.name)
             and (file.is_complete is False or (not file.cluster_id and hex_id(self._cluster_id) in path.name))
-        ] + self.deleted_damaged
+        ]
 
     def count(self) -> int:
         """Return the number of this node's backups in the rotation."""
@@ -328,8 +332,6 @@ class BackupFolder:
     async def _delete(self, file: BackupFile) -> None:
         await self._in_thread(file.path.unlink)
         del self._files[file.path]
-        if file.is_complete is False:
-            self.deleted_damaged.append(file.path)
         log.info("deleted a backup file=%s", file.path)
 
     def _newest_first(self) -> list[BackupFile]:
@@ -369,6 +371,9 @@ class BackupFolder:
             except CorruptData as error:
                 log.warning("a backup is damaged and does not count: %s", error)
                 file.is_complete = False
+                self._marked = [file.path]
+                with suppress(StorageFailed):
+                    await self._in_thread(partial(write_file, self.damage_marker, bytes(file.path)))
             except TimeoutError:
                 raise
             except OSError as error:
@@ -387,6 +392,11 @@ class BackupFolder:
                 pass
         finally:
             self._thread.submit(steps.close)
+
+    def _read_marker(self) -> list[Path]:
+        with suppress(OSError):
+            return [Path(self.damage_marker.read_text(errors="replace"))]
+        return []
 
     def _note_disk(self) -> None:
         """Remember that the folder is on a disk of its own, or warn at the first scan that it is not. Blocks."""

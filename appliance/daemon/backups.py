@@ -15,6 +15,7 @@ from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.node.recovery.last_backup import is_of_the_future, last_backup, record_backup
 from appliance.node.runtime import Node
 from appliance.state.settings.backups import BackupSchedule
+from appliance.util.shell import shell_command
 from raftberry.v1 import reading_pb2
 
 log = logging.getLogger(__name__)
@@ -94,8 +95,8 @@ class Backups:
             return f"a backup has a date of the future: {_listed(future)}; check the clock, or move it away"
         if damaged := self.folder.damaged():
             return (
-                f"a backup was found damaged: {_listed(damaged)}; its disk may be failing. Check or replace the disk, "
-                "and delete that file if it is still there"
+                f"a backup was found damaged: {_listed(damaged)}; its disk may be failing: check or replace it. "
+                f"`{shell_command('sudo rm -f', damaged[0], self.folder.damage_marker)}` ends this warning"
             )
         count, keep = self.folder.count(), self._schedule.keep
         if count < keep and (self._is_at_quota or self.folder.is_full()):
@@ -138,7 +139,6 @@ class Backups:
 
     async def _take_and_rotate(self) -> None:
         """Take a backup and delete the surplus ones. If the disk is full, make space, and try once more."""
-        self.folder.deleted_damaged.clear()
         try:
             await self._take()
         except OSError as error:

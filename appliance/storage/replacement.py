@@ -35,7 +35,7 @@ UNUSED_PREFIX: Final = "unused."
 
 NODE_ENTRY: Final = re.compile(
     r"(identity|journal|CURRENT|store\.\d+|spool|security|wear|backup-mount|wired-[0-9a-f]+\.readings|raftberry\.sock"
-    r"|CREATING|QUARANTINED|DIVERGED|REMOVED|DISK_DAMAGED)(\.tmp)?"
+    r"|CREATING|QUARANTINED|DIVERGED|REMOVED|DISK_DAMAGED|BACKUP_DAMAGED)(\.tmp)?"
 )
 """A node's files, as tsdb/format/README.md lists them. The root of a disk may also hold files of its owner."""
 

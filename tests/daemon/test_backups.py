@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import shutil
@@ -333,7 +334,8 @@ async def test_a_damaged_backup_makes_space_before_an_older_sound_one_and_is_nam
     damage(damaged := home.files[1])
     assert f"a backup was found damaged: {damaged};" in await home.later(DAY_NS)
     assert home.days == [1, 3, 4]
-    assert "damaged" not in await home.later(DAY_NS)
+    home.restart(keep=7)
+    assert f"a backup was found damaged: {damaged};" in await home.later()
 
 
 @pytest.mark.parametrize("harm", [damage, lambda file: os.truncate(file, 9)], ids=["end", "header"])
@@ -344,7 +346,8 @@ async def test_a_damaged_backup_is_named_until_the_owner_deletes_it(home, harm):
     home.restart(keep=7)
     for _ in range(2):
         assert f"a backup was found damaged: {damaged};" in await home.later(DAY_NS)
-    damaged.unlink()
+    for file in home.backups.problem().split("`")[1].removeprefix("sudo rm -f").split():
+        await asyncio.to_thread(Path(file).unlink, missing_ok=True)
     assert await home.later() == ""
 
 
