@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from raftberry_grpc.errors import (
     ConditionFailed,
     HistoryGone,
+    IndexNotReached,
     InvalidArgument,
     NoLeader,
     NotApplied,
@@ -28,6 +29,7 @@ from raftberry_grpc.errors import (
 
 if TYPE_CHECKING:
     from raftberry_grpc.client import Client
+    from raftberry_grpc.failures import NotServed
     from raftberry_grpc.records import Caveat, Change, Entry, Reading, Undelivered
     from raftberry_grpc.results import Query, Watch
 else:
@@ -36,7 +38,9 @@ else:
         """Load gRPC on first use. Every command imports the errors, and sets gRPC's environment only later."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = {"Client": "client", "Query": "results", "Watch": "results"}.get(name, "records")
+        module = {"Client": "client", "NotServed": "failures", "Query": "results", "Watch": "results"}.get(
+            name, "records"
+        )
         return getattr(importlib.import_module(f"{__name__}.{module}"), name)
 
 
@@ -47,10 +51,12 @@ __all__ = [
     "ConditionFailed",
     "Entry",
     "HistoryGone",
+    "IndexNotReached",
     "InvalidArgument",
     "NoLeader",
     "NotApplied",
     "NotFound",
+    "NotServed",
     "OutcomeUnknown",
     "Overloaded",
     "PermissionDenied",

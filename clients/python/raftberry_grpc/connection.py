@@ -18,7 +18,7 @@ from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
 from raftberry_grpc.channels import Option, connect_timeout
 from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
-from raftberry_grpc.reasons import is_absence, reason_of
+from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, reason_of
 
 Result = TypeVar("Result")
 Request = TypeVar("Request", bound=Message)
@@ -236,6 +236,8 @@ class Connection:
 
     def _unreachable(self, endpoint: str, details: str) -> failures.Unreachable:
         reason = reason_of(details, is_encrypted=self.credentials.is_encrypted(endpoint))
+        if reason == NO_PLAINTEXT and self.credentials.token:
+            reason = EARLY_TOKEN
         kind = failures.NodeAbsent if is_absence(details) else failures.Unreachable
         return kind(f"{endpoint}: {reason}")
 

@@ -19,6 +19,10 @@ _WEB_PORT: Final = "what listens there speaks no gRPC: a node's web port, or ano
 NO_PLAINTEXT: Final = (
     "it seems to be a secured node: use sudo on the node itself (without --endpoint), or give --ca or a token"
 )
+EARLY_TOKEN: Final = (
+    "it seems to be a secured node, and the token names no CA, as one from before the first `invite`: make a new one "
+    "with `sudo raftberry token create`"
+)
 _ENDED: Final = (
     "what listens there ended the encrypted connection: a node's peer port (clients have another, 7440), or another "
     "program"

@@ -6,7 +6,7 @@ import importlib
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, repeat
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from raftberry_grpc import errors, messages
 from raftberry_grpc.connection import Connection, may_try_elsewhere
@@ -15,6 +15,12 @@ from raftberry_grpc.sending import log, without_command_advice
 from raftberry_grpc.watcher import PAUSE_S_MAX, watch_log
 
 Item = TypeVar("Item")
+
+_PART: Final = 1 << 40
+"""Within an entry of the log, a watch's index is that of the entry, plus this for each item that was returned.
+
+It stays one integer of 64 bits. A log would need 1,000 commits a second for 35 years to get here.
+"""
 
 
 def readings_of(columns: Iterable[Any]) -> Iterator[Reading]:
@@ -71,16 +77,23 @@ class Query(Iterable[Reading]):
 class Watch(Iterator[Item]):
     """An endless iterator that continues at another node. It ends when any thread closes it or its client.
 
-    `index` is the position in the cluster's log up to which everything was returned.
+    `index` is a bookmark after the last item that was returned. It is not ordered.
     """
-
-    _items: Iterator[Item]
 
     def __init__(self, connection: Connection, request: Any) -> None:
         self._connection = connection
         self._request = request
         self._next_warning_s = 0.0
         self.index: int = request.after_index
+        self._items: Iterator[Item] = iter(())
+        try:
+            self._items = self._begin()
+        except errors.RaftberryError:
+            if not connection.is_aborted:
+                raise
+
+    def _begin(self) -> Iterator[Item]:
+        raise NotImplementedError
 
     def __next__(self) -> Item:
         try:
@@ -102,14 +115,18 @@ class Watch(Iterator[Item]):
     def _follow(
         self, method: messages.LoadedMethod, items_of: Callable[[Any], Iterable[Item]]
     ) -> Iterator[Item]:
-        self._request.after_index = self.index
+        returned, first = divmod(self.index, _PART)
+        self._request.after_index = first - bool(returned)
         for entry in watch_log(
             self._connection, method, self._request, on_trouble=self._warn, tells_progress=True
         ):
             items = [item for response in entry for item in items_of(response)]
-            yield from items[:-1]
-            self.index = self._request.after_index
-            yield from items[-1:]
+            index = self._request.after_index
+            for at in range(returned if index == first else 0, len(items)):
+                self.index = index + (at + 1) % len(items) * _PART
+                yield items[at]
+            if index >= first:
+                self.index = index
 
     def _patiently(self, call: Callable[[], Any]) -> Any:
         """Repeat a read until a node answers. After a power cut, a sensor may be up before its cluster."""
@@ -129,20 +146,19 @@ class Watch(Iterator[Item]):
 
 
 class ReadingWatch(Watch[Reading]):
-    def __init__(self, connection: Connection, request: Any) -> None:
-        super().__init__(connection, request)
+    def _begin(self) -> Iterator[Reading]:
+        connection, request = self._connection, self._request
         if not request.HasField("after_index"):
             # A linearizable read fixes the start now, on any node, and raises at once for a bad glob or token.
             asked = messages.GET_LATEST.request(sensor=request.sensor, metric=request.metric)
             self.index = self._patiently(lambda: next(connection.stream(messages.GET_LATEST, asked))).index
-        self._items = self._follow(messages.WATCH, lambda response: readings_of(response.readings))
+        return self._follow(messages.WATCH, lambda response: readings_of(response.readings))
 
 
 class KeyWatch(Watch[Change]):
-    def __init__(self, connection: Connection, request: Any) -> None:
-        super().__init__(connection, request)
+    def _begin(self) -> Iterator[Change]:
         self._revisions: dict[str, int] = {}
-        self._items = self._changes(self._differences())
+        return self._changes(self._differences())
 
     def _differences(self) -> list[Change]:
         """Read the present keys, and return how they differ from what this watch has returned."""
