@@ -15,6 +15,7 @@ import atexit
 import base64
 import binascii
 import contextlib
+import fnmatch
 import functools
 import hashlib
 import http.client
@@ -28,8 +29,10 @@ import signal
 import sqlite3
 import ssl
 import struct
+import sys
 import threading
 import time
+import unicodedata
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import FrameType
@@ -62,6 +65,9 @@ _NODE_NAME = "raftberry.internal"
 
 _OUTSIDE_OF_SCOPE = re.compile(r"may not write .*: it has --write ")
 """A node's answer to a token that may write, but only other series."""
+
+_SCOPES = re.compile(r"""(?:no --write|(?: ?--write (?:'[^'\\]*'|"[^"\\]*"))+); `""")
+"""The whole list of a token's scopes in such an answer, if none has an escape."""
 
 _LINE = re.compile(rb"(.*?(?<!\\) .*?(?<!\\)=)(.*) (-?\d+)\n", re.DOTALL)
 """Series, value and time of a line. A text may hold any character, but no name ends with a backslash."""
@@ -139,6 +145,7 @@ class Outbox:
     """
 
     _log = log
+    _is_inherited = False
 
     def __init__(self, spool: _Spool | None, *, batch_readings: int, interval_s: float = 0.0) -> None:
         """Start the threads. Requests are at least `interval_s` apart, unless a batch is full or somebody waits."""
@@ -165,11 +172,13 @@ class Outbox:
         self._is_moving = self._is_ended = False
         self._must_spool = threading.Event()
         self._next_complaint_s: dict[str, float] = {}
+        self._report_damage()
         self._thread = threading.Thread(target=self._run_sender, name="raftberry-writer", daemon=True)
         self._thread.start()
         if spool:
             threading.Thread(target=self._run_spooler, name="raftberry-spooler", daemon=True).start()
         _open_writers.add(self)
+        _close_at_end_of_child()
         if spool or interval_s:
             _close_on_terminate()
 
@@ -361,21 +370,26 @@ class Outbox:
         self._next_send_s = time.monotonic() + self._interval_s
 
     def _divide(self, part: list[Column], error: Refused) -> list[list[Column]]:
-        """Return the halves of a refused request. If the refused readings are found, report them and return none."""
-        if len(part) > 1:
+        """Report the refused readings of a request, and return the rest. Return its halves if they are not known."""
+        rest = []
+        if isinstance(error, Forbidden) and (outside := _outside_of_scopes(part, str(error))):
+            rest = [column for column in part if column.series not in outside]
+            part = [column for column in part if column.series in outside]
+        elif len(part) > 1:
             return [part[: len(part) // 2], part[len(part) // 2 :]]
-        key, readings = (part[0].series, part[0].kind), list(part[0])
-        if (middle := len(readings) // 2) and not isinstance(error, SeriesRefused):
+        elif (middle := len(part[0]) // 2) and not isinstance(error, SeriesRefused):
+            key, readings = (part[0].series, part[0].kind), list(part[0])
             return [[Column(key, readings[:middle])], [Column(key, readings[middle:])]]
+        count = sum(map(len, part))
         how = "for now" if isinstance(error, Forbidden) else "for good"
         example = next(_lines_of(part)).decode().strip()
-        text = f"refused {how}: {len(readings)} readings such as {example}: {error}"
-        self._report(text, len(readings), part, error.__cause__)
+        text = f"refused {how}: {count} readings such as {example}: {error}"
+        self._report(text, count, part, error.__cause__)
         if isinstance(error, Forbidden) and self._spool:
             # The next program with this spool may have the right token.
             with self._moving():
                 self._add_to_spool(part, is_held=True)
-        return []
+        return [rest] if rest else []
 
     # The spool.
 
@@ -393,6 +407,14 @@ class Outbox:
         except (sqlite3.Error, OSError) as error:
             self._spool_retry_s = time.monotonic() + RETRY_DELAY_MAX_S
             self._complain("spool", f"the spool {self._spool} cannot be used: {error}")
+            if self._spool and not self._is_ended and not isinstance(error, sqlite3.OperationalError):
+                # Waiting does not mend damage. The new file may give the ids of the batch to other lines.
+                self._batch_ids = self._batch_ids and (0, 0)
+                with contextlib.suppress(sqlite3.Error, OSError):
+                    self._spool.close()
+                    self._spool.open()
+                    self._spool_retry_s = time.monotonic() + RETRY_DELAY_S
+                self._report_damage()
         finally:
             with self._changed:
                 left = self._spool.count if self._spool else 0
@@ -400,6 +422,10 @@ class Outbox:
                 self._settled += self._dequeued - left
                 self._dequeued, self._is_moving = left, False
                 self._changed.notify_all()
+
+    def _report_damage(self) -> None:
+        while self._spool and self._spool.losses:
+            self._report(*self._spool.losses.pop(), (), None)
 
     def _run_spooler(self) -> None:
         while not self._is_ended:
@@ -452,8 +478,8 @@ class Outbox:
             while self._queue and self._queue_bytes > MEMORY_BYTES_MAX - COLUMN_BYTES:
                 lost.append(self._pop())
             advice = "the spool does not keep up" if self._spool else "a spool would keep them"
-            self._lose(lost, f"memory is full, and they are the oldest; {advice}")
             self._settled += sum(map(len, lost))
+            self._lose(lost, f"memory is full, and they are the oldest; {advice}")
 
     def _keep_the_rest(self) -> None:
         """Spool what was not confirmed. It is sent when the next writer uses the same spool."""
@@ -501,6 +527,16 @@ class Writer(Outbox):
             raise ValueError("name at least one node of the cluster")
         self._nodes = [_Node(name, token) for name in names]
         super().__init__(_Spool(spool) if spool else None, batch_readings=BATCH_READINGS)
+        self._arguments = names, token, str(self._spool or "")
+
+    def take(self, values: Sequence[tuple[Key, Any]], time_ns: int | None = None) -> None:
+        if self._is_inherited:
+            # A forked child starts its own threads and connections. Writers can share a spool.
+            with _inherited[self][0]:
+                if self._is_inherited:
+                    Writer.__init__(self, *self._arguments)
+                    self._is_inherited = False
+        super().take(values, time_ns)
 
     def write(self, sensor: str, metrics: Mapping[str, Number] | None = None, **more: Number) -> None:
         """Take readings of a sensor and return at once.
@@ -529,7 +565,7 @@ class Writer(Outbox):
             [
                 ((series_of(sensor, name), TEXT), checked_text(text))
                 for name, text in values.items()
-                if text is not None
+                if _is_reading(text)
             ]
         )
 
@@ -566,6 +602,22 @@ class Writer(Outbox):
 
 _open_writers: set[Outbox] = set()
 _terminated_by: list[int] = []
+_inherited: dict[Outbox, tuple[threading.Lock, _Spool | None]] = {}
+"""The outboxes of the parent process, each with a lock for its restart. Their spools are kept from the garbage
+collector, which would roll back a transaction of the parent."""
+
+
+def _end_inherited() -> None:
+    """End the outboxes in a forked child. It has no threads to send with, and their readings are its parent's."""
+    while _open_writers:
+        outbox = _open_writers.pop()
+        outbox._changed, outbox._give_up_s = threading.Condition(), 0.0
+        outbox._is_ended = outbox._is_inherited = True
+        _inherited[outbox] = threading.Lock(), outbox._spool
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_end_inherited)
 
 
 @atexit.register
@@ -574,13 +626,33 @@ def _close_all() -> None:
         writer.close()
 
 
+def _close_at_end_of_child() -> None:
+    """Close the writers when a child of multiprocessing ends. It skips atexit, but waits for its threads."""
+    name, module = "raftberry-closer", sys.modules.get("multiprocessing")
+
+    def close_last() -> None:
+        # It counts as a daemon if a daemon has forked it, as in a Pool.
+        threading.main_thread().join()
+        while others := [
+            t for t in threading.enumerate() if t.is_alive() and not t.daemon and t.name != name
+        ]:
+            others[0].join()
+        _close_all()
+
+    # A child has no parent_process yet while it imports the main module.
+    is_child = module and (module.parent_process() or hasattr(module.current_process(), "_inheriting"))
+    if is_child and all(thread.name != name for thread in threading.enumerate()):
+        threading.Thread(target=close_last, name=name, daemon=False).start()
+
+
 def _close_on_terminate() -> None:
-    """Close the writers at SIGTERM, which systemd sends at each stop. A program's own handler is left alone."""
-    if (
-        threading.current_thread() is threading.main_thread()
-        and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
-    ):
-        signal.signal(signal.SIGTERM, _terminate)
+    """Close the writers when systemd stops the program or its terminal hangs up. Its handlers and nohup are kept."""
+    for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
+        if (
+            threading.current_thread() is threading.main_thread()
+            and signal.getsignal(number) == signal.SIG_DFL
+        ):
+            signal.signal(number, _terminate)
 
 
 def _terminate(number: int, _frame: FrameType | None) -> None:
@@ -595,7 +667,9 @@ def _terminate(number: int, _frame: FrameType | None) -> None:
 
 def _end_if_terminated() -> None:
     if _terminated_by and not _open_writers:
-        signal.signal(_terminated_by[0], signal.SIG_DFL)
+        # Only the main thread may do this. From another one, the signal brings it here.
+        with contextlib.suppress(ValueError):
+            signal.signal(_terminated_by[0], signal.SIG_DFL)
         os.kill(os.getpid(), _terminated_by[0])
 
 
@@ -708,33 +782,67 @@ class _Spool:
         self._path = path = os.path.abspath(os.path.expanduser(path))
         self.bytes_max = bytes_max or SPOOL_BYTES_MAX
         self.is_exclusive = is_exclusive
+        self.losses: list[tuple[str, int]] = []
+        """Damage that is not reported yet: a message, and the number of readings."""
+
         try:
             os.makedirs(os.path.dirname(path), exist_ok=True)
-            self._open_or_replace()
+            self.open()
         except (OSError, sqlite3.OperationalError) as error:
-            raise sqlite3.OperationalError(
-                f"the spool {path} cannot be opened: {error}. Name a file in a folder that this user may write, "
-                "and that no other program uses"
+            why = "another client or program is using it" if str(error) == "database is locked" else error
+            # Programs with a Writer may catch SQLite's error.
+            raise (OSError if is_exclusive else sqlite3.OperationalError)(
+                f"the spool {path} cannot be opened: {why}. Name an unused file in a folder that this user may write"
             ) from error
 
     def __str__(self) -> str:
         return self._path
 
-    def _open_or_replace(self) -> None:
+    def open(self) -> None:
+        """Open the file. If it is damaged, put it aside, and begin a new one with its readable lines."""
         try:
             self._open()
-        except sqlite3.DatabaseError as error:
+        except (sqlite3.DatabaseError, UnicodeError) as error:
             if isinstance(error, sqlite3.OperationalError):
                 raise
+            self.close()
+            with open(self._path, "rb") as file:
+                # A block that an SD card has lost reads as zeros or ones.
+                is_spool = b"SQLite format 3".startswith(file.read(15).strip(b"\0\xff"))
+            if self.is_exclusive and not is_spool and not any(_readable_rows(self._path)):
+                raise OSError("it is no spool, and was left as it is") from None
             aside = f"{self._path}.damaged-{time.time_ns()}"
             os.replace(self._path, aside)
-            log.error("the spool is damaged (%s): it is now %s, and a new one begins", error, aside)
+            log.error("the spool is damaged, or is no spool (%s): the file is now %s", error, aside)
             self._open()
+            self._salvage(aside)
+
+    def _salvage(self, aside: str) -> None:
+        try:
+            with self._database as database:
+                database.execute("BEGIN IMMEDIATE")
+                database.executemany("INSERT OR IGNORE INTO readings VALUES (?, ?, ?)", _readable_rows(aside))
+                # Ids are consecutive. Only a loss of the very first lines leaves no gap.
+                (lost,) = database.execute(
+                    "SELECT coalesce(max(id) - min(id) + 1 - sum(length(line) > 0), 0) FROM readings WHERE id > 0"
+                ).fetchone()
+                database.execute("DELETE FROM readings WHERE length(line) = 0")
+            outcome = f"at least {lost} readings are lost" if lost else "readings may be lost"
+        except (sqlite3.Error, OSError) as error:
+            lost, outcome = 0, f"its readings cannot be copied ({error})"
+        self.losses.append((f"the spool is damaged: {outcome}. The file is kept as {aside}", lost))
+        self.close()
+        self._open()
 
     def _open(self) -> None:
+        # Writers take turns with a file, but an exclusive lock is held for as long as its program runs.
+        timeout_s = 0.2 if self.is_exclusive else RESPONSE_TIMEOUT_S
         self._database = sqlite3.connect(
-            self._path, timeout=RESPONSE_TIMEOUT_S, check_same_thread=False, isolation_level=None
+            self._path, timeout=timeout_s, check_same_thread=False, isolation_level=None
         )
+        tables = self._database.execute("SELECT 1 FROM sqlite_master").fetchall()
+        if self.is_exclusive and tables and "line" not in self._column_names():
+            raise OSError("it is no spool, and was left as it is")
         self._database.execute("PRAGMA auto_vacuum = FULL")
         # A queue is used at its two ends only, so SQLite's cache of 2 MB would be wasted.
         self._database.execute("PRAGMA cache_size = 64")
@@ -743,12 +851,21 @@ class _Spool:
         self._database.execute(
             "CREATE TABLE IF NOT EXISTS readings (id INTEGER PRIMARY KEY AUTOINCREMENT, line BLOB NOT NULL)"
         )
-        if self._database.execute("SELECT 1 FROM readings WHERE id < 0").fetchone():
-            self._database.executescript(
-                "BEGIN IMMEDIATE; INSERT INTO readings (line) SELECT line FROM readings WHERE id < 0 ORDER BY id DESC;"
-                "DELETE FROM readings WHERE id < 0; COMMIT"
-            )
+        if self._database.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
+            raise sqlite3.DatabaseError("it fails SQLite's check")
+        with self._database as database:
+            database.execute("BEGIN IMMEDIATE")
+            if self._column_names() == ["id", "line"]:
+                database.execute("ALTER TABLE readings ADD COLUMN crc BLOB")
+            if database.execute("SELECT 1 FROM readings WHERE id < 0").fetchone():
+                database.execute(
+                    "INSERT INTO readings (line, crc) SELECT line, crc FROM readings WHERE id < 0 ORDER BY id DESC"
+                )
+                database.execute("DELETE FROM readings WHERE id < 0")
         self.count, self.size_bytes = self._measure()
+
+    def _column_names(self) -> list[str]:
+        return [row[1] for row in self._database.execute("PRAGMA table_info(readings)")]
 
     def _measure(self, first: int = -(2**63), last: int = 2**63 - 1) -> tuple[int, int]:
         """Return the number of lines between these ids, without held ones, and the bytes of all."""
@@ -767,7 +884,9 @@ class _Spool:
         number = "(SELECT min(coalesce(min(id), 0), 0) - 1 FROM readings)" if is_held else "NULL"
         self._database.execute("BEGIN IMMEDIATE")
         try:
-            self._database.executemany(f"INSERT INTO readings (id, line) VALUES ({number}, ?)", zip(rows))
+            self._database.executemany(
+                f"INSERT INTO readings VALUES ({number}, ?, ?)", zip(rows, map(_crc, rows))
+            )
             (last,) = self._database.execute("SELECT last_insert_rowid()").fetchone()
             lost, lost_held, lost_bytes = self._drop_oldest(self.size_bytes + size - self.bytes_max)
             self._database.execute("COMMIT")
@@ -782,13 +901,16 @@ class _Spool:
         return last, lost
 
     def first(self, count: int) -> tuple[int, list[bytes]]:
-        """Return the oldest lines, up to about BATCH_BYTES, and the id of the last of them."""
+        """Return the oldest lines, up to about BATCH_BYTES, and the id of the last of them. Damaged ones are empty."""
         last, lines, size_bytes = 0, [], 0
-        query = "SELECT id, CAST(line AS BLOB) FROM readings WHERE id > 0 ORDER BY id LIMIT ?"
+        query = (
+            "SELECT id, CAST(coalesce(line, '') AS BLOB), CAST(crc AS BLOB) FROM readings "
+            "WHERE id > 0 ORDER BY id LIMIT ?"
+        )
         with contextlib.closing(self._database.execute(query, (count,))) as rows:
             while size_bytes < BATCH_BYTES and (row := rows.fetchone()):
                 last, size_bytes = row[0], size_bytes + len(row[1])
-                lines.append(row[1])
+                lines.append(row[1] if row[2] in (None, _crc(row[1])) else b"")
         return last, lines
 
     def remove(self, last: int, *, first: int = 1) -> None:
@@ -817,6 +939,70 @@ class _Spool:
                 lost_bytes += size
             self._database.execute("DELETE FROM readings WHERE id <= ?", (last,))
         return lost, lost_held, lost_bytes
+
+
+def _crc(line: bytes) -> bytes:
+    return binascii.crc32(line).to_bytes(4, "big")
+
+
+def _readable_rows(path: str) -> Iterator[tuple[int, bytes, bytes | None]]:
+    """Yield id, line and checksum from the leaf pages of a spool, and then the last id ever used with an empty line.
+
+    SQLite itself reads nothing of a file that is cut short, or below a damaged inner page. See "B-tree Pages" in
+    sqlite.org/fileformat2.html. Every valid line fits into a page, and auto_vacuum leaves no stale pages.
+    """
+    page_bytes, table_leaf, last = 4096, 13, 0
+    with open(path, "rb") as file:
+        for offset in range(0, os.path.getsize(path), page_bytes):
+            with contextlib.suppress(OSError, struct.error):
+                file.seek(offset)
+                page = file.read(page_bytes)
+                kind, count = struct.unpack_from(">B2xH", page)
+                for at in struct.unpack_from(f">{count}H", page, 8) if kind == table_leaf else ():
+                    size, at = _varint(page, at)
+                    number, at = _varint(page, at)
+                    record = page[at : at + size]
+                    body = record[_varint(record, 0)[0] :]
+                    line = body[: (_varint(record, 2)[0] - 12) // 2]
+                    if record[1:2] == b"\0" and _LINE.fullmatch(line):
+                        yield number, line, body[len(line) :] or None
+                    elif body.startswith(b"readings") and len(body) < 16:
+                        # The row of sqlite_sequence.
+                        last = int.from_bytes(body[8:], "big")
+    if last:
+        yield last, b"", None
+
+
+def _varint(data: bytes, at: int) -> tuple[int, int]:
+    """Return one of SQLite's signed integers of 1 to 9 bytes, and the offset after it."""
+    number = 0
+    for end, byte in enumerate(data[at : at + 8], at + 1):
+        number = number << 7 | byte & 127
+        if byte < 128:
+            return number, end
+    return int.from_bytes(number.to_bytes(7, "big") + data[at + 8 : at + 9], "big", signed=True), at + 9
+
+
+def _outside_of_scopes(part: list[Column], answer: str) -> set[bytes]:
+    """Return the series that the scopes in a node's refusal rule out, or none if it lists no scopes.
+
+    Halving takes two requests for each forbidden series, which would use up the rate of a token.
+    """
+    names = {column.series: "/".join(names_of(column.series)) for column in part}
+    lists = (_SCOPES.match(answer.partition(f"may not write {name}: it has ")[2]) for name in names.values())
+    if not (found := next(filter(None, lists), None)):
+        return set()
+
+    def spellings(text: str) -> set[str]:
+        return {text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text)}
+
+    scopes = [scope for _, scope in re.findall(r"""(['"])(.*?)\1""", found[0])]
+    globs = [glob for scope in scopes for glob in spellings(scope if "/" in scope else f"{scope}/*")]
+    return {
+        series
+        for series, name in names.items()
+        if not any(fnmatch.fnmatchcase(one, glob) for one in spellings(name) for glob in globs)
+    }
 
 
 def _lines_of(columns: Iterable[Column]) -> Iterator[bytes]:
@@ -853,8 +1039,13 @@ def _columns_of(lines: Iterable[bytes]) -> list[Column]:
     return [column for column in columns.values() if column]
 
 
+def is_given(value: object) -> bool:
+    """Return whether a value is neither None nor the NA of pandas."""
+    return type(value) is float or (value is not None and type(value).__name__ != "NAType")
+
+
 def _is_reading(value: Any) -> bool:
-    return value is not None and not (isinstance(value, float) and math.isnan(value))
+    return is_given(value) and not (isinstance(value, float) and math.isnan(value))
 
 
 def _kind_of(value: Number) -> str:
@@ -868,7 +1059,7 @@ def _kind_of(value: Number) -> str:
     return FLOAT
 
 
-def checked_text(text: str) -> str:
+def checked_text(text: object) -> str:
     if not isinstance(text, str):
         raise ValueError(f"{text!r} is no text to store; write stores numbers")
     if (size_bytes := len(text.encode())) > TEXT_BYTES_MAX:

@@ -363,3 +363,42 @@ def test_readings_that_wait_for_the_clock_are_logged(monkeypatch, caplog):
         writer.write("kitchen", temperature=1.0)
         wait_for("the warning", lambda: "clock is not set" in caplog.text or None)
         writer.close(0)
+
+
+@pytest.mark.parametrize(
+    ("ending", "status"),
+    [
+        ("in_child(lambda: write(make()))", 0),
+        ("in_child(lambda: threading.Timer(0.05, write, [make()]).start())", 0),
+        ("inherited = make(); in_child(lambda: write(inherited))", 0),
+        ("signal(SIGHUP, SIG_DFL); write(make()); raise_signal(SIGHUP)", -signal.SIGHUP),
+        ("signal(SIGHUP, SIG_IGN); write(make()); raise_signal(SIGHUP)", 0),
+    ],
+)
+def test_a_child_process_and_a_hangup_lose_nothing(tmp_path, ending, status):
+    with fake_node() as node:
+        program = f"""if True:
+            import multiprocessing, threading, raftberry_client
+            from signal import *
+            make = lambda: raftberry_client.Writer({node.address!r}, spool={str(tmp_path / "s")!r})
+            write = lambda writer: [writer.write("door", open=n) for n in range(10)]
+            in_child = lambda run: multiprocessing.get_context("fork").Process(target=run).start()
+            {ending}
+        """
+        assert subprocess.run([sys.executable, "-c", program], cwd=PACKAGE, check=False).returncode == status
+        with Writer(node.address, spool=tmp_path / "s") as writer:
+            assert writer.flush(60)
+        assert len(node.lines) == 10
+
+
+@pytest.mark.parametrize("header", [b"", bytes(100)], ids=["whole", "damaged"])
+def test_a_spool_without_checksums_is_sent(tmp_path, header):
+    lines = {-1: b"held,sensor=s value=1i 5\n", 1: b'text,sensor=s value="%s" 5\n' % (b"x" * 500)}
+    with sqlite3.connect(tmp_path / "s") as database:
+        database.execute("CREATE TABLE readings (id INTEGER PRIMARY KEY AUTOINCREMENT, line BLOB NOT NULL)")
+        database.executemany("INSERT INTO readings VALUES (?, ?)", lines.items())
+    with (tmp_path / "s").open("r+b") as file:
+        file.write(header)
+    with fake_node() as node, Writer(node.address, spool=tmp_path / "s") as writer:
+        assert writer.flush(60)
+    assert set(node.lines) == {line.decode().strip() for line in lines.values()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import random
 import re
@@ -24,6 +25,8 @@ import pytest
 
 import raftberry_client as base
 from appliance import errors, limits, model
+from appliance.node.access.access import TokenCaller
+from raftberry.internal.v1.command_pb2 import CreateToken
 from raftberry.v1 import reading_pb2
 from raftberry_grpc import Client, Reading, channels, connection, endpoints, sending
 from raftberry_grpc.client import Aggregate
@@ -130,6 +133,9 @@ def test_values_of_any_type_come_back(client):
         ("p", {"a": 1}, 2**63),
         ("p", "a", [T], [1, 2]),
         ("p", "a", [T], "x"),
+        ("p", "a", [T], {T: 1}),
+        ("p", "a", [T], {1}),
+        ("p", "a", {T}, [1]),
         ("p", "a", [1.7e9], [1]),
         ("p", "a", [T], np.ones((1, 2))),
         ("p", "a", np.array(["NaT"], "M8[s]"), [1]),
@@ -202,9 +208,10 @@ def test_the_limit_of_series_blocks_no_other_series(client, node, reported):
     assert (node.series, values(reported[0].readings)) == ({("pump", "old"): {T: 2}}, [1])
 
 
-def test_a_callback_that_raises_stops_nothing(node, caplog):
+@pytest.mark.parametrize("on_error", [lambda _: 1 / 0, sys.exit])
+def test_a_callback_that_raises_stops_nothing(node, caplog, on_error):
     node.node.write_errors.append(errors.PermissionDenied("no right"))
-    with Client(node.address, on_error=lambda _: 1 / 0) as client:
+    with Client(node.address, on_error=on_error) as client:
         for is_stored in (False, True):
             client.write("pump", {"bar": 1})
             assert client.flush(LONG_S) == is_stored
@@ -321,11 +328,10 @@ def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
     assert max(needed_bytes_per_s) < 10_000
 
 
-def test_a_spool_serves_one_client(tmp_path, monkeypatch):
-    monkeypatch.setattr(base, "RESPONSE_TIMEOUT_S", 0)
+def test_a_spool_serves_one_client(tmp_path):
     with (
         Client(NOWHERE, spool=tmp_path / "s"),
-        pytest.raises(sqlite3.OperationalError, match="other program"),
+        pytest.raises(OSError, match="another client"),
     ):
         Client(NOWHERE, spool=tmp_path / "s")
 
@@ -394,7 +400,7 @@ def test_a_forked_child_cannot_write_and_the_parent_sends_at_its_exit(node):
         client.write("pump", dict(bar=1))
     """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert "is closed" in done.stderr
+    assert "before a fork" in done.stderr
     assert len(node.series["pump", "bar"]) == 1
 
 
@@ -469,3 +475,127 @@ def test_a_watch_of_keys_catches_up_when_the_log_is_gone(client, node):
     client.put("c", "new")
     node.answers["Watch"] = errors.HistoryGone("trimmed", 99)
     assert [change[:2] for change in islice(watch, 3, 5)] == [("a", None), ("c", b"new")]
+
+
+def test_a_watch_resumes_within_a_commit(client):
+    watch = client.watch()
+    for first in (0, 3):
+        client.write_many("pump", "bar", range(T, T + 3), range(first, first + 3))
+        assert client.flush(LONG_S)
+    for expected in range(6):
+        assert next(watch).value == expected
+        watch = client.watch(after_index=watch.index)
+
+
+@pytest.mark.parametrize("method", [Client.watch, Client.watch_keys])
+def test_a_watch_that_awaits_its_first_node_ends_with_its_client(method, monkeypatch):
+    client = Client(NOWHERE)
+    monkeypatch.setattr("raftberry_grpc.results.PAUSE_S_MAX", 0)
+    monkeypatch.setattr("raftberry_grpc.results.Watch._warn", lambda *_: client.close())
+    assert list(method(client, "pump")) == []
+
+
+def test_a_task_learns_of_a_refusal_once_and_no_other_task_hides_it(client, node):
+    async def write_and_flush():
+        client.write("pump", {"bar": 1})
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor())
+        return await asyncio.to_thread(client.flush, LONG_S)
+
+    async def program():
+        other = asyncio.create_task(write_and_flush())
+        client.write("pump", {"starts": 0.5})
+        return [await other, await write_and_flush(), await write_and_flush()]
+
+    node.store("pump", "starts", {T: 1})
+    client.write("pump", {"bar": 0})
+    assert asyncio.run(program()) == [False, False, True]
+
+
+@pytest.mark.parametrize(
+    "scopes",
+    [[], ["a/*"], ["a"], ["*/b"], ["a*"], ["?/[!a]", "it's/*"], ["a/b/*"], ["a/b"], ["*b"], ["[a/b"]],
+)
+def test_one_refusal_finds_all_series_that_the_token_may_not_write(scopes, monkeypatch, reported):
+    caller = TokenCaller(None, CreateToken(name="pump", write=scopes))
+    names = ["a", "b", "ab", "A", "a/b", "it's", ": it has no --write; `"]
+    requests = []
+
+    def call(_self, _method, request):
+        requests.append(request)
+        for one in request.readings:
+            caller.check_write(one.sensor, one.metric)
+
+    monkeypatch.setattr(connection.Connection, "call", call)
+    with Client(NOWHERE, on_error=reported.append) as client, client._outbox._changed:
+        for sensor in reversed(names):
+            client.write(sensor, dict.fromkeys(names, 1))
+    assert {one[:2] for error in reported for one in error.readings} == {
+        (sensor, metric) for sensor in names for metric in names if not caller._write(sensor, metric)
+    }
+    assert len(requests) <= 2
+
+
+@pytest.mark.slow
+def test_gaps_labels_and_times_of_pandas_are_not_misread(client):
+    import pandas as pd  # noqa: PLC0415 - only this test should wait for it
+
+    naive = pd.to_datetime([T])
+    for wrong in ((naive, [1]), (pd.Series(naive), [1]), ([T], pd.DataFrame({"bar": [1]}))):
+        with pytest.raises((TypeError, ValueError)):
+            client.write_many("pump", "bar", *wrong)
+    for kind, value in (("Float64", 0.5), ("Int64", 2**60 + 1), ("category", "a"), ("str", "b")):
+        client.write_many("pump", kind, [T + 1, T + 2], pd.Series([value, None], dtype=kind))
+    client.write("pump", {"bar": pd.NA})
+    assert client.flush(LONG_S)
+    local = pd.Timestamp.fromtimestamp(T // 10**9)
+    assert values(client.query(start=local)) == [0.5, 2**60 + 1, "a", "b"]
+    assert values(client.query(start=local + pd.Timedelta(2))) == []
+
+
+@pytest.mark.parametrize("damage", ["header", "root", "leaf", "end", "bit", "in use"])
+def test_a_damaged_spool_gives_what_is_readable_and_reports_the_rest(node, tmp_path, reported, damage):
+    path = tmp_path / "spool.db"
+    with Client(NOWHERE, spool=path) as client:
+        client.write_many("pump", "bar", range(T, T + 9_000), range(9_000))
+        client.close(0)
+
+    def spoil():
+        data = bytearray(path.read_bytes())
+        if damage == "bit":
+            data[data.index(b"%d" % (T + 500)) + 2] ^= 1
+        else:
+            at = {"header": 0, "root": 2, "end": len(data) // 4096 - 1}.get(damage, 70) * 4096
+            data[at : at + 4096] = b"" if damage == "end" else bytes(4096)
+        with path.open("r+b") as file:
+            file.truncate(file.write(data))
+
+    node.answers["Write"] = errors.Unauthenticated("revoked")
+    if damage != "in use":
+        spoil()
+    with Client(node.address, spool=path, on_error=reported.append) as client:
+        if damage == "in use":
+            wait_for("the first batch", lambda: client.last_error)
+            spoil()
+        node.answers.clear()
+        assert not client.flush(LONG_S)
+    stored = node.series["pump", "bar"]
+    assert all(time_ns - T == value for time_ns, value in stored.items())
+    assert len(reported) == 1
+    assert 9_000 - len(stored) == client.undelivered < 100
+
+
+def test_a_file_that_is_no_spool_is_left_alone(tmp_path):
+    (tmp_path / "notes").write_text("my notes")
+    with sqlite3.connect(tmp_path / "own.db") as database:
+        database.execute("CREATE TABLE readings (id, value)")
+    before = {path: path.read_bytes() for path in tmp_path.iterdir()}
+    for path in before:
+        with pytest.raises(OSError, match="no spool"):
+            Client(NOWHERE, spool=path)
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+
+
+def test_a_token_from_before_encryption_is_named_as_the_cause(monkeypatch):
+    monkeypatch.setattr(connection, "_probe", lambda *_: "Socket closed")
+    with Client(free_address(), "rbt1_" + "A" * 64) as client, pytest.raises(errors.NoLeader, match="invite"):
+        client.latest()

@@ -115,14 +115,14 @@ class Client:
         """
         if not hasattr(metrics, "items"):
             raise TypeError(f'metrics is a mapping such as {{"temperature": 21.5}}, and not {metrics!r}')
-        self._outbox.take(
-            [
-                typed(checked_series(sensor, name), value)
-                for name, value in metrics.items()
-                if value is not None
-            ],
-            None if time_ns is None else checked_time(time_ns),
-        )
+        values = [
+            typed(checked_series(sensor, name), value)
+            for name, value in metrics.items()
+            if base.is_given(value)
+        ]
+        checked_ns = None if time_ns is None else checked_time(time_ns)
+        self._outbox.note_write()
+        self._outbox.take(values, checked_ns)
 
     def write_many(
         self, sensor: str, metric: str, times_ns: Collection[Any], values: Collection[Value]
@@ -132,12 +132,14 @@ class Client:
         Unlike `write`, it waits while the program is faster than the cluster. Raises as `write` does.
         """
         for column in list(columns_of(checked_series(sensor, metric), times_ns, values)):
+            self._outbox.note_write()
             self._outbox.take_column(column)
 
     def flush(self, timeout_s: float = 10.0) -> bool:
         """Send now, and return True when all readings so far are on the disks of a majority.
 
-        Return False after `timeout_s`, or if a reading was refused or dropped since this thread's last flush.
+        Return False after `timeout_s`. Once a reading is refused or dropped, return False until the calling thread or
+        task has had that answer and has written again.
         """
         return self._outbox.flush(timeout_s)
 
@@ -293,8 +295,7 @@ class Client:
 
     def _connect(self, *, may_reuse: bool = False) -> Connection:
         with self._lock:
-            if self._outbox.is_closed:
-                raise ValueError("this client is closed")
+            self._outbox._check_open()
             connection = self._idle.pop() if may_reuse and self._idle else self._template.clone()
             self._connections.add(connection)
             return connection
@@ -343,7 +344,9 @@ def _time_ns(when: Time | None) -> int | None:
         return time.time_ns() - abs(_duration_ns(when))
     if isinstance(when, datetime):
         # As everywhere in Python, a datetime without a zone is local time.
-        return _duration_ns((when if when.tzinfo else when.astimezone()) - EPOCH)
+        # The Timestamp of pandas has another astimezone, and nanoseconds.
+        aware = datetime.combine(when.date(), when.timetz()).astimezone() if when.tzinfo is None else when
+        return _duration_ns(aware - EPOCH) + (0 if when.tzinfo else getattr(when, "nanosecond", 0))
     if when is not None and not hasattr(when, "__index__"):
         raise TypeError(
             f"start and end are a datetime, a timedelta before now, or nanoseconds, and not {when!r}"

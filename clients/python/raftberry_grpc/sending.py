@@ -9,13 +9,13 @@ from __future__ import annotations
 import functools
 import logging
 import operator
-import os
 import re
 import secrets
 import threading
 import time
 from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextvars import ContextVar
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -93,12 +93,28 @@ def typed(series: bytes, value: Any) -> tuple[Key, Any]:
 
 def columns_of(series: bytes, times_ns: Any, values: Any) -> Iterator[Column]:
     """Convert sequences or arrays, a slice at a time. Raises TypeError and ValueError."""
-    if isinstance(values, (str, bytes)) or getattr(getattr(values, "dtype", None), "kind", "") in ("M", "m"):
-        raise TypeError("values is a sequence of numbers or texts, with one for each time")
+    if (
+        isinstance(values, (str, bytes, Mapping, Set))
+        or getattr(values, "ndim", 1) != 1
+        or getattr(getattr(values, "dtype", None), "kind", "") in ("M", "m")
+    ):
+        raise TypeError(
+            "values is a sequence of numbers or texts, such as a list, a dict's values() or one column"
+        )
+    if isinstance(times_ns, (bytes, set, frozenset)) or getattr(times_ns, "ndim", 1) != 1:
+        raise TypeError("times_ns is a sequence in the order of the values, such as a list or one column")
     if len(times_ns) != len(values):
         raise ValueError(f"{len(times_ns)} times and {len(values)} values: each value needs one time")
     if getattr(getattr(times_ns, "dtype", None), "kind", "") == "M":
+        dates = getattr(times_ns, "dt", times_ns)
+        if not hasattr(dates, "tz"):
+            _warn_once("numpy's datetime64 has no zone, and is taken as UTC")
+        elif dates.tz is None:
+            raise ValueError('these times have no zone: name it, as in tz_localize("UTC") or "Europe/Rome"')
         times_ns = times_ns.__array__("datetime64[ns]").view("int64")
+    if hasattr(values, "isna") and values.dtype.kind == "O":
+        # pandas spells a missing text as NaN.
+        values = [None if is_missing else value for value, is_missing in zip(values, values.isna())]
     for times, some in zip(_slices(times_ns), _slices(values)):
         checked_time(min(times))
         checked_time(max(times))
@@ -116,7 +132,7 @@ def columns_of(series: bytes, times_ns: Any, values: Any) -> Iterator[Column]:
             continue
         growing: dict[Key, Column] = {}
         for time_ns, value in zip(array("q", times), some):
-            if value is not None:
+            if base.is_given(value):
                 key, value = typed(series, value)
                 column = growing[key] = growing.get(key) or Column(key)
                 column.append(time_ns, value)
@@ -132,6 +148,14 @@ def _slices(items: Any) -> Iterator[list[Any]]:
     for start in range(0, count, step):
         some = items[start : start + step]
         yield some if isinstance(some, list) else some.tolist()
+
+
+_flush_marks: Final[ContextVar[dict[GrpcOutbox, list[int]]]] = ContextVar("flush_marks")
+"""For a thread or task: the number of reports that its flush ignores, and whether it has flushed since its last write.
+
+`asyncio.to_thread` flushes in a copy of the context, so a flush changes the list in place. New tasks get copies too, so
+each write makes a new list, which the flush of no other task can reach.
+"""
 
 
 class GrpcOutbox(base.Outbox):
@@ -157,7 +181,7 @@ class GrpcOutbox(base.Outbox):
         self._held_kinds: dict[bytes, str] = {}
         """The types of the series that have refused the other one."""
 
-        self._last_flush = threading.local()
+        self._reports = self._reports_flushed = 0
         super().__init__(spool, batch_readings=BATCH_READINGS, interval_s=interval_s)
 
     def take_column(self, column: Column) -> None:
@@ -183,19 +207,28 @@ class GrpcOutbox(base.Outbox):
             return is_spool_filling or self._queue_bytes > base.MEMORY_BYTES_MAX // 8
         return spool is not None and self._queue_bytes > base.MEMORY_BYTES_MAX // 2
 
-    def flush(self, timeout_s: float = 10.0) -> bool:
-        """Return whether all readings since this thread's last completed flush are stored.
+    def note_write(self) -> None:
+        """Make the caller's next flush answer for all that is reported from now on."""
+        marks = _flush_marks.get({})
+        ignored, is_flushed = marks.get(self, (0, True))
+        if is_flushed:
+            ignored = self._reports_flushed
+            marks = {outbox: mark for outbox, mark in marks.items() if not outbox._is_ended}
+        _flush_marks.set({**marks, self: [ignored, False]})
 
-        Each thread has its own account, so that one cannot use up the failure of another.
-        """
+    def flush(self, timeout_s: float = 10.0) -> bool:
         with self._changed:
-            taken = self._settled + self.waiting
             if not super().flush(timeout_s):
                 return False
-            taken_then, undelivered_then, was_stored = getattr(self._last_flush, "state", (0, 0, True))
-            is_stored = self.undelivered == undelivered_then and (was_stored or taken > taken_then)
-            self._last_flush.state = taken, self.undelivered, is_stored
-            return bool(is_stored)
+            mark = _flush_marks.get({}).get(self, [0, True])
+            mark[1], self._reports_flushed = True, self._reports
+            return mark[0] == self._reports
+
+    def _check_open(self) -> None:
+        if self._is_inherited:
+            raise ValueError("this client was made before a fork: make a new one in each process")
+        if self.is_closed:
+            raise ValueError("this client is closed")
 
     def _deliver(self, part: list[Column]) -> None:
         if part is not self._numbered:
@@ -250,14 +283,18 @@ class GrpcOutbox(base.Outbox):
     def _report(self, text: str, count: int, columns: Sequence[Column], cause: BaseException | None) -> None:
         with self._changed:
             self.undelivered += count
+            self._reports += 1
         if self._on_error is None:
             super()._report(text, count, columns, cause)
             return
         readings = (Reading(*base.names_of(one.series), *row) for one in columns for row in one)
         try:
             self._on_error(Undelivered(text, count, readings, cause))
-        except Exception:
-            log.exception("on_error has failed at: %s", text)
+        except BaseException as error:
+            # Only in the main thread does sys.exit() end the program. In ours it would end the sending.
+            if not isinstance(error, Exception) and threading.current_thread() is threading.main_thread():
+                raise
+            log.exception("on_error has raised, and the client goes on: %s", text)
 
     def _disconnect(self) -> None:
         self._connection.abort()
@@ -271,14 +308,3 @@ def without_command_advice(error: errors.RaftberryError) -> errors.RaftberryErro
     """Remove the advice about options that only the commands have."""
     error.args = (re.sub(rf"{ENDPOINT_ADVICE}| \(without --endpoint\)|--ca (or|and) ", "", str(error)),)
     return error
-
-
-def _end_inherited_outboxes() -> None:
-    """Make a forked child refuse writes. It has no threads to send them, and the queue and spool are its parent's."""
-    for outbox in [one for one in base._open_writers if isinstance(one, GrpcOutbox)]:
-        outbox._changed, outbox._give_up_s, outbox._is_ended = threading.Condition(), 0.0, True
-        base._open_writers.discard(outbox)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_end_inherited_outboxes)
