@@ -73,6 +73,7 @@ def test_a_heartbeat_target_gets_a_message_while_the_cluster_works(
 ) -> None:
     run, target, often = secured_node.command, ("alarm", "target", "set", "watchdog"), ("--heartbeat", "5m")
     assert "would show each one" in run(*target, receiver.url, "--as", "slack", *often, status=2).stderr
+    receiver.is_old_ntfy = True
     refused = run(*target, receiver.url, "--as", "ntfy", *often, status=5)
     assert "does not let a message be replaced" in refused.stderr
     assert "no target watchdog" in run(*target, status=2).stderr

@@ -112,8 +112,10 @@ def test_a_sequence_has_one_content_and_a_window(shared_cluster: Cluster) -> Non
     other = refusal_of(shared_cluster, write_request("seq", "m", [2], [2.0], producer_id="p", sequence=5_000))
     assert other.code() in (INVALID, grpc.StatusCode.FAILED_PRECONDITION)
     assert "sequence" in str(other.details())
-    old = refusal_of(shared_cluster, write_request("seq", "m", [3], [3.0], producer_id="p", sequence=1))
+    old = refusal_of(shared_cluster, write_request("seq", "m", [], [3.0], producer_id="p", sequence=1))
     assert old.code() == grpc.StatusCode.OUT_OF_RANGE
+    timed = write_request("seq", "m", [3], [3.0], producer_id="p", sequence=1)
+    assert not stub.Write(timed, timeout=60).duplicate
 
 
 def test_a_time_outside_int64_is_refused_by_the_command(shared_cluster: Cluster) -> None:

@@ -21,6 +21,7 @@ class Receiver:
         self.refused: list[int] = []
         self.paths: list[str] = []
         self.sequences: list[str] = []
+        self.is_old_ntfy = False
         self.answer: Callable[[dict[str, Any]], int] = lambda _: OK
         receiver = self
 
@@ -31,7 +32,7 @@ class Receiver:
                     self.send_response(OK)
                     self.end_headers()
                     # ntfy repeats the id by which a message replaces an earlier one.
-                    if sequence := self.headers["X-Sequence-ID"]:
+                    if (sequence := self.headers["X-Sequence-ID"]) and not receiver.is_old_ntfy:
                         receiver.sequences.append(sequence)
                         self.wfile.write(json.dumps({"sequence_id": sequence}).encode())
                     return
