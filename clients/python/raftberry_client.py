@@ -157,7 +157,7 @@ class Outbox:
         self._queue_bytes = 0
         self._growing: dict[tuple[Key, bool], Column] = {}
         self._dequeued = spool.count if spool else 0
-        self._settled = self._dropped = 0
+        self._settled = self._loss_reports = 0
         self._flush_until = 0
         self._batch: list[Column] = []
         self._batch_ids: tuple[int, int] | None = None
@@ -229,10 +229,14 @@ class Outbox:
     def flush(self, timeout_s: float = 10.0) -> bool:
         """Wait until every reading so far is on disk on a majority, or refused.
 
-        Return False after timeout_s, or if readings were dropped from memory meanwhile.
+        Return False after timeout_s, or if readings were lost meanwhile.
         """
         with self._changed:
-            dropped_before = self._dropped
+            reports_before = self._loss_reports
+            return self._wait_until_settled(timeout_s) and self._loss_reports == reports_before
+
+    def _wait_until_settled(self, timeout_s: float) -> bool:
+        with self._changed:
             # Later readings begin new columns, so they are settled after these.
             self._growing.clear()
             until = self._flush_until = self._settled + self.waiting
@@ -246,7 +250,7 @@ class Outbox:
                 return self._settled >= until
 
             self._changed.wait_for(lambda: is_done() or self._is_ended, min(timeout_s, threading.TIMEOUT_MAX))
-            return is_done() and self._dropped == dropped_before
+            return is_done()
 
     def close(self, timeout_s: float = 5.0) -> None:
         """Send waiting readings for at most timeout_s. The rest goes to the spool, or is dropped with a log line."""
@@ -255,7 +259,7 @@ class Outbox:
         with self._changed:
             self._give_up_s = min(self._give_up_s, time.monotonic() + min(timeout_s, threading.TIMEOUT_MAX))
         try:
-            Outbox.flush(self, timeout_s)
+            self._wait_until_settled(timeout_s)
         finally:
             self._keep_the_rest()
             self._disconnect()
@@ -360,7 +364,7 @@ class Outbox:
             last, lines = self._spool.first(BATCH_READINGS)
             self._batch, self._batch_ids = _columns_of(lines), (1, last)
             if lost := len(lines) - sum(map(len, self._batch)):
-                self._report(f"the spool {self._spool} is damaged: {lost} readings are lost", lost, (), None)
+                self._report_loss(f"the spool {self._spool} is damaged: {lost} readings are lost", lost)
         else:
             with self._changed:
                 # The backlog of an outage goes in small requests, which a weak link and a small memory can take.
@@ -425,7 +429,7 @@ class Outbox:
 
     def _report_damage(self) -> None:
         while self._spool and self._spool.losses:
-            self._report(*self._spool.losses.pop(), (), None)
+            self._report_loss(*self._spool.losses.pop())
 
     def _run_spooler(self) -> None:
         while not self._is_ended:
@@ -465,7 +469,7 @@ class Outbox:
         assert self._spool
         last, lost = self._spool.add(_lines_of(columns), is_held=is_held)
         if lost:
-            self._report(f"the spool is full: {lost} of the oldest readings are lost", lost, (), None)
+            self._report_loss(f"the spool is full: {lost} of the oldest readings are lost", lost)
         return last - sum(map(len, columns)) + 1, last
 
     def _bound_memory(self) -> None:
@@ -498,8 +502,12 @@ class Outbox:
 
     def _lose(self, columns: Sequence[Column], why: str) -> None:
         if count := sum(map(len, columns)):
-            self._dropped += count
-            self._report(f"{count} readings are lost: {why}", count, columns, None)
+            self._report_loss(f"{count} readings are lost: {why}", count, columns)
+
+    def _report_loss(self, text: str, count: int, columns: Sequence[Column] = ()) -> None:
+        with self._changed:
+            self._loss_reports += 1
+        self._report(text, count, columns, None)
 
     def _complain(self, subject: str, text: str) -> None:
         """Log each subject at most once a minute: an outage may be long."""
@@ -534,7 +542,13 @@ class Writer(Outbox):
             # A forked child starts its own threads and connections. Writers can share a spool.
             with _inherited[self][0]:
                 if self._is_inherited:
-                    Writer.__init__(self, *self._arguments)
+                    nodes, token, spool = self._arguments
+                    try:
+                        Writer.__init__(self, nodes, token, spool)
+                    except sqlite3.OperationalError as error:
+                        # After a fork during a transaction, the child's SQLite takes the file as locked for ever.
+                        log.warning("this forked process goes on without a spool: %s", error)
+                        Writer.__init__(self, nodes, token)
                     self._is_inherited = False
         super().take(values, time_ns)
 

@@ -402,3 +402,44 @@ def test_a_spool_without_checksums_is_sent(tmp_path, header):
     with fake_node() as node, Writer(node.address, spool=tmp_path / "s") as writer:
         assert writer.flush(60)
     assert set(node.lines) == {line.decode().strip() for line in lines.values()}
+
+
+def test_a_flush_fails_when_a_full_spool_drops_its_readings(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(raftberry_client, "SPOOL_BYTES_MAX", 1_000)
+    monkeypatch.setattr(raftberry_client, "SPOOL_AFTER_S", 3_600)
+    with (
+        fake_node() as node,
+        Writer(node.address, spool=tmp_path / "s") as writer,
+        ThreadPoolExecutor() as thread,
+    ):
+        node.status = 503
+        writer.write("door", open=0)
+        wait_for("the outage", lambda: "readings wait" in caplog.text or None)
+        for number in range(200):
+            writer.write("door", open=number)
+        flushed = thread.submit(writer.flush, 120)
+        wait_for("the flush", lambda: writer._flush_until or None)
+        writer._spool_all()
+        node.status = 204
+        assert not flushed.result()
+
+
+def test_a_child_that_was_forked_while_its_parent_spooled_can_write(tmp_path):
+    with fake_node() as node:
+        program = f"""if True:
+            import multiprocessing, raftberry_client
+            raftberry_client.RESPONSE_TIMEOUT_S = 0
+            writer = raftberry_client.Writer({node.address!r}, spool={str(tmp_path / "s")!r})
+            def write():
+                writer.write("door")
+                raftberry_client.RESPONSE_TIMEOUT_S = 60
+                writer.write("door", open=1)
+            writer._spool._database.execute("BEGIN IMMEDIATE")
+            multiprocessing.get_context("fork").Process(target=write).start()
+            writer._spool._database.execute("COMMIT")
+        """
+        done = subprocess.run(
+            [sys.executable, "-c", program], cwd=PACKAGE, check=True, capture_output=True, text=True
+        )
+        assert len(node.lines) == 1, done.stderr
+        assert "without a spool" in done.stderr

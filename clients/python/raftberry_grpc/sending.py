@@ -218,7 +218,7 @@ class GrpcOutbox(base.Outbox):
 
     def flush(self, timeout_s: float = 10.0) -> bool:
         with self._changed:
-            if not super().flush(timeout_s):
+            if not self._wait_until_settled(timeout_s):
                 return False
             mark = _flush_marks.get({}).get(self, [0, True])
             mark[1], self._reports_flushed = True, self._reports
