@@ -173,6 +173,8 @@ class Recipes:
     def diverged(self) -> None:
         house, sound = self._house, self._pis["pi-3"]
         house.cut_power("pi-1")
+        # The disk forgets only writes. If it forgot the election too, only `verify` could notice (docs/promises.md).
+        self._await_sensor()
         house.take_image("pi-2")
         self._await_sensor()
         house.cut_power("pi-2", "pi-3")
