@@ -77,9 +77,12 @@ class DiskHouse(House):
             file.seek(number * PAGE_BYTES)
             file.write(bytes(PAGE_BYTES))
 
-    def take_image(self, name: str) -> None:
+    def take_image(self, name: str, *, cutting: str = "") -> None:
+        """Copy a machine's disk. cutting: a machine whose cable is pulled before it can see anything newer."""
         self.machines[name].freeze()
         run("cp", "-a", self.disks[name], self.folder / "image")
+        if cutting:
+            self.cut(cutting)
         self.machines[name].freeze(False)
 
     def return_to_image(self, name: str) -> None:

@@ -172,10 +172,12 @@ class Recipes:
 
     def diverged(self) -> None:
         house, sound = self._house, self._pis["pi-3"]
-        house.cut_power("pi-1")
-        # The disk forgets only writes. If it forgot the election too, only `verify` could notice (docs/promises.md).
+        # The disk forgets only writes. If it forgot an election too, only `verify` could notice (docs/promises.md).
+        # So pi-3 leads throughout: with pi-1 during the copy, and then with pi-2.
+        sound.sh("raftberry", "transfer", "pi-3")
         self._await_sensor()
-        house.take_image("pi-2")
+        house.take_image("pi-2", cutting="pi-1")
+        house.cut_power("pi-1")
         self._await_sensor()
         house.cut_power("pi-2", "pi-3")
         house.return_to_image("pi-2")
