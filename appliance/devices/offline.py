@@ -25,7 +25,7 @@ _CONNECTIONS: Final = (
     ("/status", "reachable"),
     ("/status", "value"),
 )
-"""Where programs put a last will: the rest of its sensor after the device's topic, and its metric."""
+"""The usual series of a last will: the rest of its sensor after the device's topic, and its metric."""
 
 _DEPTH_MAX: Final = 6
 """The most levels of a topic between a device and its power. Z-Wave JS UI has four."""

@@ -43,7 +43,7 @@ from appliance.node.writes.senders import Connection
 from appliance.node.yielding import maybe_yield, run_steps
 from appliance.state import StateMachine
 from appliance.state.write_operations import one_operation
-from appliance.tsdb.encoding.batch import KIND_BITS, Batch
+from appliance.tsdb.encoding.batch import Batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.series.fingerprints import times_checksum
 from raftberry.internal.v1 import command_pb2
@@ -268,11 +268,7 @@ class Appender:
         steps = self._node.state.write_steps(batch, has_sequence=self._sequence is not None)
         await self._submit(await run_steps(steps))
         if self._on_stored:
-            ids = batch.series
-            if batch.names:
-                ids = ids.copy()
-                ids[ids < 0] = self._node.state.series_ids(batch.names)[~(ids[ids < 0] >> KIND_BITS)]
-            self._on_stored(ids, batch.times)
+            self._on_stored(self._node.state.resolve_names(batch.series, batch.names), batch.times)
 
     async def _submit(self, operation: command_pb2.Operation) -> None:
         if self._sequence is not None:

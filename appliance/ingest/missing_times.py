@@ -16,7 +16,7 @@ from appliance.ingest.readings import NO_TIME, Column
 from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.tsdb.encoding.batch import KIND_BITS, Batch, SeriesIds
+from appliance.tsdb.encoding.batch import Batch, SeriesIds
 from appliance.tsdb.encoding.columns import find
 
 
@@ -69,8 +69,7 @@ class MissingTimes:
 
     def _count(self, batch: Batch, state: StateMachine) -> None:
         ids, counts = np.unique(batch.series, return_counts=True)
-        is_named = ids < 0
-        ids[is_named] = state.series_ids(batch.names)[~(ids[is_named] >> KIND_BITS)]
+        ids = state.resolve_names(ids, batch.names)
         if self._ids is not None and self._counts is not None:
             ids, counts = np.append(self._ids, ids), np.append(self._counts, counts)
         order = ids.argsort(kind="stable")

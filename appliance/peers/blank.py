@@ -1,4 +1,4 @@
-"""What a blank node with the cluster's secret does with each round of answers: found, take a place, or wait.
+"""Decides from a round of answers whether a blank node with the secret founds, takes a place, or waits.
 
 Invariant: it founds only when every listed node is blank and proposes the same cluster. It enters an existing cluster
 only under an id that the cluster has committed. DESIGN.md has the reasons. Sans-IO; daemon/founding/ makes the calls.

@@ -1,4 +1,4 @@
-"""What `restore --keep-ca` takes over from a data directory, which may be damaged."""
+"""Reads what `restore --keep-ca` takes over from a data directory, which may be damaged."""
 
 from __future__ import annotations
 

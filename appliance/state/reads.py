@@ -28,7 +28,7 @@ from appliance.state.write_operations import as_batch, write_operation, write_st
 from appliance.storage.store import StoreReader
 from appliance.times.time_slice import Steps
 from appliance.tsdb.compaction.oldest_readings import Survey, has_blocks
-from appliance.tsdb.encoding.batch import Batch, SeriesIds, ref_id
+from appliance.tsdb.encoding.batch import KIND_BITS, Batch, SeriesIds, ref_id
 from appliance.tsdb.encoding.kinds import DELETED, NO_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of, number_key
 from appliance.tsdb.format.deleted_series import read_gone
@@ -315,6 +315,14 @@ class StateReads:
         if row is None or (kind := table.stats.kind[row]) == NO_KIND:
             return 0
         return ref_id(table.stats.ref[row], kind)
+
+    def resolve_names(self, ids: SeriesIds, names: Sequence[SeriesKey]) -> SeriesIds:
+        """Return the ids of a stored batch, with the series' own in place of those that point into `names`."""
+        if not names:
+            return ids
+        ids, is_named = ids.copy(), ids < 0
+        ids[is_named] = self.series_ids(names)[~(ids[is_named] >> KIND_BITS)]
+        return ids
 
     def series_ids(self, keys: Sequence[SeriesKey]) -> SeriesIds:
         """Return the id of each series, which includes its kind. It is 0 for one that has no readings yet."""

@@ -20,7 +20,7 @@ from appliance.errors import NotApplied, Overloaded
 from appliance.node.yielding import maybe_yield
 
 BODY_BYTES_MAX: Final = 25_000_000
-"""As in InfluxDB, whose clients send a whole table in one request."""
+"""The limit of InfluxDB, whose clients send a whole table in one request."""
 
 ALL_BODIES_BYTES_MAX: Final = 32 * limits.MIB
 """The memory for all bodies together, which a Pi must be able to spare."""

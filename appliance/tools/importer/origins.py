@@ -1,4 +1,4 @@
-"""What InfluxQL needs of imported lines: the buckets that they belong to, and their origins."""
+"""The buckets and origins of imported lines, by which InfluxQL finds them."""
 
 from __future__ import annotations
 
