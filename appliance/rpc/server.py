@@ -111,13 +111,16 @@ class Server:
         # The core answers a call that crosses its GOAWAY with CANCELLED, which few clients retry. A client that waits
         # for an answer sends no such call, so the last ones are answered after the GOAWAY.
         held = self._held = deque()
-        if grace and (self._calls or self._loop.time() - self._last_end_s < grace):
-            await asyncio.sleep(HOLD_S)
-        self._held = None
-        self._is_taking = False
-        self._server.shutdown(self._completions.queue, lambda _: self._down.set_result(None))
-        while held:
-            self._dispatch(held.popleft())
+        try:
+            if grace and (self._calls or self._loop.time() - self._last_end_s < grace):
+                await asyncio.sleep(HOLD_S)
+        finally:
+            # A stop that is cancelled must not leave a server that holds its clients' calls for ever.
+            self._held = None
+            self._is_taking = False
+            self._server.shutdown(self._completions.queue, lambda _: self._down.set_result(None))
+            while held:
+                self._dispatch(held.popleft())
         if grace:
             await asyncio.wait((self._down,), timeout=grace)
         self._is_grace_over = True

@@ -363,3 +363,20 @@ async def test_a_not_implemented_error_without_its_status_is_a_bug(
         await served.unary()(b"")
     assert failed.value.code() is grpc.StatusCode.INTERNAL
     assert "NotImplementedError" in caplog.text
+
+
+async def test_a_stop_that_is_cancelled_while_it_holds_calls_still_shuts_down():
+    server = Server([])
+    port = server.listen("127.0.0.1:0")
+    server.start()
+    async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
+        with pytest.raises(grpc.RpcError):
+            await channel.unary_unary("/test/call")(b"")
+        stopping = asyncio.create_task(server.stop(grace=3_600))
+        await asyncio.sleep(0)
+        assert server._held is not None
+        stopping.cancel()
+        await asyncio.wait([stopping])
+        assert server._held is None
+    await server._down
+    await server.stop(None)
