@@ -57,6 +57,11 @@ def test_nothing_is_made_of_markup_in_strings(path: Path) -> None:
     )
 
 
+def test_no_address_leaves_the_path_under_which_a_proxy_serves_the_page() -> None:
+    absolute = r"""(?:\b(?:fetch|download|EventSource|Worker|url)\(|(?:href|src)=(?:\$\{)?)["`]?/|["`]/#"""
+    assert [path.name for path in OURS if re.search(absolute, read(path))] == []
+
+
 def test_the_page_has_no_inline_script_or_style() -> None:
     text = read(STATIC / "index.html")
     assert not re.findall(r"<style|\sstyle=|\son[a-z]+=|<script(?![^>]*\ssrc=)", text)

@@ -100,7 +100,7 @@ export class Live extends EventTarget {
 
   open() {
     this.close();
-    this.source = new EventSource(`/api/v1/live?paced=${Number(this.isPaced)}`);
+    this.source = new EventSource(`api/v1/live?paced=${Number(this.isPaced)}`);
     this.source.addEventListener("hello", (event) => {
       this.own = /** @type {LiveHello} */ (JSON.parse(event.data)).node;
       if (this.state !== "open") this.opened_ms = Date.now();

@@ -22,13 +22,13 @@ export async function followLoginLink() {
   const found = LOGIN_LINK.exec(location.hash);
   if (!found) return;
   // The secret leaves the address bar and the history before anything else happens.
-  history.replaceState(null, "", found[2] ? `/#/wall?${found[2]}` : "/#/home");
+  history.replaceState(null, "", found[2] ? `#/wall?${found[2]}` : "#/home");
   refusal = await post("/api/v1/session", { link: found[1] }).then(
     () => "",
     (/** @type {CallError} */ { status, message }) =>
       status === 401 ? LINK_IS_OVER : `The link could not be used. Open it again. (${message})`,
   );
-  if (refusal) history.replaceState(null, "", "/#/login");
+  if (refusal) history.replaceState(null, "", "#/login");
 }
 
 export async function logOut() {
@@ -64,7 +64,7 @@ function TokenForm() {
     refusal = "";
     post("/api/v1/session", { token: event.currentTarget.token.value }).then(
       () => {
-        if (location.hash === "#/login") history.replaceState(null, "", "/#/home");
+        if (location.hash === "#/login") history.replaceState(null, "", "#/home");
         document.dispatchEvent(new Event("login"));
       },
       ({ message }) => setError(message),

@@ -28,7 +28,7 @@ const isSearching = () => live.source !== null && live.isCutOff;
 async function probe(credentials, limit_ms) {
   const signal = AbortSignal.timeout(limit_ms);
   try {
-    await (await fetch("/healthz", { credentials, signal, cache: "no-store" })).text();
+    await (await fetch("healthz", { credentials, signal, cache: "no-store" })).text();
     return "answered";
   } catch {
     return signal.aborted ? "silent" : "refused";

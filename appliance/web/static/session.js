@@ -20,9 +20,13 @@ export function pageKey() {
   }
 }
 
-/** Send a request to the node, with the page key. @param {string} address @param {RequestInit} options */
+/**
+ * Send a request to the node, with the page key. The address is taken relative to the page, which a proxy may serve
+ * under a path.
+ * @param {string} address @param {RequestInit} options
+ */
 export const fetchAsPage = (address, options = {}) =>
-  fetch(address, { ...options, headers: { ...options.headers, "x-raftberry-page-key": pageKey() } });
+  fetch(`.${address}`, { ...options, headers: { ...options.headers, "x-raftberry-page-key": pageKey() } });
 
 /** @type {Routes["/api/v1/session"]} */
 export let session = {

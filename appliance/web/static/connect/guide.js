@@ -117,7 +117,7 @@ async function askCluster(way, certificate) {
   ]);
   const to = destination(way, { nodes: arrivals.nodes, shared, brokerNode: broker?.node });
   if (way === "http" && to?.isEncrypted && !certificate.current) {
-    const answer = await fetch("/ca.pem");
+    const answer = await fetch("ca.pem");
     if (!answer.ok) throw new Error(await answer.text());
     certificate.current = await answer.text();
   }

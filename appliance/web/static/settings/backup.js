@@ -20,7 +20,7 @@ export function BackupCard() {
   async function save() {
     // A download cannot show why it failed. This call fails for the same reasons: no login, or no majority.
     await call("PolicyService/ListPolicies");
-    download(`/api/v1/backup?page_key=${pageKey()}`);
+    download(`api/v1/backup?page_key=${pageKey()}`);
     // No browser tells a page that a download was cancelled or has filled the disk. Only the owner sees that.
     await confirm("Is the backup saved?", "It counts as your last backup once your browser has saved the whole file.", {
       action: "It is saved",
