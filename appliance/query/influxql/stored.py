@@ -220,6 +220,8 @@ class StoredInput:
                 readings = {name: self._readings(name, pieces.pop(name), rows) for name in fields}
                 if len(points := rows.joined(readings, wanted, names, memory.add)):
                     yield points
+                # Otherwise they would stay beside the next batch, without a reservation.
+                del readings, points
 
     def _new_meters(self, fields: _Fields) -> dict[tuple[Name, int], list[int]]:
         """Return the times of the new meters of the levelled fields, by field and index of the series."""

@@ -65,7 +65,8 @@ def clip(columns: Columns, first: int, last: int) -> Columns:
         return columns
     begin = int(times.searchsorted(first))
     end = int(times.searchsorted(last, side="right"))
-    return Columns(times[begin:end], columns.values[begin:end])
+    # A view would keep the whole decoded block in memory, and a query holds a part of one for each of its series.
+    return Columns(times[begin:end].copy(), columns.values[begin:end].copy())
 
 
 class Span(NamedTuple):

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import random
+import tracemalloc
 
 import pytest
 
-from appliance.limits import MIB
+from appliance.limits import BLOCK_READINGS_MAX, MIB
 from appliance.query.influxql import costs, show, stored
 from appliance.state.corrections import add_correction
 from tests.query.influxql.server import Server, count_readings
@@ -130,3 +131,18 @@ async def test_the_ends_of_a_series_are_found_without_reading_it(
     counts = count_readings(monkeypatch)
     assert await server.rows(f"SELECT {query}") == rows
     assert sum(counts) < count_max
+
+
+@pytest.mark.parametrize(
+    "query", ["value FROM t WHERE time < 9s", "first(value) FROM t WHERE time < 1s"]
+)
+async def test_a_few_readings_of_each_series_do_not_keep_their_blocks(server, query: str) -> None:
+    readings = dict.fromkeys(range(0, BLOCK_READINGS_MAX * 10**9, 10**9), 1.0)
+    for number in range(12):
+        await server.node.store(f"s{number}", "t", readings)
+    tracemalloc.start()
+    try:
+        assert await server.rows(f"SELECT {query}")
+        assert tracemalloc.get_traced_memory()[1] < 3 * MIB
+    finally:
+        tracemalloc.stop()
