@@ -167,8 +167,7 @@ class WriteEndpoints:
         reading: AbstractAsyncContextManager[bytes],
     ) -> Response:
         arrivals = self._node.arrivals
-        async with reading as received:
-            body = received.removeprefix(BOM_UTF8)
+        async with reading as body:
             appender = Appender(
                 self._node,
                 STORE_NS,
@@ -237,7 +236,7 @@ class WriteEndpoints:
         part_bytes = PART_BYTES if options.sequence is None else ATOMIC_PART_BYTES
         prefix = self._prefix(options)
         complaint = ""
-        start = 0
+        start = len(BOM_UTF8) if body.startswith(BOM_UTF8) else 0
         while start < len(body):
             async with self._queue.slot(len(body)):
                 vocabulary, known = self._cache.current()

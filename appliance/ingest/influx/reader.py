@@ -30,7 +30,7 @@ from appliance.ingest.readings import (
     Readings,
     columns_of,
 )
-from appliance.limits import KIB, MIB
+from appliance.limits import KIB, MIB, TEXT_BYTES_MAX
 from appliance.times.time_slice import Steps
 
 SLICE_BYTES: Final = 128 * KIB
@@ -221,14 +221,14 @@ class LineReader:
         if self._is_step_over(self.cursor - start + 8):
             yield
 
-    def _to_line_end(self, start: int) -> bytes:
-        """Move the cursor to the next line. Return the bytes from `start` up to the line end, or the first of many."""
+    def _to_line_end(self, start: int, size_max: int = PLAIN_LINE_BYTES_MAX + 1) -> bytes:
+        """Move the cursor to the next line. Return the bytes from `start` up to the line end, at most `size_max`."""
         end = self._body.find(b"\n", self.cursor)
         if end < 0:
             self.cursor = len(self._body)
-            return self._body[start : start + COPIED_BYTES_MAX]
+            return self._body[start : start + size_max]
         self.cursor = end + 1
-        return self._body[start : min(end, start + COPIED_BYTES_MAX)].removesuffix(b"\r")
+        return self._body[start : min(end, start + size_max)].removesuffix(b"\r")
 
     def _is_step_over(self, read_bytes: int) -> bool:
         """Add to the bytes that were parsed line by line since the last yield. Return whether it is time to yield."""
@@ -276,7 +276,7 @@ class LineReader:
             found: Found = []
             left_out_count = yield from self._scan_fields(self._scan_head(), found)
             fields_end = self.cursor
-            timestamp = self._to_line_end(fields_end).strip(b" ")
+            timestamp = self._to_line_end(fields_end, COPIED_BYTES_MAX).strip(b" ")
             line_end, self.cursor = self.cursor, fields_end
             if line_end - fields_end > COPIED_BYTES_MAX:
                 raise LineError(f"more than {COPIED_BYTES_MAX} bytes follow its fields")
@@ -352,14 +352,14 @@ class LineReader:
     def _scan_text(self) -> Steps[bytes]:
         """Return the raw bytes between the quotes at the cursor, and move the cursor past them.
 
-        Raises if they are not closed.
+        A text that is too long to be stored is cut, and stays too long. Raises if the quotes are not closed.
         """
         start = position = self.cursor + 1
         while position < len(self._body):
             found = _IN_TEXT.search(self._body, position, position + SEARCH_BYTES)
             if found is not None and found[0] == b'"':
                 self.cursor = found.end()
-                return self._body[start : found.start()]
+                return self._body[start : min(found.start(), start + 2 * TEXT_BYTES_MAX + 1)]
             searched_from = position
             position = position + SEARCH_BYTES if found is None else found.end() + 1
             if self._is_step_over(position - searched_from):
