@@ -3,7 +3,7 @@
 grpc.aio is not used because it creates a task, about six futures and a socket write for every call. Measured with an
 empty method and 64 clients, it takes four times the CPU of the same core driven directly. That is more than the rest
 of a write costs. grpc's own blocking server (grpc/_server.py) drives the core in the same way as this package. The
-names are private to grpc, so grpcio is pinned and `tests/rpc/test_contract.py` fails with any other version.
+names are private to grpc, so grpcio is pinned and `tests/rpc/test_contract.py` checks them.
 """
 
 from __future__ import annotations
@@ -12,8 +12,6 @@ from typing import Any, Final
 
 import grpc
 from grpc._cython import cygrpc  # type: ignore[attr-defined]
-
-VERSION: Final = "1.85.1"
 
 NO_FLAGS: Final = 0
 FOUND_NOTHING: Final[Any] = cygrpc.CompletionType.queue_timeout

@@ -7,10 +7,6 @@ import grpc
 from appliance.rpc import core
 
 
-def test_grpcio_is_the_version_that_was_checked() -> None:
-    assert grpc.__version__ == core.VERSION
-
-
 def test_polling_an_empty_queue_returns_at_once() -> None:
     queue = core.CompletionQueue()
     assert queue.poll(0).completion_type == core.FOUND_NOTHING

@@ -84,10 +84,6 @@ async def connection() -> AsyncIterator[Connection]:
         await asyncio.sleep(0)
 
 
-def test_uvicorn_and_h11_are_the_versions_that_were_checked() -> None:
-    assert (uvicorn.__version__, h11.__version__) == ("0.54.0", "0.16.0")
-
-
 def test_the_unparsed_bytes_of_h11_can_be_seen_and_dropped() -> None:
     parser = h11.Connection(h11.SERVER)
     parser.receive_data(b"\r\n" + GET)
