@@ -21,6 +21,8 @@ Date.now = () => now_ms;
 globalThis.setTimeout = (action, delay_ms) => timers.push({ at_ms: now_ms + delay_ms, action });
 globalThis.setInterval = () => {};
 globalThis.location = { hostname };
+globalThis.document = new EventTarget();
+globalThis.addEventListener = () => {};
 AbortSignal.timeout = (delay_ms) => {
   const controller = new AbortController();
   setTimeout(() => controller.abort(), delay_ms);
@@ -42,7 +44,7 @@ function isAnswered(pool) {
 globalThis.fetch = async (_, { credentials, signal }) => {
   signal.throwIfAborted();
   if (needsCredentials && credentials === "omit") throw new TypeError("refused");
-  if (isAnswered(credentials === "omit" ? pools.probes : pools.page)) return { ok: true, json() {}, text() {} };
+  if (isAnswered(credentials === "omit" ? pools.probes : pools.page)) return Response.json({});
   return new Promise((_, fail) => signal.addEventListener("abort", () => fail(signal.reason)));
 };
 let streamCount = 0;

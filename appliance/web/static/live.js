@@ -3,6 +3,7 @@
 // Times of other nodes are moved by the least difference seen between their sending and our node's receiving, so that
 // an order of events across nodes means something even where clocks differ.
 
+import { SharedStream } from "./shared-stream.js";
 import { useInterval, useListener, useRedraw } from "./ui/hooks.js";
 
 /** @import { LiveHello, Observation, ObservedEvent, ObservedStatus } from "#api" */
@@ -84,7 +85,7 @@ export class Live extends EventTarget {
   events = [];
   /** @type {"connecting" | "open" | "lost"} */
   state = "connecting";
-  /** @type {EventSource | null} */
+  /** @type {SharedStream | null} */
   source = null;
   /** The name of the node that serves the page. */
   own = "";
@@ -100,17 +101,14 @@ export class Live extends EventTarget {
 
   open() {
     this.close();
-    this.source = new EventSource(`api/v1/live?paced=${Number(this.isPaced)}`);
-    this.source.addEventListener("hello", (event) => {
-      this.own = /** @type {LiveHello} */ (JSON.parse(event.data)).node;
-      if (this.state !== "open") this.opened_ms = Date.now();
-      this.setState("open");
-    });
-    this.source.addEventListener("observation", (event) => this.take(JSON.parse(event.data)));
-    this.source.addEventListener("error", () => {
-      // The browser would try again by itself. reconnect.js does that without using up its connections.
-      this.source?.close();
-      this.setState("lost");
+    this.source = new SharedStream(`api/v1/live?paced=${Number(this.isPaced)}`, {
+      hello: (data) => {
+        this.own = /** @type {LiveHello} */ (JSON.parse(data)).node;
+        if (this.state !== "open") this.opened_ms = Date.now();
+        this.setState("open");
+      },
+      observation: (data) => this.take(JSON.parse(data)),
+      error: () => this.setState("lost"),
     });
   }
 

@@ -58,7 +58,7 @@ async function reconnect() {
     await pause(LOOK_EVERY_MS);
   }
   if (isSearching() && hasGoneSilent) {
-    live.source?.close();
+    live.source?.disconnect();
     await dropConnections();
   }
   releaseRequests();
