@@ -108,7 +108,10 @@ def test_every_decision_of_consensus_is_explained() -> None:
 
 
 def test_the_dashboards_files_are_small() -> None:
-    assert sum((STATIC / path).stat().st_size for path in load_static()) < SIZE_MAX
+    # No page waits for the icons of a home screen.
+    assert (
+        sum((STATIC / path).stat().st_size for path in load_static() if not path.endswith(".png")) < SIZE_MAX
+    )
 
 
 async def test_a_file_that_is_known_already_is_not_sent_again(http) -> None:
