@@ -58,6 +58,22 @@ def keep_toasts(page) -> None:
     page.evaluate("HTMLParagraphElement.prototype.remove = () => {}; null")
 
 
+@pytest.mark.long
+def test_a_single_pi_has_no_red_problem_and_no_election_to_watch(tour):
+    with tour.owner_page("#/cluster") as page:
+        expect(page.locator(".alarms:not(.ring)")).to_contain_text(re.compile("No problems.*cluster of one"))
+        page.evaluate("location.hash = '#/raft'")
+        expect(page.locator(".caption")).to_contain_text("the only node that votes")
+
+
+@pytest.mark.long
+def test_a_proxys_error_page_is_named_and_not_shown(tour):
+    with tour.owner_page("#/home") as page:
+        page.route("**/v1/session", lambda one: one.fulfill(content_type="text/html", body="<h1>Hi</h1>"))
+        page.evaluate("location.hash = '#login=secret'")
+        expect(page.locator(".login")).to_contain_text("A proxy answered in place of the node")
+
+
 def test_home_shows_the_house_and_renames_a_device(tour):
     with tour.owner_page("#/home", "phone") as page:
         expect(page.locator(".cluster-line")).to_contain_text("on this Pi only")

@@ -22,6 +22,8 @@ const NODE_CHANGED = new Error("the page has found another node");
  */
 let held = null;
 
+class ProxyError extends Error {}
+
 /** A refusal. `reason` is the node's error reason. If a `field` of the request is wrong, `description` says how. */
 export class CallError extends Error {
   /** @param {string} message */
@@ -106,14 +108,19 @@ export async function post(path, body) {
     return await send(path, { method: "POST", headers, body: JSON.stringify(body) }, CALL_MS_MAX);
   } catch (failure) {
     if (failure instanceof CallError) throw failure;
-    throw new CallError("The node did not answer. A change may or may not have been made.", { reason: "NO_ANSWER" });
+    const cause = failure instanceof ProxyError ? failure.message : "The node did not answer";
+    throw new CallError(`${cause}. A change may or may not have been made.`, { reason: "NO_ANSWER" });
   }
 }
 
 /** Return the JSON of an answer, or throw its refusal as a CallError. @param {Response} answer */
 async function read(answer) {
+  const type = answer.headers.get("content-type") ?? "";
+  // A node sends none of these. It is no refusal: a proxy may have lost the answer to a change.
+  if (type.startsWith("text/html") || [502, 504].includes(answer.status))
+    throw new ProxyError(`A proxy answered in place of the node, with status ${answer.status}`);
   if (answer.ok) return answer.json();
-  const isJson = answer.headers.get("content-type")?.startsWith("application/json");
+  const isJson = type.startsWith("application/json");
   const { error, ...details } = isJson ? await answer.json() : { error: (await answer.text()).trim() };
   // The login may have ended. The page then hides its forms, or asks for a login.
   if (answer.status === 401) refreshSession();

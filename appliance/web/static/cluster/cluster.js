@@ -91,13 +91,15 @@ function Tiles({ best, names }) {
 }
 
 function Problems() {
-  const found = problemsOf(live);
+  const all = problemsOf(live);
+  const found = all.filter(({ severity }) => severity !== "hint");
   const list = html`<div>
     <strong>${format.counted(found.length, "problem")}</strong>
     <ul>${found.map(({ text }) => html`<li>${text}</li>`)}</ul>
   </div>`;
   return html`<section class=${found.length ? "card alarms ring" : "card alarms"} aria-label="Problems" role="status">
     ${found.length ? list : html`<strong>No problems</strong>`}
+    ${all.map(({ severity, text }) => severity === "hint" && html`<div class="muted">${text}</div>`)}
   </section>`;
 }
 

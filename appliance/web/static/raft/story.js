@@ -1,5 +1,6 @@
 // What happened, in words: the sentence above the picture, the explanation of one event, and the list of all.
 
+import { rolesOf } from "../cluster/members.js";
 import { areWritesStored } from "../cluster/problems.js";
 import * as format from "../format.js";
 import { live } from "../live.js";
@@ -42,7 +43,10 @@ function situation({ names, leader }, away) {
     return `${gone}No node leads, as far as ${live.own} can see: nothing is stored until more than half of the nodes reach each other.`;
   const isStoring = areWritesStored(live);
   if (gone) return `${gone}${leader} leads: it reaches more than half${isStoring ? ", so writes go on" : ""}.`;
-  return `${isStoring ? "All is well: " : ""}${leader} leads, and its Raft heartbeats (grey) tell the others that it lives. End its process, or type “raftberry transfer”, and watch them elect a new one.`;
+  const verdict = isStoring ? "All is well: " : "";
+  if (rolesOf(live).voters.length === 1)
+    return `${verdict}${leader} leads, as the only node that votes. With three, another would take over if it failed.`;
+  return `${verdict}${leader} leads, and its Raft heartbeats (grey) tell the others that it lives. End its process, or type “raftberry transfer”, and watch them elect a new one.`;
 }
 
 /** Return who voted, and how long there was no leader since the first sign of its loss. @param {LiveEvent} event */
