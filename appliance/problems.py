@@ -133,6 +133,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "discarded_data": _private(WARNING, Notify(NODE, "its old data is no longer on its disk", HOUR_NS)),
     # Ports, the name and the address
     "secret_not_used": _public(WARNING),
+    "web_certificate": _public(WARNING, Notify(NODE, "its web certificate is in order", CHORE_NS)),
     "insecure": _public(WARNING),
     "devices_port_closed": _public(CRITICAL, Notify(NODE, "its port for boards is open", CHORE_NS)),
     "name_clash": _public(WARNING, Notify(NODE, "it no longer hears another cluster with its name", CHORE_NS)),

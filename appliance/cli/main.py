@@ -119,6 +119,7 @@ COMMANDS: Final = {
 
 HIDDEN_COMMANDS: Final = {
     "check-host-backup": "appliance.cli.cluster.backup:check_host_backup",
+    "pass-certificate": "appliance.cli.cluster.secret:pass_certificate",
     "pass-secret": "appliance.cli.cluster.secret:pass_secret",
 }
 """Commands for the project's own scripts. The help does not list them."""

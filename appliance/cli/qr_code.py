@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import textwrap
+from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Final
 
@@ -12,6 +14,10 @@ from appliance.util.qr_code import qr_rows
 _WHITE: Final = 231
 _BLACK: Final = 16
 """Two of the 256 colours that themes leave alone, so that dark and light terminals show the same code."""
+
+_GAP: Final = "  "
+_TEXT_COLUMNS_MIN: Final = 23
+"""The width of eight bytes of a fingerprint."""
 
 _LIGHT_HALVES: Final = {(0, 0): "█", (0, 1): "▀", (1, 0): "▄", (1, 1): " "}
 """The character for an upper and a lower module, of which 1 is dark."""
@@ -28,6 +34,19 @@ def qr_lines(text: str, encoding: str) -> list[str]:
         for upper, lower in zip_longest(rows[::2], rows[1::2], fillvalue=rows[0])
     )
     return [click.style(line, fg=_WHITE, bg=_BLACK) for line in lines]
+
+
+def with_text_beside(code: Sequence[str], text: str, columns: int) -> list[str]:
+    """Return a code's lines with the text at the lower right, which scrolls away last. Empty if it does not fit."""
+    width = columns - len(click.unstyle(code[0]) + _GAP)
+    if width < _TEXT_COLUMNS_MIN:
+        return []
+    lines = [
+        line for one in text.split("\n") for line in textwrap.wrap(one, width, break_on_hyphens=False) or [""]
+    ]
+    if (free := len(code) - len(lines)) < 0:
+        return []
+    return [*code[:free], *map(_GAP.join, zip(code[free:], lines, strict=True))]
 
 
 def _wide_module(*, is_dark: bool) -> str:

@@ -41,7 +41,7 @@ from appliance.config.sections import (
 from appliance.errors import ConfigurationError
 from appliance.host.machine_id import host_name
 from appliance.storage.directory import stored_name
-from appliance.util.addresses import is_loopback, join_address, parse_members, split_address
+from appliance.util.addresses import is_loopback, join_address, parse_members, public_url, split_address
 from appliance.util.mqtt_address import check_topics, parse_broker
 from appliance.util.units import Size, parse_duration, parse_size
 
@@ -305,6 +305,8 @@ def _convert(source: str, section: str, key: str, value: object, *, is_text: boo
             value = parse_members(value)
         if is_text and isinstance(value, str) and key == "topics":
             value = [topic.strip() for topic in value.split(",") if topic.strip()]
+        if value and isinstance(value, str) and (section, key) == ("web", "url"):
+            value = public_url(value)
         return msgspec.convert(value, fields[key].type, strict=not is_text, dec_hook=_parse_unit)
     except (msgspec.ValidationError, ValueError) as error:
         choices = get_args(fields[key].type) if get_origin(fields[key].type) is Literal else ()

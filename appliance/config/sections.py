@@ -118,6 +118,15 @@ class WebOptions(Section, frozen=True):
 
     address: str = AUTO
 
+    url: str = ""
+    """The dashboard's public address, for links. With it, the web port always asks for a login or a token."""
+
+    certificate_file: str = ""
+    """The owner's certificate with its chain, for the hosts that the cluster's own certificate does not name."""
+
+    key_file: str = ""
+    """The key of that certificate. If empty, it is in the same file."""
+
 
 class DevicesOptions(Section, frozen=True):
     """The section [devices]."""

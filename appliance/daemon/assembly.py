@@ -159,6 +159,7 @@ def assemble(
             asyncio.get_running_loop(),
             lambda: are_on_one_machine(parts.core.members.values()),
             AlarmPublisher(source, lambda: parts.core.state, lambda: relay),
+            config.web.url,
         ),
         address_setter=UnitSetter(config),
         on_job_failed=lambda job, error: log.error("the job for %s has failed", job, exc_info=error),

@@ -6,10 +6,18 @@ from appliance.config.sections import AUTO
 from appliance.daemon.announcing import announced_addresses
 from appliance.daemon.assembly import Serving
 from appliance.daemon.name_clash import NameClash
+from appliance.errors import InvalidArgument
 from appliance.host.container import published_host
 from appliance.host.machine_id import MDNS_DOMAIN
 from appliance.node.runtime import Node
-from appliance.util.addresses import check_host, is_loopback, join_address, split_address
+from appliance.util.addresses import (
+    check_host,
+    direct_host,
+    is_loopback,
+    join_address,
+    public_url,
+    split_address,
+)
 from raftberry.v1 import login_pb2
 
 
@@ -18,15 +26,23 @@ def find_dashboard(
 ) -> login_pb2.GetDashboardResponse:
     """Return the dashboard's URL and certificate fingerprint, for `host` if given. Raises InvalidArgument.
 
-    A cookie belongs to one host, so without `host` this prefers one that outlives this node: the shared address while a
-    node holds it, else the shared name while no other cluster answers to it.
+    A cookie belongs to one host, so without `host` this prefers one that outlives this node: web.url, else the shared
+    address while a node holds it, else the shared name while no other cluster answers to it. `host` may be a URL.
     """
     config = serving.config
     trust = serving.trust
     own_host, port = split_address(config.web.address, what="web.address")
     is_local = is_loopback(own_host)
     own_address = next(iter(announced_addresses(config)), "")
-    if host:
+    url = "" if host else config.web.url
+    if "://" in host:
+        try:
+            url = public_url(host)
+        except ValueError as error:
+            raise InvalidArgument("host", f"is no URL of a dashboard: {error}") from None
+    if url:
+        host = direct_host(url, port)
+    elif host:
         check_host(host, what="host")
     elif is_local:
         host = own_host
@@ -40,9 +56,11 @@ def find_dashboard(
     else:
         host = trust.keyring.advertised_host or own_address or "localhost"
     tls = trust.web_tls()
+    scheme = "https" if tls and (not tls.is_optional or tls.is_owners(host)) else "http"
     return login_pb2.GetDashboardResponse(
-        url=f"{'https' if tls else 'http'}://{join_address(host, port)}/",
-        certificate_sha256=tls.fingerprint(host) if tls else b"",
+        url=url or f"{scheme}://{join_address(host, port)}/",
+        certificate_sha256=tls.fingerprint(host) if tls and host else b"",
+        is_public=bool(url),
         loopback=is_local,
         can_open=is_local and _can_open(serving),
         node_address=published_host() or own_address,

@@ -39,5 +39,7 @@ async def stand_by_diverged(lifecycle: Lifecycle, serving: Serving) -> None:
     text = _problem_text(name, serving.directory.diverged_reason)
     log.critical("%s", text)
     status = with_problems(standby_status(lifecycle, Role.QUARANTINED, text), [Problem("diverged", text)])
-    with background_task(notify_stored_targets(serving.config.data, f"Node {name} has {text}.")):
+    with background_task(
+        notify_stored_targets(serving.config.data, f"Node {name} has {text}.", serving.config.web.url)
+    ):
         await stand_by(lifecycle, serving.config, status)

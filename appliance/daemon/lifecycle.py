@@ -225,7 +225,9 @@ class Lifecycle:
         """Notify the alarm targets of a quarantine in which no node runs, once for all the phases that it lasts."""
         if self._quarantine_notification is None:
             text = f"Node {self.config.node.name} is {problem}."
-            self._quarantine_notification = asyncio.create_task(notify_stored_targets(self.config.data, text))
+            self._quarantine_notification = asyncio.create_task(
+                notify_stored_targets(self.config.data, text, self.config.web.url)
+            )
 
     def begin_serving(self, parts: Parts) -> None:
         """Record that a node runs with these parts, and cancel the notification of a quarantine."""

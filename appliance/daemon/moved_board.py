@@ -110,6 +110,7 @@ class MovedBoard:
         self._notes = standby_notes(
             lambda: self.state.alarms.targets,
             are_members_local=are_on_one_machine(serving.directory.identity.members),
+            web_url=serving.config.web.url,
         )
         self._notify_at_ns: int | None = self.clock.monotonic_ns() + TELL_AFTER_NS
         """When the alarm targets are notified if the card still waits. None once they were."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
@@ -25,9 +25,10 @@ from appliance.peers.credentials import NotWhoItClaims, PeerCredentials
 from appliance.peers.wire import PeerAddress
 from appliance.security import profile
 from appliance.security.keyring import AUTHORITY_FILE, Authority, Keyring
+from appliance.security.web_certificate import load_pair
 from appliance.storage.identity import Identity
 from appliance.times.retry_delay import RetryDelay
-from appliance.util.addresses import is_loopback, split_address
+from appliance.util.addresses import direct_host, is_loopback, split_address
 
 log = logging.getLogger(__name__)
 
@@ -59,6 +60,7 @@ class Trust:
         self.is_secured = is_meant_for_others and not config.security.insecure
         self.peer_credentials: PeerCredentials | None = None
         self._web: WebTls | None = None
+        self._owners_files = config.web.certificate_file, config.web.key_file
 
     @property
     def is_token_required(self) -> bool:
@@ -147,17 +149,36 @@ class Trust:
             log.error("this node's certificate does not follow %s: %s", cause, error)
 
     def reload(self) -> None:
-        """Read the keyring's files again and renew the certificate if necessary, for `systemctl reload`."""
+        """Read all certificates again and renew the node's if necessary, for `systemctl reload`."""
+        self._load_owners()
         self.keyring.load()
         self.renew()
 
     def web_tls(self) -> WebTls | None:
         """Return the certificates of the web port, or None for plaintext."""
         host, _ = split_address(self._config.web.address, what="web.address")
-        if self.is_secured and not is_loopback(host) and self._web is None:
+        is_encrypted = self.is_secured and not is_loopback(host)
+        if (is_encrypted or any(self._owners_files)) and self._web is None:
             name = self._config.node.shared_name
-            self._web = WebTls(self.keyring, name if _is_host(name) else "", lambda: self._shared_address)
+            self._web = WebTls(
+                self.keyring,
+                name if _is_host(name) else "",
+                lambda: self._shared_address,
+                is_optional=not is_encrypted,
+            )
+            self._load_owners()
         return self._web
+
+    def _load_owners(self) -> None:
+        if self._web and any(self._owners_files):
+            self._web.load_owners(lambda: load_pair(*self._owners_files, self._config.runtime_directory))
+            if problem := self._owners_problem():
+                log.error("web certificate: %s", problem)
+
+    def _owners_problem(self) -> str:
+        _, port = split_address(self._config.web.address, what="web.address")
+        host = direct_host(self._config.web.url, port)
+        return self._web.owners_problem(host, datetime.now(UTC)) if self._web else ""
 
     def status(self) -> SecurityStatus:
         authority = self.keyring.authority
@@ -178,7 +199,8 @@ class Trust:
     def certificate_ends(self) -> Mapping[str, float]:
         """Return when each certificate in use expires, in seconds since 1970, by its name."""
         end = self.keyring.not_after
-        return {"node": end.timestamp()} if self.is_secured and end is not None else {}
+        web = {"web": self._web.owners.end.timestamp()} if self._web and self._web.owners else {}
+        return {"node": end.timestamp(), **web} if self.is_secured and end is not None else web
 
     def authority_for(self, is_member: Callable[[MemberId], bool]) -> Callable[[MemberId], bytes]:
         """Return the handler of FetchAuthority. It gives a member the CA with its key as PEM, or b"" without the key.
@@ -228,6 +250,11 @@ class Trust:
             log.info("took over the CA's key peer=%s", peer.name)
 
     def _problems(self) -> Iterator[Problem]:
+        if problem := self._owners_problem():
+            yield Problem(
+                "web_certificate",
+                f"web certificate: {problem}; `sudo systemctl reload raftberry` reads the files again",
+            )
         if self._config.is_reachable and not self.is_secured:
             yield Problem(
                 "insecure",

@@ -116,6 +116,9 @@ async def serve(
     failpoints = Failpoints(failpoint, lifecycle.rng) if failpoint else None
     _prepare_loop(lifecycle.end)
     _stop_on_hangup(lifecycle)
+    if lifecycle.notifier.is_active:
+        # A renewal may reload a node that stands by, which the signal would otherwise kill.
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, _reload_certificates, lifecycle)
     try:
         async with lifecycle.wired.sampling():
             await _run_phases(lifecycle, failpoints)
@@ -123,7 +126,7 @@ async def serve(
         lost_count = await lifecycle.spool_keeper.close()
     # Not after an error: systemd would start the node again and again, with a message each time.
     if lost_count:
-        await notify_last_loss(config.data, config.node.name, lost_count)
+        await notify_last_loss(config.data, config.node.name, lost_count, config.web.url)
     return 0
 
 
@@ -535,9 +538,14 @@ def _reload_on_hangup(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
 
     def apply(options: NodeOptions) -> None:
         parts.core.reconfigure(options)
-        serving.trust.reload()
+        _reload_certificates(lifecycle)
 
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, lambda: reload.run(apply, node_options))
+
+
+def _reload_certificates(lifecycle: Lifecycle) -> None:
+    if lifecycle.serving:
+        lifecycle.serving.trust.reload()
 
 
 def _stop_on_hangup(lifecycle: Lifecycle) -> None:

@@ -27,25 +27,27 @@ LAST_NOTE_S_MAX: Final = 5.0
 """How long an exiting process tries to notify its targets. systemd allows 30 s for the whole stop."""
 
 
-def standby_notes(targets: Callable[[], Mapping[str, Target]], *, are_members_local: bool) -> DirectNotes:
+def standby_notes(
+    targets: Callable[[], Mapping[str, Target]], *, are_members_local: bool, web_url: str
+) -> DirectNotes:
     """Return a sender of notifications to the alarm targets that `targets` returns, which works without a node."""
-    sender = webhook_sender(asyncio.get_running_loop(), lambda: are_members_local, None)
+    sender = webhook_sender(asyncio.get_running_loop(), lambda: are_members_local, None, web_url)
     return DirectNotes(targets, system_clock, sender)
 
 
-async def notify_stored_targets(data: Path, text: str) -> None:
+async def notify_stored_targets(data: Path, text: str, web_url: str) -> None:
     """Send `text` as a problem to the alarm targets stored in a data directory, and retry until all have it."""
     try:
         targets = await asyncio.to_thread(readable_targets, data)
     except (Fatal, OSError) as error:
         log.error("the alarm targets cannot be told: %s", error)
         return
-    notes = standby_notes(lambda: targets, are_members_local=_are_members_local(data))
+    notes = standby_notes(lambda: targets, are_members_local=_are_members_local(data), web_url=web_url)
     notes.notify(text, is_problem=True)
     await retry_notes(notes)
 
 
-async def notify_last_loss(data: Path, name: str, lost_count: int) -> None:
+async def notify_last_loss(data: Path, name: str, lost_count: int, web_url: str) -> None:
     """Notify the alarm targets that this node lost `lost_count` messages at its stop, within LAST_NOTE_S_MAX.
 
     The next start cannot do that, because the disk has refused any record of it.
@@ -55,7 +57,7 @@ async def notify_last_loss(data: Path, name: str, lost_count: int) -> None:
         "nor its spool could store. Check its disk and the free space there."
     )
     try:
-        await asyncio.wait_for(notify_stored_targets(data, text), LAST_NOTE_S_MAX)
+        await asyncio.wait_for(notify_stored_targets(data, text, web_url), LAST_NOTE_S_MAX)
     except TimeoutError:
         log.warning("not every alarm target was told of the loss")
 

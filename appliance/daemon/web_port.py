@@ -94,6 +94,8 @@ async def open_web(
         observing,
         services or {},
         tls=tls.context_for if tls else None,
+        is_tls_optional=bool(tls and tls.is_optional),
+        public_url=config.web.url,
         is_insecure=config.security.insecure,
     ):
         try:

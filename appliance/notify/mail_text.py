@@ -14,7 +14,7 @@ from typing import Final
 
 from appliance.node.alarms.interfaces import Message
 from appliance.notify.requests import header_text, message_id
-from appliance.notify.texts import cut, text_of, title_of
+from appliance.notify.texts import cut, text_of, title_of, with_link
 from appliance.state.alarms.mail_urls import MailUrl
 
 SUBJECT_CHARACTERS_MAX: Final = 150
@@ -38,7 +38,7 @@ def mail_of(message: Message, url: MailUrl) -> bytes:
         "Content-Transfer-Encoding": "base64",
     }
     head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    body = base64.encodebytes(f"{text}\n".replace("\n", "\r\n").encode())
+    body = base64.encodebytes(f"{with_link(text, message)}\n".replace("\n", "\r\n").encode())
     return f"{head}\r\n".encode("ascii") + body.replace(b"\n", b"\r\n")
 
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.notify.http_post import Answer, verdict_of
 from appliance.notify.requests import Body, json_body, should_alert
-from appliance.notify.texts import cut, text_of, title_of
+from appliance.notify.texts import cut, text_of, title_of, with_link
 from appliance.state.alarms.push_urls import split_push_path
 from appliance.state.alarms.urls import TargetUrl, parse_url
 from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
@@ -59,11 +59,14 @@ def push_request(message: Message) -> tuple[TargetUrl, Body]:
 def _telegram(message: Message, parameters: dict[str, str]) -> Body:
     title = title_of(message)
     text = text_of(
-        message, lambda text: len(f"{title}\n{text}".encode("utf-16-le")) <= 2 * TELEGRAM_UNITS_MAX
+        message,
+        lambda text: (
+            len(with_link(f"{title}\n{text}", message).encode("utf-16-le")) <= 2 * TELEGRAM_UNITS_MAX
+        ),
     )
     fields: dict[str, object] = {
         "chat_id": parameters["chat_id"],
-        "text": f"{title}\n{text}",
+        "text": with_link(f"{title}\n{text}", message),
         "link_preview_options": {"is_disabled": True},
     }
     if "message_thread_id" in parameters:
@@ -74,11 +77,12 @@ def _telegram(message: Message, parameters: dict[str, str]) -> Body:
 def _gotify(message: Message, parameters: dict[str, str]) -> Body:
     # Gotify's app makes a sound from priority 4 on, and shows a banner from 8 on.
     alert_priority = int(parameters.get("priority", 8))
+    click = {"client::notification": {"click": {"url": message.link}}} if message.link else {}
     fields = {
         "title": title_of(message),
         "message": text_of(message),
         "priority": alert_priority if should_alert(message) else min(alert_priority, 5),
-        "extras": {"client::display": {"contentType": "text/plain"}},
+        "extras": {"client::display": {"contentType": "text/plain"}, **click},
     }
     return replace(json_body(fields), headers={"X-Gotify-Key": parameters["token"]})
 
@@ -90,6 +94,7 @@ def _pushover(message: Message, parameters: dict[str, str]) -> Body:
         "title": cut(title_of(message), lambda title: len(title) <= PUSHOVER_TITLE_CHARACTERS_MAX),
         "message": text_of(message, lambda text: len(text) <= PUSHOVER_CHARACTERS_MAX),
         "priority": str(alert_priority if should_alert(message) else min(alert_priority, 0)),
+        **({"url": message.link} if message.link else {}),
     }
     return Body(urlencode(fields).encode(), "application/x-www-form-urlencoded")
 

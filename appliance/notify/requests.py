@@ -14,7 +14,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from appliance.node.alarms.interfaces import Message
-from appliance.notify.texts import text_of, title_of
+from appliance.notify.texts import text_of, title_of, with_link
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import is_probe_error
 from appliance.state.alarms.urls import TargetUrl, parse_url
@@ -91,6 +91,8 @@ def _ntfy(message: Message) -> Body:
     }
     if name := message_id(message):
         headers["X-Sequence-ID"] = name
+    if message.link:
+        headers["Click"] = message.link
     if message.delay_s:
         headers["X-Delay"] = f"{message.delay_s}s"
     return Body(text.encode(), "text/plain; charset=utf-8", headers)
@@ -100,12 +102,12 @@ def _slack(message: Message) -> Body:
     text = f"{title_of(message)}\n{text_of(message)}"
     for character, escaped in (("&", "&amp;"), ("<", "&lt;"), (">", "&gt;")):
         text = text.replace(character, escaped)
-    return json_body({"text": text, "mrkdwn": False})
+    return json_body({"text": with_link(text, message), "mrkdwn": False})
 
 
 def _discord(message: Message) -> Body:
     def content(text: str) -> str:
-        return _MARKDOWN.sub(r"\\\1", f"{title_of(message)}\n{text}")
+        return with_link(_MARKDOWN.sub(r"\\\1", f"{title_of(message)}\n{text}"), message)
 
     text = text_of(message, fits=lambda text: len(content(text)) <= DISCORD_CHARACTERS_MAX)
     return json_body(
@@ -122,6 +124,7 @@ def plain_json(message: Message, ringing: bool) -> Body:
             "ringing": ringing,
             "text": text_of(message),
             "alarms": [event_fields(event) for event in message.events],
+            **({"url": message.link} if message.link else {}),
         }
     )
 

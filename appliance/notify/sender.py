@@ -20,6 +20,7 @@ from appliance.notify.http_post import Answer, HttpPost, verdict_of
 from appliance.notify.push import push_request, push_verdict
 from appliance.notify.requests import body_of, url_of
 from appliance.notify.smtp import send_mail
+from appliance.state.alarms.node_problems import NODES_ALARM
 from appliance.state.alarms.push_urls import PUSH_KINDS
 from appliance.util.addresses import is_loopback, split_address
 from appliance.util.tls_trust import client_context
@@ -45,17 +46,22 @@ class WebhookSender:
         on_loop: Post,
         are_members_local: Callable[[], bool],
         mqtt: NotificationSender | None = None,
+        web_url: str = "",
     ) -> None:
         self._http = http
         self._on_loop = on_loop
         self._are_members_local = are_members_local
         self._mqtt = mqtt
+        self._web_url = web_url
 
     def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
         """Start to deliver a notification, and call `done` on the event loop with the result.
 
         may_send: asked once the connection is open, since this node may have lost the leadership by then.
         """
+        if self._web_url:
+            page = "alarms" if any(one.rule.name != NODES_ALARM for one in message.events) else "cluster"
+            message = replace(message, link=f"{self._web_url}#/{page}")
         if message.target.kind == "mqtt":
             if self._mqtt is None:
                 done(
@@ -114,7 +120,10 @@ class WebhookSender:
 
 
 def webhook_sender(
-    loop: asyncio.AbstractEventLoop, are_members_local: Callable[[], bool], mqtt: NotificationSender | None
+    loop: asyncio.AbstractEventLoop,
+    are_members_local: Callable[[], bool],
+    mqtt: NotificationSender | None,
+    web_url: str,
 ) -> WebhookSender:
     """Make a node's notification sender. It may send to loopback only if all members are on this machine."""
     return WebhookSender(
@@ -122,6 +131,7 @@ def webhook_sender(
         loop.call_soon_threadsafe,
         are_members_local,
         mqtt,
+        web_url,
     )
 
 

@@ -41,6 +41,11 @@ def text_of(message: Message, fits: Callable[[str], bool] = lambda _: True) -> s
     return cut(lines[0], fits) if len(lines) == 1 else f"{len(lines)} alarms began or ended"
 
 
+def with_link(text: str, message: Message) -> str:
+    """Append a notification's link as a line, for receivers that have no field for it."""
+    return f"{text}\n{message.link}" if message.link else text
+
+
 def cut(text: str, fits: Callable[[str], bool]) -> str:
     """Return a text if it fits, or else its longest beginning that fits with an ellipsis."""
     if fits(text):

@@ -21,6 +21,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from appliance.model import NODE_HOST, ClusterId, MemberId, member_host, member_uri
@@ -135,7 +136,7 @@ def member_of(certificate: x509.Certificate) -> str:
     return next(iter(alternatives.get_values_for_type(x509.UniformResourceIdentifier)), "")
 
 
-def pem_of_key(key: ec.EllipticCurvePrivateKey) -> bytes:
+def pem_of_key(key: PrivateKeyTypes) -> bytes:
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )

@@ -2,9 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from ipaddress import ip_address
+from typing import Final
+from urllib.parse import urlsplit
 
 from appliance.errors import ConfigurationError, InvalidArgument
+
+URL_CHARACTERS_MAX: Final = 200
+"""The longest public URL. It must leave room in a QR code and in a notification."""
+
+SCHEME_PORTS: Final = {"http": 80, "https": 443}
+
+_PUBLIC_URL: Final = re.compile(r"(?ai)https?://([\w.-]+|\[[0-9a-f:]+\])(:[1-9]\d*)?(/[\w.~%/-]*)?")
 
 
 def read_address(address: str) -> tuple[str, int]:
@@ -61,6 +71,25 @@ def check_host(host: str, *, what: str) -> None:
                 f"{host!r} is not the name or the address of a machine, as in pi-1.local, without a port: nothing was "
                 "changed",
             ) from None
+
+
+def public_url(text: str) -> str:
+    """Return the dashboard's URL with its origin as browsers send it, and a final slash. Raises ValueError."""
+    if len(text) > URL_CHARACTERS_MAX or not _PUBLIC_URL.fullmatch(text):
+        raise ValueError(
+            "write it like https://sensors.example.org or https://example.org:8443/sensors: at most "
+            f"{URL_CHARACTERS_MAX} ASCII characters, without a user, a space, ? or #"
+        )
+    url = urlsplit(text)
+    host = url.netloc.rpartition(":")[0] if url.port == SCHEME_PORTS[url.scheme] else url.netloc
+    return f"{url.scheme}://{host.lower()}{url.path.rstrip('/')}/"
+
+
+def direct_host(url: str, port: int) -> str:
+    """Return the host of an HTTPS URL with this port, or else an empty string: a proxy must be in between."""
+    parts = urlsplit(url)
+    is_direct = parts.scheme == "https" and (parts.port or SCHEME_PORTS["https"]) == port
+    return (parts.hostname or "") if is_direct else ""
 
 
 def is_loopback(host: str) -> bool:

@@ -106,12 +106,17 @@ def make_web_server(
     services: Handlers,
     *,
     tls: Callable[[str], ssl.SSLContext] | None = None,
+    is_tls_optional: bool = False,
+    public_url: str = "",
     is_insecure: bool = False,
 ) -> WebServer:
     """Return the server of the web port with all its routes.
 
     `services` are the gRPC handlers that pages call. `is_insecure` lets public names reach a node without tokens.
     """
+    if public_url:
+        # Through a proxy, everybody comes from loopback.
+        access = access.requiring_tokens()
     writing = WriteEndpoints(node, access, process_info.ingest)
     queries = Queries(
         node, HttpAccess(access, "read"), authorization_of, HEADERS, wall_ns=node.cluster_clock.wall_ns
@@ -161,9 +166,11 @@ def make_web_server(
         return any(pattern.match(path) for pattern in influx_paths) or sessions.allows(request)
 
     is_any_host_allowed = is_insecure or access.is_required
-    gate = Gate(app, allows=allows, is_any_host_allowed=is_any_host_allowed)
+    gate = Gate(app, allows=allows, public_url=public_url, is_any_host_allowed=is_any_host_allowed)
     posts = PlainPosts(plain_endpoints(writing, request_counts), is_any_host_allowed=is_any_host_allowed)
-    return WebServer(gate, address, posts=posts, tls=tls, arrivals=node.arrivals)
+    return WebServer(
+        gate, address, posts=posts, tls=tls, is_tls_optional=is_tls_optional, arrivals=node.arrivals
+    )
 
 
 def _route(path: str, view: ViewRoute) -> Route:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import sys
+from types import SimpleNamespace
 
 import click
 import pytest
@@ -26,6 +28,26 @@ def test_the_code_has_its_own_colours_and_fits_a_small_terminal() -> None:
     rows = [[int(char not in light) for char in line] for line in plain for light in ("█▀", "█▄")]
     assert rows == [*MODULES, MODULES[0]]
     assert len(plain) <= 22
+
+
+@pytest.mark.parametrize("columns", [60, 80, 200])
+def test_the_fingerprint_and_its_explanation_stay_on_a_screen_of_24_lines(
+    monkeypatch, capsys, columns
+) -> None:
+    digest = bytes(range(160, 192))
+    dashboard = {"url": LINK, "certificate_sha256": digest, "node_address": "192.168.178.100"}
+    made = login_pb2.CreateLoginResponse(link=LINK, dashboard=dashboard)
+    monkeypatch.setenv("COLUMNS", str(columns))
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.setattr("sys.stderr", sys.stdout)
+    login.print_link(SimpleNamespace(call=lambda *_, **__: made), login_pb2.CreateLoginRequest())
+    lines = click.unstyle(capsys.readouterr().out).splitlines()
+    rows = [line[at : at + columns] for line in lines for at in range(0, len(line), columns)]
+    shown = "".join(char for char in "".join(rows[-23:]) if char.isalnum())
+    assert "thebrowserwarns" in shown
+    assert f"fingerprintis{digest.hex().upper()}" in shown
+    assert lines[-1] == LINK
+    assert len(rows) <= 23 or columns < 80
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1"])

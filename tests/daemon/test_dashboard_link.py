@@ -10,6 +10,7 @@ import pytest
 
 from appliance.config.load import load
 from appliance.daemon.dashboard_link import find_dashboard
+from appliance.errors import ConfigurationError
 
 
 @pytest.mark.parametrize(
@@ -23,3 +24,27 @@ def test_the_link_has_a_host_that_leads_to_this_cluster(holder: str, is_taken: b
     node: Any = SimpleNamespace(serving=SimpleNamespace(address="192.0.2.50", holder_name=lambda: holder))
     clash: Any = SimpleNamespace(is_taken=is_taken)
     assert find_dashboard(serving, node, clash, "").url == f"http://{host}:7442/"
+
+
+@pytest.mark.parametrize(
+    ("host", "url", "fingerprint"),
+    [
+        ("", "https://example.org/sensors/", b""),
+        ("pi-1", "https://pi-1:7442/", b"pi-1"),
+        ("https://192.0.2.50:7442", "https://192.0.2.50:7442/", b"192.0.2.50"),
+        ("http://[::1]:80/a/", "http://[::1]/a/", b""),
+    ],
+)
+def test_a_url_has_a_fingerprint_only_at_the_nodes_own_port(host: str, url: str, fingerprint: bytes) -> None:
+    flags = {"web.url": "HTTPS://Example.org:443/sensors"}
+    config = load(path=Path("/dev/null"), environment={}, flags=flags).listening("pi-1.local")
+    tls = SimpleNamespace(is_optional=False, fingerprint=str.encode)
+    serving: Any = SimpleNamespace(config=config, trust=SimpleNamespace(web_tls=lambda: tls))
+    found = find_dashboard(serving, None, None, host)
+    assert (found.url, found.certificate_sha256) == (url, fingerprint)
+
+
+@pytest.mark.parametrize("rest", ["", "a:0", "a:65536", "me@a", "a/?b", "a/#b", "a\n", "[1]", "ä", "a" * 193])
+def test_a_url_that_no_link_can_begin_with_is_refused(rest: str) -> None:
+    with pytest.raises(ConfigurationError, match=r"web\.url"):
+        load(path=Path("/dev/null"), environment={}, flags={"web.url": f"https://{rest}"})

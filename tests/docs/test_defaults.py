@@ -23,6 +23,9 @@ IN_WORDS = {
     "backup.folder": "empty",
     "cluster.initial_members": "this node alone",
     "cluster.secret_file": "none",
+    "web.url": "empty",
+    "web.certificate_file": "empty",
+    "web.key_file": "empty",
 }
 """Keys without a fixed default value. The page describes their default in words."""
 

@@ -41,6 +41,7 @@ in_root() {
 #   bare   has no Python: the package must bring all that it needs
 #   pi     has sudo, mDNS and Python as Raspberry Pi OS does, what script/install would fetch with apt, mosquitto_pub,
 #          and a DHCP server that does not start by itself
+#   proxy  has what script/install needs, and nginx, Caddy and certbot
 #   others has the databases that script/check system --compare measures
 #   house  has sudo and mDNS, and what the package needs to hold the shared address
 #   devices has Mosquitto, its clients and MicroPython
@@ -53,6 +54,7 @@ unpack_debian() {
   case "$2" in
     bare) packages+=,bash-completion,libfaketime,iputils-arping ;;
     pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,mosquitto-clients,dnsmasq-base ;;
+    proxy) packages+=,sudo,python3,python3-venv,python3-systemd,iputils-arping,avahi-daemon,libnss-mdns,nginx,caddy,certbot,curl ;;
     others) packages+=,etcd-server,nats-server,influxdb,mosquitto,iputils-arping ;;
     house) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;

@@ -28,14 +28,16 @@ MS = 1_000_000
 
 
 def web_server(
-    node: AnyNode, *, needs_token: bool = False, services: Any = None, **process: Any
+    node: AnyNode, *, needs_token: bool = False, services: Any = None, public_url: str = "", **process: Any
 ) -> WebServer:
     """Return the server, not yet started. `process` are fields of ProcessInfo."""
     info = ProcessInfo(Path(__file__).parent, **process)
     clock = node.clock if isinstance(node, MemoryNode) else system_clock
     access = Access(lambda: node.state.access, clock, is_token_required=needs_token)
     observing = Observing(node.name, lambda: describe(node.status(), info), EventLog(clock.wall_ns), clock)
-    return make_web_server("127.0.0.1:0", node, info, access, observing, services or {})
+    return make_web_server(
+        "127.0.0.1:0", node, info, access, observing, services or {}, public_url=public_url
+    )
 
 
 def client(node: AnyNode, *, base_url: str = "http://127.0.0.1:7442", **options: Any) -> httpx.AsyncClient:

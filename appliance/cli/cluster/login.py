@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
+import shutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import click
@@ -14,7 +16,7 @@ from appliance.cli.cluster.forming import join, open_to_network
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, emit
-from appliance.cli.qr_code import qr_lines
+from appliance.cli.qr_code import qr_lines, with_text_beside
 from appliance.cli.questions import ask, is_at_terminal
 from appliance.cli.standard_streams import unescaped_output
 from appliance.config.load import load
@@ -32,6 +34,8 @@ from raftberry_grpc.connection import Connection
 from raftberry_grpc.endpoints import UNIX_PREFIX
 
 COLUMNS: Final = ("id", "name", "may", "browser", "created", "last_used", "expires")
+
+_FINGERPRINT_LINE: Final = re.compile(r"^  (.{23}) (.{23})$", re.MULTILINE)
 
 UNATTENDED_FLAGS: Final = "--yes or --local"
 OPEN_QUESTION: Final = (
@@ -53,7 +57,8 @@ INVITE_QUESTION: Final = (
 @click.option(
     "--host",
     default="",
-    help="Name or address in the link.  [default: the shared address if it is held, else raftberry-cluster.local]",
+    help="Name, address or URL for the link.  "
+    "[default: web.url, else the shared address if it is held, else raftberry-cluster.local]",
 )
 @click.option(
     "--yes", is_flag=True, help="Open a node that listens on loopback to the network, without asking."
@@ -82,7 +87,8 @@ def login(connection: Connection, read_only: bool, name: str, host: str, yes: bo
         check_name("name", name)
     _require_local_socket(connection)
     dashboard = connection.call(GET_DASHBOARD, login_pb2.GetDashboardRequest(host=host))
-    if dashboard.can_open and not local:
+    # Opening the node would cut off a proxy that speaks plain HTTP to it.
+    if dashboard.can_open and not local and (yes or not dashboard.is_public):
         other = other_cluster("This machine is no member of it, and has none of its readings")
         if other and not yes and is_at_terminal() and _agrees(JOIN_QUESTION):
             member, invite = asks_for_invite(other)
@@ -96,7 +102,7 @@ def login(connection: Connection, read_only: bool, name: str, host: str, yes: bo
             )
         elif yes or asks_to_open():
             open_to_network(connection, "")
-            if other and not host:
+            if other and not host and not dashboard.is_public:
                 # The name leads to the other cluster, which the node has not discovered yet.
                 host = connection.call(GET_DASHBOARD, login_pb2.GetDashboardRequest()).node_address
     print_link(connection, login_pb2.CreateLoginRequest(name=name, read_only=read_only, host=host))
@@ -105,8 +111,15 @@ def login(connection: Connection, read_only: bool, name: str, host: str, yes: bo
 def print_link(connection: Connection, request: login_pb2.CreateLoginRequest) -> None:
     """Create a one-time login link, and print it with its QR code."""
     made = connection.call(CREATE_LOGIN, request, is_repeatable=False)
-    _explain(made.dashboard, is_read_only=request.read_only)
-    click.echo("\n".join([*qr_lines(made.link, sys.stdout.encoding), made.link]), file=unescaped_output())
+    hints = list(_hints(made.dashboard, is_read_only=request.read_only))
+    code = qr_lines(made.link, sys.stdout.encoding)
+    # The code fills a terminal of 24 lines, so hints above it would scroll away.
+    text = _FINGERPRINT_LINE.sub(r"\1\n\2", "\n\n".join(hints))
+    beside = with_text_beside(code, text, shutil.get_terminal_size().columns if sys.stdout.isatty() else 0)
+    click.echo("\n".join(beside or code), file=unescaped_output())
+    for hint in [] if beside else hints:
+        note(hint)
+    click.echo(made.link, file=unescaped_output())
 
 
 @login.command(name="list")
@@ -199,30 +212,29 @@ def _agrees(question: str) -> bool:
     return ask(question, instead=UNATTENDED_FLAGS).lower() in ("", "y", "yes")
 
 
-def _explain(dashboard: login_pb2.GetDashboardResponse, *, is_read_only: bool) -> None:
-    """Print hints about the link's address and certificate.
-
-    They come before the QR code, so that a small terminal shows all of the code.
-    """
-    if dashboard.loopback:
-        note("the dashboard listens on loopback, so only a browser on this machine can open the link")
+def _hints(dashboard: login_pb2.GetDashboardResponse, *, is_read_only: bool) -> Iterator[str]:
+    """Yield the hints about the link's address and certificate."""
+    if dashboard.loopback and dashboard.is_public:
+        yield "the dashboard listens on loopback, so the link needs a proxy on this machine"
+    elif dashboard.loopback:
+        yield "the dashboard listens on loopback, so only a browser on this machine can open the link"
     elif dashboard.node_address and f"//{dashboard.node_address}:" not in dashboard.url:
-        note(
+        yield (
             f"if the phone does not find this address, add --host {shell_word(dashboard.node_address)} "
             "(this node alone)"
         )
     if dashboard.certificate_sha256:
         pairs = dashboard.certificate_sha256.hex(" ").upper()
-        note(
+        yield (
             "the browser warns that it does not know the certificate. Go on if its SHA-256 fingerprint is\n"
             f"  {pairs[:47]}\n  {pairs[48:]}"
         )
-    elif not dashboard.loopback:
-        note(
-            "warning: this node is not encrypted (security.insecure), so others in the network can copy the login"
-        )
+    elif dashboard.url.startswith("http:") and dashboard.is_public:
+        yield "warning: this link is not encrypted, so others in the network can copy the login"
+    elif dashboard.url.startswith("http:") and not dashboard.loopback:
+        yield "warning: this node is not encrypted (security.insecure), so others in the network can copy the login"
     role = "to look only" if is_read_only else "as owner"
-    note(f"scan the code or open the link, to log in {role}. It works once, for ten minutes")
+    yield f"scan the code or open the link, to log in {role}. It works once, for ten minutes"
 
 
 def _row(one: login_pb2.Login) -> Row:

@@ -10,9 +10,10 @@ import click
 
 from appliance.cli.common import note
 from appliance.config.load import load
-from appliance.errors import ConditionFailed
+from appliance.errors import ConditionFailed, ConfigurationError
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token
 from appliance.security.cluster_secret import PASSED_FILE, create_secret, load_authority, read_secret
+from appliance.security.web_certificate import PASSED_CERTIFICATE, read_pair
 
 
 @click.group()
@@ -58,9 +59,27 @@ def pass_secret() -> None:
     """Copy cluster.secret_file to where the service's user can read it. The unit runs this as root."""
     config = load(path=None, environment=os.environ, flags={})
     if config.cluster.secret_file and config.runtime_directory:
-        folder = Path(config.runtime_directory)
-        _write_new(folder / PASSED_FILE, read_secret(Path(config.cluster.secret_file)))
-        os.chown(folder / PASSED_FILE, folder.stat().st_uid, -1, follow_symlinks=False)
+        _pass(Path(config.runtime_directory, PASSED_FILE), read_secret(Path(config.cluster.secret_file)))
+
+
+@click.command()
+def pass_certificate() -> None:
+    """Copy the web port's certificate and key to where the service's user can read them. The unit runs this as root."""
+    config = load(path=None, environment=os.environ, flags={})
+    if config.web.certificate_file and config.runtime_directory:
+        try:
+            text = read_pair(config.web.certificate_file, config.web.key_file).decode()
+        except ConfigurationError as error:
+            # The node itself would only find that it may not read the files.
+            text = str(error)
+        _pass(Path(config.runtime_directory, PASSED_CERTIFICATE), text)
+
+
+def _pass(file: Path, text: str) -> None:
+    """Write a file that only the owner of its folder can read."""
+    file.unlink(missing_ok=True)
+    _write_new(file, text)
+    os.chown(file, file.parent.stat().st_uid, -1, follow_symlinks=False)
 
 
 def _write_new(file: Path, text: str) -> None:

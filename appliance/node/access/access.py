@@ -250,6 +250,12 @@ class Access:
     def is_required(self) -> bool:
         return self._is_token_required
 
+    def requiring_tokens(self) -> Access:
+        """Return an Access to the same tokens that asks every caller for one."""
+        if self._is_token_required:
+            return self
+        return Access(self._table, self.clock, is_token_required=True, knows_tokens=self._knows_tokens)
+
     def reader(self, token: str) -> str:
         """Check that a token may read every series, as the dashboard requires, and return its name.
 

@@ -25,6 +25,7 @@ from appliance.web.logins.cookies import cookie_of
 from appliance.web.logins.sessions import (
     BODY_BYTES_MAX,
     COOKIE,
+    SECURE_LOGIN_COOKIE,
     SESSION_S,
     BodyTooLarge,
     Sessions,
@@ -188,7 +189,7 @@ def _answer(sessions: Sessions) -> Response:
 
 
 def _set_cookie(request: Request, response: Response, name: str, value: str, seconds: int) -> None:
-    is_secure = request.scope["scheme"] == "https"
+    is_secure = login_cookie(request) == SECURE_LOGIN_COOKIE
     response.set_cookie(name, value, max_age=seconds, httponly=True, samesite="strict", secure=is_secure)
 
 

@@ -32,6 +32,7 @@ from raftberry.internal.v1.login_pb2 import LoginRecord
 
 COOKIE: Final = "raftberry_session"
 LOGIN_COOKIE: Final = "raftberry_login"
+SECURE_LOGIN_COOKIE: Final = f"__Host-{LOGIN_COOKIE}"
 PAGE_KEY_HEADER: Final = "x-raftberry-page-key"
 SESSIONS_MAX: Final = 256
 """The most sessions. Beyond it, the one that was unused for the longest time is removed."""
@@ -215,7 +216,9 @@ def require_owner(request: Request, page_key: str = "") -> LoginRecord:
 
 def login_cookie(request: Request) -> str:
     """Return the name of the login cookie: with the prefix `__Host-` over HTTPS, which no plain page can set."""
-    return f"__Host-{LOGIN_COOKIE}" if request.scope["scheme"] == "https" else LOGIN_COOKIE
+    # Behind a proxy that replaces Host, only the cookie shows that a GET began as HTTPS.
+    is_secure = request.scope["scheme"] == "https" or cookie_of(request, SECURE_LOGIN_COOKIE)
+    return SECURE_LOGIN_COOKIE if is_secure else LOGIN_COOKIE
 
 
 async def read_body(request: Request, bytes_max: int) -> bytes:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from typing import Final
+from urllib.parse import urlsplit
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, Response
@@ -26,7 +27,7 @@ from appliance.errors import (
 from appliance.ingest.influx.routes import refusal as influx_refusal
 from appliance.node.budget import OverBudget
 from appliance.web.logins.sessions import TOKEN_NEEDED
-from appliance.web.server.origins import is_own_host, origin_of
+from appliance.web.server.origins import is_own_host, origin_of, undo_proxy
 from appliance.web.server.responses import JsonResponse
 
 log = logging.getLogger(__name__)
@@ -67,7 +68,12 @@ class Gate:
     """
 
     def __init__(
-        self, app: ASGIApp, *, allows: Callable[[Request], bool] = lambda _: True, is_any_host_allowed: bool
+        self,
+        app: ASGIApp,
+        *,
+        allows: Callable[[Request], bool] = lambda _: True,
+        public_url: str = "",
+        is_any_host_allowed: bool,
     ) -> None:
         """Wrap `app`. `allows` returns whether a request has the token that its path needs.
 
@@ -75,11 +81,14 @@ class Gate:
         """
         self._app = app
         self._allows = allows
+        self._public = urlsplit(public_url) if public_url else None
         self._is_any_host_allowed = is_any_host_allowed
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return
+        if self._public:
+            undo_proxy(scope, self._public)
         has_begun = False
 
         async def send_guarded(message: Message) -> None:
@@ -121,7 +130,7 @@ class Gate:
         if not self._is_any_host_allowed and not is_own_host(host):
             return 421, (
                 "this node has no tokens, and answers only to an address, a bare name or a local domain; ask for it "
-                "by one of these"
+                "by one of these, or set web.url"
             )
         # Browsers name the origin of a request that changes something.
         if request.method in ("GET", "HEAD") or "origin" not in request.headers:

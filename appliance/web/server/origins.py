@@ -1,12 +1,14 @@
-"""Checks the headers Host and Origin, against DNS rebinding and cross-site requests. Pure functions."""
+"""Checks the headers Host and Origin, against DNS rebinding and cross-site requests."""
 
 from __future__ import annotations
 
 import ipaddress
 from typing import Final
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
+from starlette.datastructures import MutableHeaders
 from starlette.requests import Request
+from starlette.types import Scope
 
 from appliance.errors import PermissionDenied
 
@@ -36,6 +38,20 @@ def origin_of(header: str) -> str | None:
         return urlsplit(header).netloc if header.isascii() else None
     except ValueError:
         return None
+
+
+def undo_proxy(scope: Scope, public: SplitResult) -> None:
+    """Give a request of the page at web.url the host and the scheme that the browser used.
+
+    A proxy may replace Host, and encrypt for a port that does not. Its own headers, which anybody can forge, are not
+    read.
+    """
+    headers = MutableHeaders(scope=scope)
+    page = headers.get("origin") or headers.get("referer", "")
+    if f"{page}/".startswith(f"{public.scheme}://{public.netloc}/"):
+        headers["host"] = public.netloc
+    if headers.get("host") == public.netloc and public.scheme == "https":
+        scope["scheme"] = "https"
 
 
 def require_own_origin(request: Request) -> None:

@@ -65,6 +65,7 @@ class WebServer:
         *,
         posts: PlainPosts | None = None,
         tls: Callable[[str], ssl.SSLContext] | None = None,
+        is_tls_optional: bool = False,
         option: str = "web.address",
         connections_max: int = 0,
         arrivals: Arrivals | None = None,
@@ -72,6 +73,7 @@ class WebServer:
         """Take the settings of the port.
 
         `tls` returns the context for the address at which a connection arrived. Without it the port is not encrypted.
+        With `is_tls_optional`, it answers plain HTTP too.
         `option` is the configuration option that holds the address.
         `connections_max` of 0 means CONNECTIONS_MAX. `posts` answers plain requests in place of `app`.
         `arrivals` records the clients whose encryption fails.
@@ -79,6 +81,7 @@ class WebServer:
         self.app = app
         self._address = address
         self._tls = tls
+        self._is_tls_optional = is_tls_optional
         self._option = option
         self._arrivals = arrivals or Arrivals()
         self._name = option.partition(".")[0]
@@ -184,6 +187,9 @@ class WebServer:
                 return
             async with asyncio.timeout(REQUEST_S) as timeout:
                 if not await begins_with_tls(connection):
+                    if self._is_tls_optional:
+                        await loop.connect_accepted_socket(make, connection)
+                        return
                     if await redirect_to_https(connection):
                         self._arrivals.note_refusal(
                             sender, Reason.ENCRYPTION, "it sent plain text to a port with TLS: use https://"

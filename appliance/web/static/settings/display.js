@@ -13,11 +13,8 @@ export async function addDisplay() {
   const values = { name: "display", view: views[0]?.name ?? "", host: "" };
   /** @param {typeof values} typed */
   const make = (typed) => call("LoginService/CreateDisplayLogin", { ...typed, name: typed.name.trim() });
-  const usual = new URL(url).hostname;
-  const hosts = [
-    ["", usual],
-    [location.hostname.replace(/^\[|\]$/g, ""), location.hostname],
-  ];
+  const here = new URL(".", location.href).href;
+  const hosts = [["", url], here];
   /** @type {Awaited<ReturnType<typeof make>> | undefined} */
   const made =
     await openDialog(html`<${FormDialog} title="Add a display" submit="Make its link" values=${values} onSubmit=${make}>
@@ -25,7 +22,7 @@ export async function addDisplay() {
     <${Select} name="view" label="It shows" choices=${[...views.map(({ name }) => name), ["", "Home"]]}
       hint=${!views.length && "Save a chart as a view, and it can fill the display."} />
     ${
-      usual !== location.hostname &&
+      url !== here &&
       html`<${Select} name="host" label="Address" choices=${hosts}
       hint="Take the second if the display does not find the first." />`
     }
