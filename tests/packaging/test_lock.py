@@ -37,3 +37,7 @@ def test_only_libraries_whose_private_names_or_formats_we_use_are_pinned_to_the_
     assert {pin for pin in PINS["run"] if "==" in pin} == {
         f"{name}=={metadata.version(name)}" for name in names
     }
+
+
+def test_the_build_tools_include_the_one_that_pysyncobj_needs():
+    assert "\nsetuptools==" in subprocess.check_output([ROOT / "packaging/scripts/lock", "build"], text=True)
