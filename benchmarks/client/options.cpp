@@ -20,6 +20,7 @@ Options parse(int count, char** texts) {
       {"--seconds", [&](auto& text) { options.seconds = std::stod(text); }},
       {"--readings", [&](auto& text) { options.readings = std::stoull(text); }},
       {"--rest-ms", [&](auto& text) { options.rest_ms = std::stoll(text); }},
+      {"--every-ms", [&](auto& text) { options.every_ms = std::stoll(text); }},
       {"--series", [&](auto& text) { options.series = std::stoull(text); }},
       {"--first-series", [&](auto& text) { options.first_series = std::stoull(text); }},
       {"--batch", [&](auto& text) { options.batch = std::stoull(text); }},

@@ -18,6 +18,8 @@ struct Options {
   std::uint64_t readings = 0;
   // The pause of a writer after each answer.
   std::int64_t rest_ms = 0;
+  // The period of a writer that goes by the clock.
+  std::int64_t every_ms = 0;
   std::uint64_t series = 1;
   std::uint64_t first_series = 0;
   // In one message, or one range.

@@ -6,6 +6,7 @@
 #include <iostream>
 #include <map>
 #include <optional>
+#include <random>
 #include <sstream>
 
 namespace bench {
@@ -126,7 +127,15 @@ class Writing {
   }
 
  private:
+  // Independent sensors have random phases. The seed gives each system the same ones.
+  std::int64_t next_turn_ns(int client) const {
+    const auto period_ns = options_.every_ms * 1'000'000;
+    const std::int64_t phase_ns = std::mt19937_64(options_.first_series + client)() % period_ns;
+    return ((now_ns() - phase_ns) / period_ns + 1) * period_ns + phase_ns;
+  }
+
   Task<> write_one(int client) {
+    if (options_.every_ms) co_await loop_.sleep_until(next_turn_ns(client));
     std::vector<Run> runs(options_.series_per_message);
     const auto each = options_.batch / options_.series_per_message;
     for (auto& run : runs) {

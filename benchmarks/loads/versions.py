@@ -4,13 +4,15 @@
 
 idle    CPU and memory of an idle cluster
 house   CPU, wear and memory under the usual house
-writes  one client by gRPC, MQTT and line protocol, with and without pauses; 64 clients; bulk
+writes  one client by gRPC, MQTT and line protocol, with and without pauses; bulk
+flushes gRPC on this disk, and with flushes of 3 to 10 ms as on a Pi: one client, also beside a sensor; 64 clients
+sensors the wear by 20 and by 100 sensors that each write once a second, on both kinds of disk
 delays  from a write to a watcher on each node, and through a broker that a follower serves
 start   CPU until a restarted follower tells systemd that it is ready
 kill, freeze, cut
         the time without writes after that fault of the leader
 
-All parts take about 15 minutes. In each, the clusters run at once and take short turns, so that a change of the
+All parts take about 20 minutes. In each, the clusters run at once and take short turns, so that a change of the
 machine's speed affects them alike.
 """
 
@@ -27,10 +29,12 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from benchmarks.harness import machine, packages
 from benchmarks.harness.addresses import with_tls
 from benchmarks.harness.checkouts import add_source_option, programs_of
+from benchmarks.harness.client import PROGRAM
 from benchmarks.harness.figures import Figures
 from benchmarks.harness.installed import enter_own_network
 from benchmarks.loads import broker, failing, keeping, reading, writing
@@ -41,7 +45,24 @@ from benchmarks.systems import Etcd, System, running
 from benchmarks.systems.raftberry import Raftberry
 from tests.process.support.nodes import ROOT, Program
 
-GRPC_LOADS: Final = (*writing.UNARY[:2], *writing.BULK)
+DISKS: Final = {
+    "fast flushes": (),
+    "flushes of 3 to 10 ms": (str(PROGRAM.with_name("slow_flush")), "3", "10"),
+}
+"""The prefix of a node's command for each kind of disk."""
+
+BESIDE_SENSOR: Final = WriteLoad(
+    "unary-beside",
+    "unary, 1 client beside a sensor with 10 writes a second",
+    1,
+    is_at_leader=True,
+    beside_ms=100,
+)
+FLUSH_LOADS: Final = (writing.UNARY[0], BESIDE_SENSOR, writing.UNARY[1])
+SENSOR_LOADS: Final = tuple(
+    WriteLoad(f"unary-{count}-steady", f"{count} sensors, each every second", count, every_ms=1_000)
+    for count in (20, 100)
+)
 REST_MS: Final = 40
 """The pause after a lone write. It is longer than any delay by which writes share a frame or a commit."""
 
@@ -54,6 +75,7 @@ SINGLE_LOADS: Final = (
 )
 EVENTS: Final = 100
 WRITE_S: Final = 1
+FLUSH_S: Final = 2
 IDLE_S: Final = 5
 
 Each = TypeVar("Each")
@@ -106,17 +128,29 @@ class Run(Struct, frozen=True):
                 take_steps(steps)
 
     def writes(self) -> None:
-        with self._versions() as versions, self._etcd() as etcd:
+        with self._versions() as versions:
             for version in versions:
                 broker.serving_broker(version.cluster)
-            for place, load in enumerate((*SINGLE_LOADS, *GRPC_LOADS)):
-                systems: list[System] = [*versions, etcd] if load in writing.UNARY else [*versions]
-                for number, system in in_turns(systems, self.scale.rounds):
-                    writing.measure(
-                        *(self.figures, system, self.folder, load, ("--seconds", WRITE_S)),
-                        first_series=place * writing.SERIES_APART + number * (load.series or load.clients),
-                        way=_way_of(load, system),
-                    )
+            self._write(versions, (*SINGLE_LOADS, *writing.BULK), WRITE_S)
+
+    def flushes(self) -> None:
+        for disk, prefix in DISKS.items():
+            with self._versions(prefix=prefix) as versions, self._etcd(prefix=prefix) as etcd:
+                self._write([*versions, etcd], _on_disk(disk, FLUSH_LOADS), FLUSH_S)
+
+    def sensors(self) -> None:
+        for disk, prefix in DISKS.items():
+            with self._versions(prefix=prefix) as versions:
+                self._write(versions, _on_disk(disk, SENSOR_LOADS), FLUSH_S)
+
+    def _write(self, systems: Sequence[System], loads: Sequence[WriteLoad], seconds: float) -> None:
+        for place, load in enumerate(loads):
+            for number, system in in_turns(systems, self.scale.rounds):
+                writing.measure(
+                    *(self.figures, system, self.folder, load, ("--seconds", seconds)),
+                    first_series=place * writing.SERIES_APART + number * (load.series or load.clients),
+                    way=_way_of(load, system),
+                )
 
     def delays(self) -> None:
         with self._versions() as versions, self._etcd() as etcd:
@@ -145,15 +179,23 @@ class Run(Struct, frozen=True):
                     failing.measure_fault(self.figures, system, fault, trial=trial, after_s=1.5)
 
     @contextmanager
-    def _versions(self, *, is_linked: bool = False) -> Iterator[list[Raftberry]]:
+    def _versions(self, *, is_linked: bool = False, prefix: Sequence[str] = ()) -> Iterator[list[Raftberry]]:
         versions = [Raftberry(self.folder / str(place), one) for place, one in enumerate(self.programs)]
         with ExitStack() as stack:
             for version in versions:
+                for node in version.cluster:
+                    node.prefix = tuple(prefix)
                 stack.enter_context(running(version, is_linked=is_linked))
             yield versions
 
-    def _etcd(self, *, is_linked: bool = False) -> AbstractContextManager[System]:
-        return running(Etcd(self.folder / "etcd"), is_linked=is_linked)
+    def _etcd(self, *, is_linked: bool = False, prefix: Sequence[str] = ()) -> AbstractContextManager[System]:
+        etcd = Etcd(self.folder / "etcd")
+        etcd.prefix = prefix
+        return running(etcd, is_linked=is_linked)
+
+
+def _on_disk(disk: str, loads: Sequence[WriteLoad]) -> list[WriteLoad]:
+    return [replace(load, key=f"{load.key}, {disk}", title=f"{disk}: {load.title}") for load in loads]
 
 
 def _way_of(load: WriteLoad, system: System) -> Way | None:
@@ -171,6 +213,8 @@ PARTS: Final[dict[str, Callable[[Run], None]]] = {
     "idle": Run.idle,
     "house": Run.house,
     "writes": Run.writes,
+    "flushes": Run.flushes,
+    "sensors": Run.sensors,
     "delays": Run.delays,
     "start": Run.start,
     **{fault: partial(Run.fail, fault=fault) for fault in failing.FAULTS},

@@ -35,11 +35,17 @@ class WriteLoad(Struct, frozen=True):
     rest_ms: int = 0
     """The pause of a client after each answer."""
 
+    every_ms: int = 0
+    """The period of clients that write by the clock. Each has a random phase."""
+
+    beside_ms: int = 0
+    """The period of one more client, whose writes do not count."""
+
     def options(self, first_series: int) -> list[str | float]:
         return [
             *("--clients", self.clients, "--in-flight", self.in_flight, "--batch", self.batch),
             *("--series", self.series or self.clients, "--series-per-message", self.series_per_message),
-            *("--first-series", first_series, "--rest-ms", self.rest_ms),
+            *("--first-series", first_series, "--rest-ms", self.rest_ms, "--every-ms", self.every_ms),
             *(("--streams",) if self.is_stream else ()),
         ]
 
@@ -119,9 +125,16 @@ def measure(
     way = way or Way(system.protocol, leader_first(system)[: 1 if load.is_at_leader else None])
     client = Load(way.protocol, "write", way.endpoints, *load.options(first_series), *extent, "--pause")
     client.wait_for("ready")
+    sensor = None
+    if load.beside_ms:
+        options = WriteLoad("", "", 1, every_ms=load.beside_ms).options(first_series + SERIES_APART // 2)
+        sensor = Load(way.protocol, "write", way.endpoints, *options, *extent, "--pause")
+        sensor.wait_for("ready")
     os.sync()
     device = machine.device_bytes_written(folder)
     before = machine.usages(system.pids())
+    if sensor is not None:
+        sensor.go_on()
     client.go_on()
     client.wait_for("written")
     after = machine.usages(system.pids())
@@ -129,6 +142,8 @@ def measure(
     device_after = machine.device_bytes_written(folder)
     client.go_on()
     result = client.result()
+    if sensor is not None:
+        sensor.result()
 
     def note(quantity: str, value: float) -> None:
         figures.note(load.key, load.title, quantity, system.name, value)

@@ -19,6 +19,9 @@ class Processes:
         self.names = list(names)
         self.processes: list[subprocess.Popen[bytes] | None] = [None] * len(self.names)
         self.links: Links | None = None
+        self.prefix: Sequence[str] = ()
+        """A program that runs the command of each process."""
+
         folder.mkdir(parents=True, exist_ok=True)
 
     def run(self, position: int, command: Sequence[str], *, libraries: str = "") -> None:
@@ -26,7 +29,12 @@ class Processes:
         environment = {**os.environ, **({"LD_LIBRARY_PATH": libraries} if libraries else {})}
         with (self.folder / f"{self.names[position]}.log").open("ab") as log:
             self.processes[position] = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.folder, env=environment
+                [*self.prefix, *command],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self.folder,
+                env=environment,
             )
 
     def stop(self) -> None:
