@@ -55,8 +55,9 @@ from appliance.node.snapshots.responses import SnapshotResponses
 from appliance.node.snapshots.sender import SnapshotSender
 from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.node.workers import Workers
-from appliance.node.writes.group_commit import ALARM_URGENCY, GroupCommit
+from appliance.node.writes.group_commit import GroupCommit
 from appliance.node.writes.outcome import Done
+from appliance.node.writes.pauses import Pauses
 from appliance.node.writes.senders import Connection
 from appliance.node.writes.write_path import WritePath
 from appliance.state import Applied, StateMachine, StateOptions
@@ -193,6 +194,7 @@ class NodeCore:
         self.hello = exchange.hello
         self.check_hello = exchange.check_hello
         self.on_refused = exchange.on_refused
+        self._pauses = Pauses(clock.monotonic_ns)
         self.group_commit = GroupCommit(
             clock, lambda: self.options.shares_commits, self.housekeeping.budget.pace_ns
         )
@@ -291,13 +293,10 @@ class NodeCore:
         self.levels.check(operation)
         self.housekeeping.check_space(operation)
         operation = self.state.with_refs(operation)
-        wait_ns = self.group_commit.request_wait_ns(connection, operation, deadline_ns)
-        if wait_ns:
-            # Only a write that would wait pays for the forecast of its effect on alarms.
-            alarm_change = self.state.alarms.forecast.change_by(operation)
-            if urgency := ALARM_URGENCY.get(alarm_change):
-                wait_ns = min(wait_ns, self.group_commit.wait_ns(urgency))
-        self.writes.submit(operation, deadline_ns, done, wait_ns)
+        pause_ns, done = self._pauses.measure(connection, operation, done)
+        forecast = self.state.alarms.forecast
+        timing = self.group_commit.timing_of(connection, operation, pause_ns, deadline_ns, forecast)
+        self.writes.submit(operation, deadline_ns, done, timing)
 
     def read_barrier(self, deadline_ns: int, done: BarrierDone) -> None:
         """Begin a linearizable read: call `done(None)` once all that was committed before this call is applied here.

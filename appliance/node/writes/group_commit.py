@@ -1,4 +1,4 @@
-"""Group commit: how long a write may wait for others, so that they share one commit and spare the SD cards.
+"""The delay that keeps the rate of commits low, to spare the SD cards. batching.py ends it if another write is due.
 
 Invariant: an urgent write never waits. A relaxed one waits only while the cluster commits more often than
 COMMIT_INTERVAL_NS allows, and only until the next commit is allowed. A frequent one waits only for the write budget.
@@ -11,8 +11,10 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final
 
+from msgspec import Struct
+
 from appliance.node.writes.senders import Connection, SenderRates
-from appliance.state.alarms.forecast import AlarmChange
+from appliance.state.alarms.forecast import AlarmChange, AlarmForecast
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import command_pb2
@@ -32,6 +34,9 @@ WAIT_NS_MAX: Final = SECOND_NS
 WAITS_PER_DEADLINE: Final = 4
 """A write waits at most this fraction of its time to the deadline, so that the wait does not make it fail."""
 
+FORECAST_PAUSE_NS_MIN: Final = 25 * MILLISECOND_NS
+"""A sender that pauses for less waits only for others that are as quick. Forecasts would slow such a flood."""
+
 _BUDGETED: Final = frozenset({"write", "write_batch", "write_listed", "write_one", "put", "delete"})
 """The operations that programs send in loops. They wait for the write budget, whichever way they come."""
 
@@ -46,6 +51,19 @@ class Urgency(Enum):
 
 ALARM_URGENCY: Final = {AlarmChange.UNKNOWN: Urgency.FREQUENT, AlarmChange.YES: Urgency.URGENT}
 """The least urgency of a write that may change an alarm."""
+
+
+class Timing(Struct):
+    """What batching.py needs to know of a write."""
+
+    pause_ns: int
+    delay_ns: int
+    is_urgent: bool
+
+
+def needs_forecast(urgency: Urgency, wait_ns: int, pause_ns: int) -> bool:
+    """Return whether a write might wait long enough to be worth a forecast of its effect on alarms."""
+    return wait_ns > 0 or (pause_ns >= FORECAST_PAUSE_NS_MIN and urgency is not Urgency.URGENT)
 
 
 class GroupCommit:
@@ -85,10 +103,15 @@ class GroupCommit:
             wait_ns = max(wait_ns, min(next_commit_ns - now_ns, relaxed_ns_max))
         return max(wait_ns, 0)
 
-    def request_wait_ns(
-        self, connection: Connection | None, operation: command_pb2.Operation, deadline_ns: int
-    ) -> int:
-        """Classify an operation by its sender's rate, and return its batching delay, capped by its deadline.
+    def timing_of(
+        self,
+        connection: Connection | None,
+        operation: command_pb2.Operation,
+        pause_ns: int,
+        deadline_ns: int,
+        forecast: AlarmForecast,
+    ) -> Timing:
+        """Classify an operation by its sender's rate and its effect on alarms. Its deadline caps its delay.
 
         connection: that of a sender of readings by gRPC or HTTP. The write is recorded for that sender.
         """
@@ -99,23 +122,9 @@ class GroupCommit:
         else:
             urgency = Urgency.FREQUENT if operation.WhichOneof("kind") in _BUDGETED else Urgency.URGENT
         wait_ns = self.wait_ns(urgency, relaxed_ns_max=REQUEST_WAIT_NS_MAX)
-        return wait_ns and max(min(wait_ns, (deadline_ns - now_ns) // WAITS_PER_DEADLINE), 0)
-
-
-class WaitingWrites:
-    """The number of queued operations that may wait for a group commit, and the earliest end of their waits."""
-
-    def __init__(self) -> None:
-        self.count = 0
-        self.until_ns = 0
-
-    def add(self, count: int, until_ns: int) -> None:
-        self.until_ns = min(self.until_ns, until_ns) if self.count else until_ns
-        self.count += count
-
-    def clear(self) -> None:
-        self.count = 0
-
-    def remaining_ns(self, queued_count: int, now_ns: int) -> int:
-        """Return how long the queue may still wait. 0 if any of its `queued_count` operations may not wait."""
-        return max(self.until_ns - now_ns, 0) if self.count and queued_count == self.count else 0
+        if needs_forecast(urgency, wait_ns, pause_ns) and (
+            higher := ALARM_URGENCY.get(forecast.change_by(operation))
+        ):
+            urgency, wait_ns = higher, min(wait_ns, self.wait_ns(higher))
+        wait_ns = wait_ns and max(min(wait_ns, (deadline_ns - now_ns) // WAITS_PER_DEADLINE), 0)
+        return Timing(pause_ns, wait_ns, urgency is Urgency.URGENT)

@@ -16,12 +16,12 @@ from appliance.node.hooks import SEND_RETRY_NS, Send
 from appliance.node.identity import Self
 from appliance.node.pipeline import CommitPipeline
 from appliance.node.scheduler import Event, Priority, Scheduler
+from appliance.node.writes.batching import WINDOW_NS_MAX, Batching
 from appliance.node.writes.forwarding import ForwardQueue
-from appliance.node.writes.group_commit import WAIT_NS_MAX, WaitingWrites
+from appliance.node.writes.group_commit import WAIT_NS_MAX, Timing
 from appliance.node.writes.next_entry import NextEntry
 from appliance.node.writes.outcome import Done
 from appliance.node.writes.proposals import Proposals, WithNames
-from appliance.node.writes.window import Window
 from appliance.state import Applied
 from appliance.state.operations import found_cluster
 from appliance.state.retention.clock import NOT_MEASURED, RunningTime
@@ -77,8 +77,7 @@ class WritePath:
         self._job = scheduler.add(self._step, Priority.WRITES, on=(Event.LEADERSHIP, Event.LINKS))
         self._proposals = Proposals(me.member_id, me.boot_nonce, with_names)
         self._forwarded = ForwardQueue(self._refuse)
-        self._window = Window()
-        self._waiting = WaitingWrites()
+        self._batching = Batching()
         self._feature_level = feature_level
         self._is_founded = is_founded
         self._no_room = no_room
@@ -89,13 +88,6 @@ class WritePath:
         self._proposed_term = 0
         self._proposed_ns = 0
         """The term and the moment of this node's last entry."""
-
-        self._last_count: int | None = None
-        """The number of operations in the entry that was sent, until it is committed. Those that waited for a
-        group commit do not count, because their senders will not write again soon."""
-
-        self._was_full = False
-        """True if more operations waited than that entry could hold."""
 
         self._hold_until_ns: int | None = None
         self._bulk_deflated_ns = -BULK_DEFLATE_PAUSE_NS
@@ -112,15 +104,15 @@ class WritePath:
         self.new_reading_count = 0
         """The same without the replay of the log that the node started with."""
 
-    def submit(
-        self, operation: command_pb2.Operation, deadline_ns: int, done: Done, wait_ns: int = 0
-    ) -> None:
-        """Queue an operation. wait_ns: how long the leader may delay it for a group commit."""
+    def submit(self, operation: command_pb2.Operation, deadline_ns: int, done: Done, timing: Timing) -> None:
+        """Queue an operation for the next batch."""
         if operation.token and self._feature_level() < features.V0_2:
             operation.token = ""
         self._proposals.submit(operation, deadline_ns, done)
-        if wait_ns:
-            self._waiting.add(1, self._clock.monotonic_ns() + wait_ns)
+        if timing.delay_ns:
+            self._batching.add_delayed(1, self._clock.monotonic_ns() + timing.delay_ns)
+        else:
+            self._batching.add(timing.pause_ns, is_urgent=timing.is_urgent)
         self._wake_for_queued()
         self._job.wake_at(deadline_ns)
 
@@ -130,14 +122,9 @@ class WritePath:
             self._job.wake()
 
     def _wake_for_queued(self) -> None:
-        """Wake the job if the operation just queued could be sent, and fills a batch or begins or ends a wait."""
-        if self._engine.is_leader and not self._can_propose():
-            return
-        if self._waiting.count or self._window.concerns(self._queued_count()):
+        """Wake the job, unless the end of the running commit will."""
+        if not self._job.is_woken and (not self._engine.is_leader or self._can_propose()):
             self._job.wake()
-        elif self._window.ends_ns is not None:
-            # The operations that opened the window may have expired, and the job's timer with them.
-            self._job.wake_at(self._window.ends_ns)
 
     def _step(self) -> None:
         now_ns = self._clock.monotonic_ns()
@@ -155,40 +142,30 @@ class WritePath:
 
     def _send_queued(self, now_ns: int) -> None:
         """Propose (leader) or forward the queued operations, unless an entry is in flight or a batching delay runs."""
-        is_leader = self._engine.is_leader
+        engine = self._engine
+        if not engine.is_leader:
+            self._forward_queued(now_ns)
+            return
         # A new leader knows whether the cluster is founded only when it has committed an entry of its own term.
-        if (
-            is_leader
-            and self._founding_proposed_in != self._engine.term
-            and self._engine.has_committed_in_term
-        ):
+        if self._founding_proposed_in != engine.term and engine.has_committed_in_term:
             self._found()
-        if is_leader and not self._can_propose():
+        if not self._can_propose():
             return
-        queued = self._queued_count()
-        self._count_writers(queued, now_ns)
-        wait_ns = self._waiting.remaining_ns(queued, now_ns)
-        if not queued:
-            self._waiting.clear()
-        elif wait_ns and is_leader:
-            self._job.wake_at(self._waiting.until_ns)
+        batching = self._batching
+        batching.committed(now_ns)
+        if not (queued_count := self._queued_count()):
+            batching.clear()
             return
-        is_in_order = is_leader or self._forward_again()
-        if not self._window.is_over(queued, now_ns):
-            if self._window.ends_ns is not None:
-                self._job.wake_at(self._window.ends_ns)
-            if self._window.pace_ns:
+        pace_ns = self._pace_ns()
+        due_ns = batching.due_ns(queued_count, pace_ns)
+        if now_ns < due_ns:
+            self._job.wake_at(due_ns)
+            if pace_ns:
                 # The pause between two entries ends early if a checkpoint frees the memory.
                 self._job.wake_on(Event.STORAGE)
-            return
-        if not is_leader:
-            if is_in_order:
-                self._forward(wait_ns if self._feature_level() >= features.V0_3 else 0)
-        elif entry := self._next_entry():
-            self._last_count = max(len(entry) - self._waiting.count, 1)
-            self._was_full = self._queued_count() > 0
+        elif count := len(entry := self._next_entry()):
             self._propose(entry)
-        self._waiting.clear()
+            batching.sent(count, now_ns, is_full=count < queued_count)
 
     @property
     def has_callers(self) -> bool:
@@ -313,23 +290,6 @@ class WritePath:
             self._applied_term = term
             self._proposals.entered_term(term)
 
-    def _count_writers(self, queued: int, now_ns: int) -> None:
-        """Update the batching window with the number of writers to expect.
-
-        On a leader these are the callers that were just answered and those that came meanwhile. On a follower they
-        are all that wait here.
-        """
-        if not self._engine.is_leader:
-            self._window.expect_to_forward(len(self._proposals), now_ns)
-            return
-        if queued:
-            self._window.pace_ns = self._pace_ns()
-        if self._last_count is not None:
-            # After a full entry the rest is not counted, or it would wait for writers that are not there.
-            arrived_count = 0 if self._was_full else max(queued - self._waiting.count, 0)
-            self._window.committed(now_ns, writer_count=self._last_count + arrived_count)
-            self._last_count = None
-
     def _queued_count(self) -> int:
         forwarded = self._forwarded.count
         return self._proposals.queued_count + (forwarded if forwarded and self._engine.is_leader else 0)
@@ -344,13 +304,13 @@ class WritePath:
             and not self._log.has_queued
         )
 
-    def _next_entry(self) -> NextEntry | None:
+    def _next_entry(self) -> NextEntry:
         entry = NextEntry()
         term = self._engine.term
         self._proposals.fill(entry, term, is_forwarded=False)
         while (size := self._forwarded.peek_size(term)) is not None and entry.has_capacity(size):
             entry.add(self._forwarded.take())
-        return entry if len(entry) else None
+        return entry
 
     def _propose(self, entry: NextEntry) -> None:
         time_ns = self._wall_ns()
@@ -385,9 +345,13 @@ class WritePath:
         if self._engine.is_leader and frame.term == self._engine.term:
             count_before = self._forwarded.count
             self._forwarded.put(member, frame, no_room=self._no_room())
-            if frame.forward.wait_nano and self._forwarded.count > count_before:
-                until_ns = self._clock.monotonic_ns() + min(frame.forward.wait_nano, WAIT_NS_MAX)
-                self._waiting.add(self._forwarded.count - count_before, until_ns)
+            forward, count = frame.forward, self._forwarded.count - count_before
+            if forward.wait_nano and count > 0:
+                until_ns = self._clock.monotonic_ns() + min(forward.wait_nano, WAIT_NS_MAX)
+                self._batching.add_delayed(count, until_ns)
+            elif count > 0:
+                for pause_ns in forward.pauses_nano[:count] or [0] * count:
+                    self._batching.add(pause_ns, is_urgent=forward.is_urgent)
             self._wake_for_queued()
             return
         refused: list[int] = []
@@ -440,18 +404,31 @@ class WritePath:
                 return False
         return True
 
-    def _forward(self, wait_ns: int) -> None:
-        leader = self._engine.leader
-        if leader is None or not self._engine.is_connected(leader) or not self._is_time_known():
-            return
-        while self._proposals.has_queued:
-            items = self._proposals.fill(NextEntry(), self._engine.term, is_forwarded=True)
-            if not items or not self._send_forward(leader, items, wait_ns):
+    def _forward_queued(self, now_ns: int) -> None:
+        batching, leader = self._batching, self._engine.leader
+        is_in_order = self._forward_again()
+        if queued_count := self._proposals.queued_count:
+            due_ns = batching.forward_ns(queued_count, len(self._proposals), now_ns)
+            if now_ns < due_ns:
+                self._job.wake_at(due_ns)
                 return
+        if is_in_order and leader is not None and self._engine.is_connected(leader) and self._is_time_known():
+            may_delay = self._feature_level() >= features.V0_3
+            delay_ns = batching.delay_ns(queued_count, now_ns) if may_delay else 0
+            while self._proposals.has_queued:
+                items = self._proposals.fill(NextEntry(), self._engine.term, is_forwarded=True)
+                if not items or not self._send_forward(leader, items, delay_ns):
+                    break
+        if not self._proposals.has_queued:
+            batching.clear()
 
-    def _send_forward(self, leader: MemberId, items: list[tuple[int, bytes]], wait_ns: int = 0) -> bool:
+    def _send_forward(self, leader: MemberId, items: list[tuple[int, bytes]], delay_ns: int = 0) -> bool:
         frame = self._new_frame()
-        frame.forward.wait_nano = wait_ns
+        frame.forward.wait_nano = delay_ns
+        frame.forward.is_urgent = self._batching.is_urgent
+        pauses_ns = self._batching.pauses_ns[: len(items)]
+        # The other writes are delayed ones and retries, whose senders are not worth waiting for.
+        frame.forward.pauses_nano.extend(pauses_ns + [WINDOW_NS_MAX] * (len(items) - len(pauses_ns)))
         for request, operation in items:
             frame.forward.requests.append(request)
             frame.forward.operations.append(operation)
@@ -469,7 +446,7 @@ class WritePath:
         seen = (self._engine.leader, self._engine.term)
         if seen != self._leader_seen:
             self._leader_seen = seen
-            self._waiting.clear()
+            self._batching.clear()
             self._forwarded.entered_term(self._engine.term)
             self._proposals.resend(self._engine.term)
             if self._engine.leader not in (None, self._me.member_id):

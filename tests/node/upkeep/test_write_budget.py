@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from appliance.node.upkeep.write_budget import BURST_NS, PACE_MAX_NS, WriteBudget
-from appliance.node.writes.window import Window
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from tests.node.harness import FakeClock
 
@@ -79,12 +78,3 @@ def test_a_past_burst_is_not_mistaken_for_the_daily_or_the_current_rate() -> Non
     )
     run(seconds=4 * 3_600, bytes_per_second=1_000 * MB // 86_400)
     assert budget.problem() == ""
-
-
-def test_batches_are_paced_even_for_a_single_caller() -> None:
-    window = Window()
-    window.pace_ns = 1_000
-    assert window.is_over(1, 0)
-    assert not window.is_over(1, 999)
-    assert window.ends_ns == 1_000
-    assert window.is_over(1, 1_000)

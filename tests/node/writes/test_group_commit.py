@@ -223,3 +223,21 @@ def test_a_waiting_write_is_stored_by_the_next_leader(house: House) -> None:
     made.run_for(3 * SECOND_NS // MILLISECOND_NS)
     assert "s" in house.took_ms
     assert follower.core.state.reading_count == 1
+
+
+@pytest.mark.parametrize(
+    ("idle_ms", "value", "waits"), [(0, -20.0, True), (0, 5.0, False), (100, -20.0, False)]
+)
+def test_neither_an_alarm_nor_an_idle_cluster_waits_for_the_sensors_of_the_last_commit(
+    house, node, idle_ms, value, waits
+):
+    house.submit(node, "owner", set_alarm(Rule("warm", "freezer", "m", Condition.ABOVE, -10.0, -12.0)))
+    house.made.run_for(200)
+    for number in range(3):
+        house.read(node, f"s{number}")
+    house.made.settle()
+    assert "s2" in house.took_ms
+    house.made.run_for(idle_ms)
+    house.read(node, "freezer", value)
+    house.made.settle()
+    assert ("freezer" not in house.took_ms) == waits

@@ -83,8 +83,6 @@ class BacklogItem(Struct, eq=False):
     changes: dict[Change, None]
     guess: Guess | None
     size_bytes: int = ITEM_OVERHEAD_BYTES
-    awaits_group_commit: bool = False
-    """Whether it is awaited, but not urgent, so that it waits for a group commit."""
 
 
 class Backlog:

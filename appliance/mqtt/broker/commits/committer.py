@@ -25,7 +25,7 @@ from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.backlog import Backlog, BacklogItem, Change, ItemKind
 from appliance.mqtt.broker.commits.timing import CommitTiming
 from appliance.node.clocks.guess import Guess
-from appliance.node.writes.group_commit import ALARM_URGENCY, Urgency
+from appliance.node.writes.group_commit import ALARM_URGENCY, Urgency, needs_forecast
 from appliance.node.writes.outcome import Outcome
 from appliance.state import StateMachine
 from appliance.state.alarms.forecast import AlarmChange
@@ -211,12 +211,14 @@ class Committer:
         urgency: Urgency = Urgency.URGENT,
         *,
         guess: Guess | None = None,
+        pause_ns: int = 0,
     ) -> int:
         """Queue changes and readings for one log entry, and return their item number. See `confirmed`.
 
         is_awaited: an acknowledgement waits for the item. It is then delayed only as long as `urgency` allows, and is
         neither replaced nor dropped. It is committed even if it is empty, which proves that this node still serves.
         guess: the provisional clock reading by which the readings were dated.
+        pause_ns: the time since its publisher's last acknowledgement.
         """
         due_before_ns = self.due_ns
         backlog = self._backlog
@@ -227,10 +229,9 @@ class Committer:
             readings = ()
         if not backlog.items:
             self._timing.begin_batching(self._clock.monotonic_ns())
-        first_item_number = backlog.last_item_number + 1
         backlog.add(changes, readings, is_awaited=is_awaited, kind=kind, guess=guess)
         if is_awaited:
-            self._schedule_awaited(range(first_item_number, backlog.last_item_number + 1), readings, urgency)
+            self._schedule_awaited(readings, urgency, pause_ns)
         elif self.is_idle:
             self._committed_up_to = backlog.last_item_number
         # Under a flood, commit long before the backlog is full and drops readings.
@@ -263,13 +264,8 @@ class Committer:
             self._retry_ns = now_ns + OVERLOADED_RETRY_NS
             return None
         if self._group is None:
-            if not (self._is_batching_stopped or self._timing.is_due(now_ns)):
-                return None
             self._group = _Group(self._backlog.take(), RowBatch(self._named_rows))
-            awaited_count = sum(
-                [item.is_awaited and not item.awaits_group_commit for item in self._group.items]
-            )
-            self._timing.sent(now_ns, awaited_count=awaited_count, is_all=not self._backlog.items)
+            self._timing.sent(now_ns, count=len(self._group.items), is_all=not self._backlog.items)
         group = self._group
         # While the group may still be applied, nothing else may use its sequence.
         if group.lacks_space and not group.is_in_doubt and not self._frees:
@@ -312,18 +308,18 @@ class Committer:
         self._backlog.items.clear()
         self._epoch = 0
 
-    def _schedule_awaited(self, item_numbers: range, readings: Sequence[Row], urgency: Urgency) -> None:
-        """Make new awaited items due at once, or by the deadline for a group commit that their urgency allows."""
+    def _schedule_awaited(self, readings: Sequence[Row], urgency: Urgency, pause_ns: int) -> None:
+        """Make a new awaited item due with the next batch, or after the delay that its urgency allows."""
         is_committing = self._in_flight is not None
         wait_ns = self._wait_ns(urgency, is_committing)
-        if wait_ns and (alarm_urgency := ALARM_URGENCY.get(self._alarm_change(readings))):
-            wait_ns = min(wait_ns, self._wait_ns(alarm_urgency, is_committing))
-        if not wait_ns:
-            self._timing.add_awaited(len(item_numbers))
-            return
-        self._timing.end_batching(self._clock.monotonic_ns() + wait_ns)
-        for item_number in item_numbers:
-            self._backlog.items[item_number].awaits_group_commit = True
+        if needs_forecast(urgency, wait_ns, pause_ns) and (
+            higher := ALARM_URGENCY.get(self._alarm_change(readings))
+        ):
+            urgency, wait_ns = higher, min(wait_ns, self._wait_ns(higher, is_committing))
+        if wait_ns:
+            self._timing.end_batching(self._clock.monotonic_ns() + wait_ns)
+        else:
+            self._timing.add_awaited(pause_ns, is_urgent=urgency is Urgency.URGENT)
 
     def _alarm_change(self, readings: Sequence[Row]) -> AlarmChange:
         """Predict how readings change alarms. If the operation in flight changes them more, return that instead.

@@ -209,6 +209,7 @@ class SpoolingCommitter(Committer):
         urgency: Urgency = Urgency.URGENT,
         *,
         guess: Guess | None = None,
+        pause_ns: int = 0,
     ) -> int:
         """Queue an item as `Committer.add` does. Without a majority, also spool its readings and retained values."""
         if present_guess := self._follow_guess():
@@ -217,7 +218,7 @@ class SpoolingCommitter(Committer):
             readings, guess = self._corrected(readings, guess), None
         # With a full spool, the base class drops and counts the readings that no client awaits.
         if self.majority is Majority.PRESENT or (self._spool.is_full and not is_awaited):
-            return super().add(changes, readings, is_awaited, kind, urgency, guess=guess)
+            return super().add(changes, readings, is_awaited, kind, urgency, guess=guess, pause_ns=pause_ns)
         if not self._is_for_spool(kind):
             self._remember(readings)
             return super().add(changes, readings, is_awaited, kind, guess=guess)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from appliance.node.writes.window import Window
+from appliance.node.writes.batching import Batching
 from appliance.times.nanoseconds import MILLISECOND_NS
 
 BATCH_DELAY_NS_MIN: Final = 500 * MILLISECOND_NS
@@ -27,64 +27,38 @@ COMMITS_AVERAGED: Final = 8
 
 class CommitTiming:
     def __init__(self) -> None:
-        self._window = Window()
+        self._batching = Batching()
+        self.add_awaited = self._batching.add
         self._commit_ns = COMMIT_NS_FIRST
         """The average time from sending an operation until it is confirmed."""
 
-        self._batch_until_ns = 0
-        self._awaited_count = 0
-        """The awaited items that were not sent yet, without those that wait for a group commit."""
-
         self._sent_ns = 0
-        self._expected_count = 0
-        """The awaited items of the operation in flight, if the window triggered it. Their publishers will write again.
-        """
 
     @property
     def due_ns(self) -> int:
-        """The monotonic time at which to call `is_due` next."""
-        if not self._awaited_count:
-            return self._batch_until_ns
-        if self._window.concerns(self._awaited_count):
-            return 0
-        return min(self._window.ends_ns or 0, self._batch_until_ns)
+        """The monotonic time at which to send the waiting items."""
+        return self._batching.due_ns(len(self._batching.pauses_ns))
 
     def begin_batching(self, now_ns: int) -> None:
         """Start the batching delay, because the first item of the next operation has arrived."""
-        self._batch_until_ns = now_ns + max(BATCH_DELAY_NS_MAX - 2 * self._commit_ns, BATCH_DELAY_NS_MIN)
+        self._batching.clear()
+        self.end_batching(now_ns + max(BATCH_DELAY_NS_MAX - 2 * self._commit_ns, BATCH_DELAY_NS_MIN))
 
     def end_batching(self, at_ns: int = 0) -> None:
         """End the batching delay at `at_ns` at the latest, by default at once."""
-        self._batch_until_ns = min(self._batch_until_ns, at_ns)
+        self._batching.add_delayed(0, at_ns)
 
-    def add_awaited(self, count: int) -> None:
-        self._awaited_count += count
-
-    def is_due(self, now_ns: int) -> bool:
-        """Return whether to send the waiting items now."""
-        if self._window.is_over(self._awaited_count, now_ns):
-            self._expected_count = self._awaited_count
-        elif now_ns >= self._batch_until_ns:
-            # With a count of 0, this only resets the window.
-            self._window.is_over(0, now_ns)
-        else:
-            return False
-        return True
-
-    def sent(self, now_ns: int, *, awaited_count: int, is_all: bool) -> None:
-        """Note that an operation with `awaited_count` awaited items was submitted.
+    def sent(self, now_ns: int, *, count: int, is_all: bool) -> None:
+        """Note that an operation with `count` items was submitted.
 
         is_all: it emptied the backlog. Otherwise the rest is due at once.
         """
         self._sent_ns = now_ns
-        self._awaited_count -= awaited_count
-        self._expected_count = min(self._expected_count, awaited_count)
+        self._batching.sent(count, now_ns, is_full=not is_all)
         if not is_all:
             self.end_batching()
 
     def confirmed(self, now_ns: int) -> None:
         took_ns = min(now_ns - self._sent_ns, BATCH_DELAY_NS_MIN)
         self._commit_ns += (took_ns - self._commit_ns) // COMMITS_AVERAGED
-        if self._expected_count:
-            self._window.committed(now_ns, writer_count=self._expected_count + self._awaited_count)
-            self._expected_count = 0
+        self._batching.committed(now_ns)

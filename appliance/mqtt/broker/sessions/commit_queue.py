@@ -53,6 +53,7 @@ class _Item(Struct, eq=False):
 
     kind: ItemKind = ItemKind.AT_LEAST_ONCE
     urgency: Urgency = Urgency.URGENT
+    pause_ns: int = 0
     message: Publication | None = None
 
 
@@ -124,11 +125,12 @@ class CommitQueue:
         on_durable: Callable[[], None] | None = None,
         kind: ItemKind = ItemKind.AT_LEAST_ONCE,
         urgency: Urgency = Urgency.URGENT,
+        pause_ns: int = 0,
     ) -> None:
         """Queue changes, and the readings of `message`, for one log entry.
 
         on_durable: is called once they are durable.
-        urgency: how long that callback may wait for a group commit.
+        urgency, pause_ns: how long that callback may wait for a group commit.
         """
         if message is None:
             item = _Item(
@@ -142,7 +144,7 @@ class CommitQueue:
                 item.kind = ItemKind.WILL
             elif message.qos == 2:
                 item.kind = ItemKind.EXACTLY_ONCE
-        item.urgency = urgency
+        item.urgency, item.pause_ns = urgency, pause_ns
         self._items.append(item)
         self._size_bytes += item.size_bytes
         self.added_count += 1
@@ -194,7 +196,7 @@ class CommitQueue:
         guess = item.message.guess if item.message else None
         if item.on_durable is not None:
             item_number = self._committer.add(
-                item.changes, readings, True, item.kind, item.urgency, guess=guess
+                item.changes, readings, True, item.kind, item.urgency, guess=guess, pause_ns=item.pause_ns
             )
             awaited = self._awaited_ids if item.kind is ItemKind.PACKET_ID else self._awaited
             awaited.append((item_number, item.on_durable))

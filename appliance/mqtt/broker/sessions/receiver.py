@@ -126,6 +126,7 @@ class PublishReceiver:
                 has_readings=is_new,
                 on_durable=on_durable,
                 urgency=self._urgency(qos),
+                pause_ns=self._parts.clock.monotonic_ns() - self._answered_ns,
             )
 
     def release(self, packet_id: int) -> None:

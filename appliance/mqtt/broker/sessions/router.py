@@ -54,6 +54,7 @@ class Router:
         has_readings: bool = True,
         on_durable: Callable[[bool], None] | None = None,
         urgency: Urgency = Urgency.URGENT,
+        pause_ns: int = 0,
     ) -> None:
         """Retain a message if it asks for that, enqueue it for its subscribers, and commit it in one entry with
         `changes`.
@@ -88,7 +89,9 @@ class Router:
             self._queues.append(session, delivery)
         if changes or has_readings or callback:
             converted = message if has_readings else None
-            self._commits.add(*changes, message=converted, on_durable=callback, urgency=urgency)
+            self._commits.add(
+                *changes, message=converted, on_durable=callback, urgency=urgency, pause_ns=pause_ns
+            )
 
     def announce(self, retained: Publication) -> None:
         """Send connected subscribers a retained message that came from no client. It has QoS 0, and stores nothing."""

@@ -1,0 +1,130 @@
+"""The rule that says when a batch of writes goes, for the leader, a follower that forwards, and the broker.
+
+A commit costs each disk the same whether it holds one write or sixty. So a batch waits until as many writes have come
+as the last one held and as arrived during it. But only the *quick* ones count: those whose senders pause about as
+briefly as the quickest (pauses.py). A writer in a loop thus waits for other such writers, and never for a sensor.
+
+An urgent write ends the wait, unless it is part of a flood. A write that the rate of commits delays (group_commit.py)
+leaves with any other, or at the end of its delay.
+
+Invariant: a wait for other writes ends WINDOW_NS_MAX after the last commit at the latest, so an idle cluster waits for
+nobody. Waits are measured in *rounds*, the time from sending a batch to its commit: where slow disks or cores make
+rounds long, senders take long to write again as well. Sans-IO; loop thread only.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect, insort
+from typing import Final
+
+from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX
+
+WINDOW_NS_MAX: Final = 100 * MILLISECOND_NS
+"""The longest wait for other writes, however slow the disks are. All longer pauses of a sender count alike."""
+
+WINDOW_NS_MIN: Final = 2_500_000
+"""On a fast disk, a round is over before a client can write again."""
+
+ROUNDS_PER_WINDOW: Final = 6
+"""With rounds of 9 ms, 100 sensors that each write once a second then cause about 20 commits a second."""
+
+PAUSE_RATIO_MAX: Final = 2
+"""A pause is quick up to this multiple of the shortest."""
+
+WRITES_PER_ROUND: Final = 4
+"""A pause is also quick up to a round for each so many expected writes. The clients of a flood queue for the processor,
+so some come back much later than the first. With two, a wait of a whole round would cost all that it saves."""
+
+ROUND_NS_MAX: Final = 25 * MILLISECOND_NS
+ROUNDS_AVERAGED: Final = 8
+"""The cap and the length of the moving average of a round. One stall of a disk must not lengthen many waits."""
+
+AWAITED_FRACTION: Final = 0.9
+"""The part of the expected writes for which a batch waits. It is not all, because some senders have finished."""
+
+FORWARD_WINDOW_NS: Final = MILLISECOND_NS
+"""The wait of a follower. It is short: the leader waits for all senders, and a frame is cheap beside a commit."""
+
+
+class Batching:
+    """The timing of one queue's batches. Queued writes that `add` has not seen, such as retries, count as quick."""
+
+    def __init__(self) -> None:
+        self._round_ns = 0
+        self._window_ns = self._flood_pause_ns = WINDOW_NS_MIN
+        self._sent_ns = self._committed_ns = -TIME_MAX
+        self._is_in_flight = self._was_full = False
+        self._expected_ns: list[int] = []
+        """The sorted pauses of the writes whose successors are expected."""
+
+        self.clear()
+
+    def clear(self) -> None:
+        """Forget the queued writes, because they have left the queue."""
+        self.pauses_ns: list[int] = []
+        """The sorted pauses of the queued writes that are not delayed."""
+
+        self.is_urgent = False
+        self._delayed_count = 0
+        self._delayed_until_ns = self._forward_ns = TIME_MAX
+
+    def add(self, pause_ns: int, *, is_urgent: bool = False) -> None:
+        """Note a queued write, with the time for which its sender has paused."""
+        insort(self.pauses_ns, min(pause_ns, WINDOW_NS_MAX))
+        if is_urgent and pause_ns > self._flood_pause_ns:
+            self.is_urgent = True
+
+    def add_delayed(self, count: int, until_ns: int) -> None:
+        """Note queued writes that need no commit before a time."""
+        self._delayed_count += count
+        self._delayed_until_ns = min(self._delayed_until_ns, until_ns)
+
+    def due_ns(self, queued_count: int, pace_ns: int = 0) -> int:
+        """Return when to commit the queued writes, if no more arrive. pace_ns: the least time between two batches."""
+        due_ns = self._delayed_until_ns
+        if self.is_urgent:
+            due_ns = 0
+        elif self.pauses_ns or queued_count > self._delayed_count:
+            pauses, expected = self.pauses_ns, self._expected_ns
+            shortest_ns = min(pauses[:1] + expected[:1], default=0)
+            quick_ns = max(PAUSE_RATIO_MAX * shortest_ns, self._flood_pause_ns)
+            slow_count = self._delayed_count + len(pauses) - bisect(pauses, quick_ns)
+            is_complete = queued_count - slow_count >= AWAITED_FRACTION * bisect(expected, quick_ns)
+            due_ns = 0 if is_complete else min(due_ns, self._committed_ns + min(quick_ns, self._window_ns))
+        return max(due_ns, self._sent_ns + pace_ns if pace_ns else 0)
+
+    def forward_ns(self, queued_count: int, caller_count: int, now_ns: int) -> int:
+        """Return when a follower forwards the queued writes. caller_count: with those that it has forwarded."""
+        self._forward_ns = min(self._forward_ns, now_ns + FORWARD_WINDOW_NS)
+        return 0 if self.is_urgent or queued_count >= AWAITED_FRACTION * caller_count else self._forward_ns
+
+    def delay_ns(self, queued_count: int, now_ns: int) -> int:
+        """Return the time for which all queued writes are still delayed. 0 if one of them is not."""
+        is_delayed = not self.pauses_ns and 0 < queued_count <= self._delayed_count
+        return max(self._delayed_until_ns - now_ns, 0) if is_delayed else 0
+
+    def sent(self, count: int, now_ns: int, *, is_full: bool) -> None:
+        """Note that a batch of `count` writes has left. is_full: more were queued than it could hold."""
+        self._sent_ns = now_ns
+        self._is_in_flight = True
+        self._was_full = is_full
+        self._expected_ns = self.pauses_ns[:count]
+        is_rest_urgent = is_full and self.is_urgent
+        self.clear()
+        self.is_urgent = is_rest_urgent
+
+    def committed(self, now_ns: int) -> None:
+        """Open the next window, if a batch was in flight."""
+        if not self._is_in_flight:
+            return
+        self._is_in_flight = False
+        self._committed_ns = now_ns
+        # After a full batch, the next could not hold its senders and those that came meanwhile.
+        if self.pauses_ns and not self._was_full:
+            self._expected_ns = sorted(self._expected_ns + self.pauses_ns)
+        took_ns = min(now_ns - self._sent_ns, ROUND_NS_MAX)
+        self._round_ns += (took_ns - self._round_ns) // (ROUNDS_AVERAGED if self._round_ns else 1)
+        self._window_ns = min(max(ROUNDS_PER_WINDOW * self._round_ns, WINDOW_NS_MIN), WINDOW_NS_MAX)
+        flood_pause_ns = self._round_ns * len(self._expected_ns) // WRITES_PER_ROUND
+        # Below the cap of pauses, so that no flood is so large that every sensor counts as a part of it.
+        self._flood_pause_ns = min(max(flood_pause_ns, WINDOW_NS_MIN), self._window_ns, WINDOW_NS_MAX - 1)

@@ -1,0 +1,178 @@
+"""A batch waits for writers that come back, and for nobody else."""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import partial
+from heapq import heappop, heappush
+from random import Random
+
+import pytest
+
+from appliance.node.writes.batching import (
+    FORWARD_WINDOW_NS,
+    ROUNDS_PER_WINDOW,
+    WINDOW_NS_MAX,
+    WINDOW_NS_MIN,
+    Batching,
+)
+from appliance.node.writes.pauses import Pauses
+from appliance.node.writes.senders import REMEMBERED_MAX, Connection
+from appliance.state.write_operations import one_operation
+from appliance.times.nanoseconds import SECOND_NS
+from tests.node.harness import MILLISECOND_NS, cluster, put
+
+ROUND_NS = 9 * MILLISECOND_NS
+PORTS = {"own": lambda sender, _: sender, "shared": lambda *_: 0, "new": lambda _, now_ns: now_ns}
+
+
+def rates(pauses_ms, ports="own", seconds=10):
+    """Return the commits per second, and the writes of the first sender. Each pauses after its answer."""
+    random, batching, queue, in_flight, counts = Random(1), Batching(), [], [], Counter()
+    pauses = Pauses(lambda: now_ns)
+    events = sorted((random.randrange(ms * MILLISECOND_NS), "write", n) for n, ms in enumerate(pauses_ms))
+
+    def answered(sender, _):
+        counts[sender] += 1
+        pause_ns = int(pauses_ms[sender] * MILLISECOND_NS * random.uniform(0.8, 1.2))
+        heappush(events, (now_ns + pause_ns, "write", sender))
+
+    while events[0][0] < seconds * SECOND_NS:
+        now_ns, kind, sender = heappop(events)
+        if kind == "write":
+            connection = Connection("host", PORTS[ports](sender, now_ns))
+            pause_ns, done = pauses.measure(
+                connection, one_operation(sender + 1 << 2, 1, 1), partial(answered, sender)
+            )
+            batching.add(pause_ns)
+            queue.append(done)
+        elif kind == "commit":
+            counts[kind] += 1
+            batching.committed(now_ns)
+            while in_flight:
+                in_flight.pop()(None)
+        if in_flight or not queue:
+            continue
+        if (due_ns := batching.due_ns(len(queue))) <= now_ns:
+            batching.sent(len(queue), now_ns, is_full=False)
+            in_flight, queue = queue, []
+            heappush(events, (now_ns + ROUND_NS, "commit", 0))
+        elif kind != "timer":
+            heappush(events, (due_ns, "timer", 0))
+    return counts["commit"] / seconds, counts[0] / seconds
+
+
+@pytest.mark.parametrize("ports", PORTS)
+@pytest.mark.parametrize("pause_ms", [1, 10])
+@pytest.mark.parametrize("sensors_ms", [[], [100], [30], [100] * 5, [1_000] * 100])
+def test_a_writer_in_a_loop_keeps_its_rate_beside_sensors(pause_ms, sensors_ms, ports):
+    _, write_rate = rates([pause_ms, *sensors_ms], ports)
+    assert write_rate > 0.93 * SECOND_NS / (ROUND_NS + pause_ms * MILLISECOND_NS)
+
+
+@pytest.mark.parametrize("ports", PORTS)
+@pytest.mark.parametrize(("count", "commits_max"), [(20, 18), (100, 23), (300, 23)])
+def test_sensors_that_write_every_second_share_commits(count, commits_max, ports):
+    assert rates([1_000] * count, ports, 20)[0] <= commits_max
+
+
+@pytest.mark.parametrize("pauses_ms", [[1, 1], [1, 3], [8] * 8, list(range(1, 17)) * 4])
+def test_writers_in_loops_all_go_into_each_commit(pauses_ms):
+    commit_rate, write_rate = rates(pauses_ms)
+    assert write_rate > 0.98 * commit_rate
+    assert commit_rate == pytest.approx(SECOND_NS / (ROUND_NS + max(pauses_ms) * MILLISECOND_NS), rel=0.12)
+
+
+def after_commit(count, pause_ns=0, round_ns=ROUND_NS):
+    """Return a queue whose last batch was committed at the time 0."""
+    batching = Batching()
+    for _ in range(count):
+        batching.add(pause_ns)
+    batching.sent(count, -round_ns, is_full=False)
+    batching.committed(0)
+    return batching
+
+
+def test_a_batch_waits_for_nine_tenths_of_the_writers():
+    batching = after_commit(20)
+    assert batching.due_ns(17) > batching.due_ns(18) == 0
+
+
+@pytest.mark.parametrize(
+    ("round_ns", "window_ns"),
+    [(10, WINDOW_NS_MIN), (ROUND_NS, ROUNDS_PER_WINDOW * ROUND_NS), (60 * SECOND_NS, WINDOW_NS_MAX)],
+)
+def test_the_window_counts_from_the_last_commit(round_ns, window_ns):
+    batching = after_commit(3, SECOND_NS, round_ns)
+    batching.add(SECOND_NS)
+    assert batching.due_ns(1) == window_ns
+
+
+def test_one_slow_round_of_many_moves_the_window_a_little():
+    batching = after_commit(1, round_ns=MILLISECOND_NS)
+    for _ in range(64):
+        batching.add(0)
+    batching.sent(64, 0, is_full=False)
+    batching.committed(9 * MILLISECOND_NS)
+    assert batching.due_ns(1) == (9 + 2 * ROUNDS_PER_WINDOW) * MILLISECOND_NS
+
+
+@pytest.mark.parametrize("round_ns", [ROUND_NS, SECOND_NS])
+@pytest.mark.parametrize(("pause_ns", "waits"), [(0, True), (WINDOW_NS_MAX, False)])
+def test_an_urgent_write_waits_only_as_a_part_of_a_flood(pause_ns, waits, round_ns):
+    batching = after_commit(64, round_ns=round_ns)
+    batching.add(pause_ns, is_urgent=True)
+    assert (batching.due_ns(1) > 0) == waits
+
+
+def test_batches_are_paced_even_for_a_single_caller():
+    assert after_commit(1).due_ns(1, SECOND_NS) == SECOND_NS - ROUND_NS
+
+
+def test_a_follower_forwards_soon_also_if_it_led_before():
+    batching = after_commit(64)
+    assert batching.forward_ns(1, 64, 0) == batching.forward_ns(2, 64, 500) == FORWARD_WINDOW_NS
+    assert batching.forward_ns(1, 1, 0) == 0, "a caller who is alone never waits"
+
+
+def test_the_memory_of_pauses_is_bounded():
+    pauses = Pauses(lambda: 0)
+    for port in range(2 * REMEMBERED_MAX):
+        pauses.measure(Connection("host", port), put(), print)
+    assert len(pauses._activities) <= REMEMBERED_MAX + 1
+
+
+@pytest.mark.parametrize("count", [12, 20])
+def test_the_rest_of_a_full_batch_waits_for_no_other_writers(count: int) -> None:
+    """Five fit into a batch, and the next five are there already."""
+    with cluster(size=1) as made:
+        leader = made.elect()
+        done: list[object] = []
+        for number in range(count):
+            operation = put(f"k{number}", bytes(200_000))
+            leader.core.submit(operation, made.clock.now_ns + 10 * SECOND_NS, done.append)
+        made.settle()
+        assert len(done) >= count // 5 * 5
+
+
+@pytest.mark.slow
+def test_a_former_leader_forwards_without_a_pace() -> None:
+    with cluster() as made:
+        old = made.elect()
+        old.core.housekeeping.checkpoints.pace_ns = lambda: SECOND_NS
+        done: list[object] = []
+        old.core.submit(put(), made.clock.now_ns + 10 * SECOND_NS, done.append)
+        made.run_for(1_500)
+        assert done
+        for other in made.followers:
+            made.disconnect(int(old.member.member_id), int(other.member.member_id))
+        made.run_for(3_000)
+        made.connect()
+        made.run_for(3_000)
+        assert not old.core.engine.is_leader
+        for number in range(4):
+            begin_ns, done = made.clock.now_ns, []
+            old.core.submit(put(f"k{number}"), begin_ns + 10 * SECOND_NS, done.append)
+            while not done:
+                made.run_for(1)
+            assert made.clock.now_ns - begin_ns < 100 * MILLISECOND_NS
