@@ -64,9 +64,6 @@ class _Pending(Struct):
             self.operations.append(Append(tuple(self.appended)))
             self.appended = []
 
-    def __bool__(self) -> bool:
-        return bool(self.operations or self.appended or self.hard_state_changed)
-
 
 class LogImage:
     """The Raft log as the loop sees it: recent entries in memory, older ones read from the journal.
@@ -174,12 +171,13 @@ class LogImage:
 
     @property
     def has_queued(self) -> bool:
-        return bool(self._pending)
+        pending = self._pending
+        return bool(pending.operations or pending.appended or pending.hard_state_changed)
 
     @property
     def promise_sequence(self) -> int:
         """The sequence number of the batch that must be durable before an ack or vote for the current state is sent."""
-        return self._taken + 1 if self._pending else self._taken
+        return self._taken + 1 if self.has_queued else self._taken
 
     def remember_peers(self, peers: dict[MemberId, PeerMemory]) -> None:
         """Queue this node's records of its peers for the next batch, without causing a disk commit for them."""

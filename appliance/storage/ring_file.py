@@ -112,13 +112,16 @@ class RingFile:
 
     def write(self, number: int, content: bytes) -> None:
         assert 0 <= number < PAGE_COUNT, number
-        with file_errors("journal commit"):
+        try:
             if self._file is None:
                 self._file = _open_direct(self._path, "r+")
             self._page[:] = content
             if _read_or_write(self._file, os.pwritev, self._page, number * STRIDE_BYTES) != RING_PAGE_BYTES:
                 raise OSError(errno.EIO, "only a part of the page was written", str(self._path))
             os.fdatasync(self._file.fileno())
+        except OSError:
+            with file_errors("journal commit"):
+                raise
         WRITTEN.add_flush(RING_PAGE_BYTES)
 
     def close(self) -> None:

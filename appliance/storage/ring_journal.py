@@ -280,16 +280,18 @@ def _as_page(lap: _Lap, operations: Sequence[JournalOperation]) -> RingPage | No
     entries: tuple[Entry, ...] = ()
     peers = None
     for operation in operations:
-        match operation:
-            case Append(added) if added and added[-1][1] > high_index:
-                entries += added
-                high_index = added[-1][1]
-            case SetHardState(new) if _promises_no_more(new, hard, high_index):
-                commit_index = new.commit_index
-            case SetPeers(remembered):
-                peers = dict(remembered)
-            case _:
-                return None
+        # Class patterns would make a set and look up names at each match, while an acknowledgement waits.
+        if isinstance(operation, Append) and operation.entries and operation.entries[-1][1] > high_index:
+            entries += operation.entries
+            high_index = entries[-1][1]
+        elif isinstance(operation, SetHardState) and _promises_no_more(
+            operation.hard_state, hard, high_index
+        ):
+            commit_index = operation.hard_state.commit_index
+        elif isinstance(operation, SetPeers):
+            peers = dict(operation.peers)
+        else:
+            return None
     return RingPage(lap.number, commit_index, entries, peers)
 
 

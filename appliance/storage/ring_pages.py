@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Mapping, Sequence
+from functools import cache
 from typing import Final
 
 from msgspec import Struct
@@ -35,6 +36,7 @@ _PAGE_HEADER: Final = struct.Struct(">2QH")
 _ENTRY: Final = struct.Struct(">QH")
 _SECTOR_COUNT: Final = RING_PAGE_BYTES // SECTOR_BYTES
 _PART_BYTES: Final = SECTOR_BYTES - HEADER.size - _LAP.size
+_PARTS: Final = [slice(sector * _PART_BYTES, (sector + 1) * _PART_BYTES) for sector in range(_SECTOR_COUNT)]
 _COMMIT_BYTES_MAX: Final = _SECTOR_COUNT * _PART_BYTES - _U16.size
 
 
@@ -69,9 +71,9 @@ def encode_page(number: int, page: RingPage) -> bytes | None:
 def encode_sectors(number: int, lap: int, commit: bytes) -> bytes:
     """Split an encoded commit into the eight checksummed sectors of page `number`, padded with zeros."""
     content = _U16.pack(len(commit)) + commit.ljust(_COMMIT_BYTES_MAX, b"\0")
+    prefix = _LAP.pack(lap)
     return b"".join(
-        encode_record(_key(number, sector), _LAP.pack(lap) + content[start : start + _PART_BYTES])
-        for sector, start in enumerate(range(0, len(content), _PART_BYTES))
+        [encode_record(key, prefix + content[part]) for key, part in zip(_keys(number), _PARTS, strict=True)]
     )
 
 
@@ -151,8 +153,9 @@ def _where(number: int) -> str:
     return f"journal ring page {number}"
 
 
-def _key(number: int, sector: int) -> bytes:
-    return b"ring" + _U16.pack(number) + bytes([sector])
+@cache
+def _keys(number: int) -> list[bytes]:
+    return [b"ring" + _U16.pack(number) + bytes([sector]) for sector in range(_SECTOR_COUNT)]
 
 
 def _decode_sectors(number: int, content: bytes) -> list[_Sector | None]:
@@ -163,7 +166,7 @@ def _decode_sector(number: int, sector: int, content: bytes) -> _Sector | None:
     """Return one sector of a page, or None if its checksum is wrong. Raises WrittenByNewer."""
     record = content[sector * SECTOR_BYTES : (sector + 1) * SECTOR_BYTES]
     try:
-        payload = decode_record(_key(number, sector), record, where=_where(number))
+        payload = decode_record(_keys(number)[sector], record, where=_where(number))
     except CorruptData:
         return None
     return _Sector(int.from_bytes(payload[: _LAP.size], "big"), payload[_LAP.size :])

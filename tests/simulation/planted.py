@@ -34,7 +34,7 @@ def journal_flush_order(patch: Patch) -> None:
         patch,
         LogImage,
         "promise_sequence",
-        "self._taken + 1 if self._pending else self._taken",
+        "self._taken + 1 if self.has_queued else self._taken",
         "self._taken",
     )
 

@@ -148,7 +148,8 @@ class Levels:
             if option.is_used(operation):
                 self.require(option.subject.format(op=operation), option.level)
                 return
-        self.require(_SUBJECTS.get(kind, kind), features.REQUIRED.get(kind, features.FIRST))
+        if (needed := features.REQUIRED.get(kind, features.FIRST)) > self._node.state.feature_level:
+            self.require(_SUBJECTS.get(kind, kind), needed)
 
     def require(self, subject: str, needed: int) -> None:
         """Raise ConditionFailed if the cluster's level is below `needed`. The text names `subject` and the absent

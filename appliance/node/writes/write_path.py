@@ -315,11 +315,12 @@ class WritePath:
     def _propose(self, entry: NextEntry) -> None:
         time_ns = self._wall_ns()
         elapsed = self.idle_ns()
-        running = self.running_time() if self._feature_level() >= features.V0_4 else NOT_MEASURED
+        level = self._feature_level()
+        running = self.running_time() if level >= features.V0_4 else NOT_MEASURED
         self._set_idle_time(0)
         self._proposed_term = self._engine.term
         self._proposed_ns = self._clock.monotonic_ns()
-        may_deflate = self._feature_level() >= features.V0_1_EARLY
+        may_deflate = level >= features.V0_1_EARLY
         if entry.is_bulk:
             now_ns = self._clock.monotonic_ns()
             may_deflate = may_deflate and now_ns >= self._bulk_deflated_ns + BULK_DEFLATE_PAUSE_NS
