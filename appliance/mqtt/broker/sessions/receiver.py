@@ -47,7 +47,7 @@ class LimitReached(PacketError):
 class PublishReceiver:
     __slots__ = (
         "_aliases", "_answer", "_answered_ns", "_connected_ns", "_first_new_id", "_is_withholding", "_parts",
-        "_session", "_unanswered_count", "_unrepeated_ids", "_version", "alias_bytes", "replay",
+        "_session", "_unanswered_count", "_unrepeated_ids", "_version", "alias_bytes", "earliest_ns", "replay",
     )  # fmt: skip
 
     def __init__(
@@ -66,6 +66,9 @@ class PublishReceiver:
         self._connected_ns = self._answered_ns = parts.clock.monotonic_ns()
         self._is_withholding = False
         """Whether a message could not be stored, so that this connection gets no further acknowledgement."""
+
+        self.earliest_ns = 0
+        """The time of the CONNACK, if the client waited for it. Its messages cannot have lain in the socket before."""
 
         self.alias_bytes = 0
         self._unrepeated_ids = {packet_id for packet_id, digest in session.held_ids.items() if digest}
@@ -93,7 +96,7 @@ class PublishReceiver:
         topic = self._topic_of(packet) if packet.topic_alias else packet.topic
         message = Publication(
             topic, packet.payload, qos, packet.retain, packet.properties, expiry_time(packet.expiry_s, parts.clock),
-            packet.dup and qos == 1, session.sender,
+            packet.dup and qos == 1, session.sender, self.earliest_ns,
         )  # fmt: skip
         if session.rights.publish is not None:
             message.limited_user = session.rights.user

@@ -6,7 +6,8 @@ from itertools import product
 
 import pytest
 
-from tests.mqtt.broker.sessions.rig import NEVER, Client, Rig
+from appliance.times.nanoseconds import SECOND_NS
+from tests.mqtt.broker.sessions.rig import NEVER, Client, Rig, connect_packet
 
 
 def received(rig: Rig, client: Client) -> list[bytes]:
@@ -109,3 +110,21 @@ def test_messages_that_wait_for_a_majority_keep_their_order_through_a_reconnect(
     assert received(rig, client) == [b"m0", b"m1"]
     rig.has_majority = True
     assert received(rig, client) == [b"m2", b"m3"]
+
+
+def test_only_a_message_that_may_have_waited_through_a_hang_is_dated_at_its_start(monkeypatch):
+    arrivals, convert = {}, Rig._convert
+
+    def noting(rig, message):
+        arrivals[message.topic] = message.arrived_ns
+        return convert(rig, message)
+
+    monkeypatch.setattr(Rig, "_convert", noting)
+    rig = Rig()
+    old, hung_ns = rig.connect("old"), rig.now_ns
+    rig.now_ns += 5 * SECOND_NS
+    old.publish("old")
+    hasty = Client(rig)
+    hasty.send(connect_packet("hasty"), hasty.publish_packet("hasty"))
+    rig.connect("new").publish("new")
+    assert arrivals == {"old": hung_ns, "hasty": hung_ns, "new": rig.now_ns}
