@@ -75,8 +75,9 @@ async def _logged(
         # Also if the caller hangs up: what was proposed may still be committed.
         write(outcome="unknown")
         raise
-    # api.v1.RaftService refuses by this field.
-    if getattr(response, "ok", True):
+    is_repeat = hasattr(response, "changed") and response.HasField("changed") and not response.changed
+    # api.v1.RaftService refuses by the field `ok`.
+    if getattr(response, "ok", True) and not is_repeat:
         write(response)
     return response
 

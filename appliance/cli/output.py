@@ -13,7 +13,7 @@ import math
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -98,9 +98,15 @@ def emit_one(row: Row, output: str) -> None:
 def emit_change(settings: Row, result: Row, output: str) -> None:
     """Print the settings that a command has applied, together with its result, as one row.
 
-    In machine formats the result's fields come first, because programs read CSV by position.
+    In machine formats the result's fields come first, because programs read CSV by position. `changed` is last.
     """
-    emit_one(settings | result if output == "table" else result | settings, output)
+    row = settings | result if output == "table" else result | settings
+    emit_one(dict(sorted(row.items(), key=lambda field: field[0] == "changed")), output)
+
+
+def changed_field(response: Any) -> Row:
+    """Return the field that says whether a call has changed something. It is None if the node is too old to say."""
+    return {"changed": response.changed if response.HasField("changed") else None}
 
 
 def lines(rows: Iterable[Row], columns: Sequence[str], output: str) -> Iterator[str]:

@@ -40,6 +40,7 @@ async def test_a_line_names_kind_subject_and_caller(api: Api, caplog) -> None:
 
 
 async def test_a_switch_to_off_is_named(api: Api, caplog) -> None:
+    await api.call(methods.SET_BROKER, settings={"on": True})
     await api.call(methods.SET_BROKER, settings={"on": False})
     assert "action=SetBroker on=False " in caplog.text
 

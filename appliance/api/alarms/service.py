@@ -15,6 +15,7 @@ from appliance.api.alarms.listing import AlarmListing
 from appliance.api.alarms.messages import alarm_message, rule_from
 from appliance.api.alarms.preview import preview_of
 from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
 from appliance.errors import InvalidArgument
@@ -39,20 +40,19 @@ class AlarmService(Service):
     async def SetAlarm(
         self, request: alarm_pb2.SetAlarmRequest, context: Context
     ) -> alarm_pb2.SetAlarmResponse:
-        rule = await self._spelled(rule_from(request.alarm))
+        rule = rule_from(request.alarm)
+        await read_barrier(self._node, context)
+        rule = await self._spelled(rule)
         remark = ""
         if rule.is_on_text or rule.names_one_sensor:
-            await read_barrier(self._node, context)
             preview = await preview_of(self._node, rule)
             rule, remark = preview.rule, preview.remark
         # Below that level the commit refuses quiet hours, so no zone is stored for them.
         if rule.quiet and self._node.state.feature_level >= features.V0_3:
             self._node.state.alarms.check_rule(rule_of(rule_message(rule)))
             await ensure_zone(self._node, rule.quiet.time_zone, context)
-        outcome = await self._node.commit(set_alarm(rule), deadline_ns=deadline_ns(context))
-        return alarm_pb2.SetAlarmResponse(
-            index=outcome.index, term=outcome.term, alarm=alarm_message(rule), remark=remark
-        )
+        result = await commit_if_changed(self._node, set_alarm(rule), deadline_ns(context))
+        return alarm_pb2.SetAlarmResponse(**result, alarm=alarm_message(rule), remark=remark)
 
     async def PreviewAlarm(
         self, request: alarm_pb2.PreviewAlarmRequest, context: Context

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.errors import ConditionFailed, NotFound
 from appliance.node.runtime import Node
 from appliance.node.serving.interfaces import Reply, Result
@@ -52,12 +53,12 @@ class AddressService(Service):
         await node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=end_ns)
         if address != node.state.settings.address:
             await self._check_free(address, end_ns)
-            await node.commit(set_address(address), deadline_ns=end_ns)
+        result = await commit_if_changed(node, set_address(address), end_ns)
         # The address is set. The answer must not miss the caller's deadline for the sake of naming a holder.
         end_ns = min(time.monotonic_ns() + HOLDER_WITHIN_NS, end_ns - SECOND_NS // 2)
         while not self._state().holder and time.monotonic_ns() < end_ns:
             await asyncio.sleep(0.05)
-        return address_pb2.SetAddressResponse(state=self._state())
+        return address_pb2.SetAddressResponse(state=self._state(), changed=result["changed"])
 
     async def DeleteAddress(
         self, request: address_pb2.DeleteAddressRequest, context: Context

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
+from appliance.api.repeatable import commit_if_changed
 from appliance.errors import ConditionFailed
 from appliance.node.recovery.last_backup import is_overdue, last_backup
 from appliance.node.runtime import Node
@@ -72,25 +73,25 @@ class BackupService(Service):
                 f"{trouble}\nNothing was changed. Name a new folder on another disk, below /media, /mnt or /srv."
             )
         before = self._node.state.settings.backup_schedule
-        await self._node.commit(set_backup_schedule(schedule), deadline_ns=deadline_ns(context))
+        result = await commit_if_changed(self._node, set_backup_schedule(schedule), deadline_ns(context))
         self._scheduler.restart()
         replaced = before.node if before and before.node != schedule.node else ""
-        return backups_pb2.StartBackupsResponse(replaced_node=replaced)
+        return backups_pb2.StartBackupsResponse(replaced_node=replaced, changed=result["changed"])
 
     async def StopBackups(
         self, request: backups_pb2.StopBackupsRequest, context: Context
     ) -> backups_pb2.StopBackupsResponse:
         self._check_not_configured()
-        await self._node.commit(set_backup_schedule(None), deadline_ns=deadline_ns(context))
+        result = await commit_if_changed(self._node, set_backup_schedule(None), deadline_ns(context))
         self._scheduler.restart()
-        return backups_pb2.StopBackupsResponse()
+        return backups_pb2.StopBackupsResponse(changed=result["changed"])
 
     async def SetBackupReminder(
         self, request: backups_pb2.SetBackupReminderRequest, context: Context
     ) -> backups_pb2.SetBackupReminderResponse:
         operation = set_backup_reminder(reminds=request.reminds)
-        await self._node.commit(operation, deadline_ns=deadline_ns(context))
-        return backups_pb2.SetBackupReminderResponse()
+        result = await commit_if_changed(self._node, operation, deadline_ns(context))
+        return backups_pb2.SetBackupReminderResponse(changed=result["changed"])
 
     def _check_not_configured(self) -> None:
         if configured := self._scheduler.configured:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.errors import InvalidArgument
 from appliance.limits import ORIGINS_PER_REQUEST_MAX
 from appliance.names.buckets import prefixed
@@ -29,8 +30,8 @@ class DatabaseService(Service):
         wanted = request.database
         change = SeparatedDatabase(name=wanted.name, policy=wanted.policy, prefix=composed(wanted.prefix))
         operation = Operation(change_settings=ChangeSettings(set_database=change))
-        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
-        return database_pb2.SetDatabaseResponse(index=outcome.index, term=outcome.term)
+        result = await commit_if_changed(self._node, operation, deadline_ns(context))
+        return database_pb2.SetDatabaseResponse(**result)
 
     async def ListDatabases(
         self, _request: database_pb2.ListDatabasesRequest, context: Context

@@ -17,6 +17,7 @@ from appliance import limits
 from appliance.api import validate
 from appliance.api.access import check_list
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import SetResult, commit_if_changed
 from appliance.api.services.device_search import DeviceSearch, has_words
 from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.sorting import in_order
@@ -29,7 +30,6 @@ from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
-from appliance.state import OperationResult
 from appliance.state.descriptions.layer import (
     EMPTY,
     TEXT_BYTES_MAX,
@@ -164,10 +164,9 @@ class DeviceService(Service):
             names = await self._sources(sensor, metric)
             await self._resolve_move(change.series_edit)
             parts = await self._checked_parts(change, names)
-            outcome = await self._write_parts(parts, end_ns)
+            result = await self._write_parts(parts, end_ns)
         return device_pb2.SetDescriptionResponse(
-            index=outcome.index,
-            term=outcome.term,
+            **result,
             series_count=len(names),
             device_count=sum(len(part.devices) for part in parts),
             meter_kind=request.meter_kind,
@@ -189,8 +188,8 @@ class DeviceService(Service):
         if self._node.state.descriptions.owner.of_device(device) is EMPTY:
             device = await _device_id(DeviceSearch(self._node), device)
         change = SetOwnerFields(devices=[device], device_edit=edit, replace=True)
-        outcome = await self._node.commit(Operation(set_owner_fields=change), deadline_ns=end_ns)
-        return device_pb2.SetDeviceResponse(index=outcome.index, term=outcome.term, device=device)
+        result = await commit_if_changed(self._node, Operation(set_owner_fields=change), end_ns)
+        return device_pb2.SetDeviceResponse(**result, device=device)
 
     async def _sources(self, sensor: str, metric: str) -> list[Names]:
         """Return the names of the series that two globs match, with roll-ups replaced by their source series.
@@ -265,20 +264,22 @@ class DeviceService(Service):
             or described.describe(sensor, metric, without_owner="device" in edit.reset).device
         )
 
-    async def _write_parts(self, parts: Sequence[SetOwnerFields], end_ns: int) -> OperationResult:
+    async def _write_parts(self, parts: Sequence[SetOwnerFields], end_ns: int) -> SetResult:
         changed_count = 0
+        is_changed = False
         for part in parts:
             try:
-                outcome = await self._node.commit(Operation(set_owner_fields=part), deadline_ns=end_ns)
+                result = await commit_if_changed(self._node, Operation(set_owner_fields=part), end_ns)
             except NotApplied as error:
-                if not changed_count:
+                if not is_changed:
                     raise
                 raise OutcomeUnknown(
                     f"only the first {changed_count} series were changed; repeat the call. The next ones were "
                     f"refused: {error}"
                 ) from error
             changed_count += len(part.series)
-        return outcome
+            is_changed |= result["changed"]
+        return result | {"changed": is_changed}
 
     def _description_message(self, one: Description) -> device_pb2.Description:
         owned = self._node.state.descriptions.owner.of_series((one.sensor, rolled_from(one.metric)[0]))

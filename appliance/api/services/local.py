@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.alarms.heartbeats import check_interval
 from appliance.node.alarms.interfaces import DeliveryVerdict
@@ -114,9 +115,9 @@ class LocalService(Service):
         url = request.url.strip()
         name = validate.name("name", request.name)
         kind = request.kind
+        await read_barrier(self._node, context)
+        stored = self._node.state.alarms.targets.get(name)
         if not url:
-            await read_barrier(self._node, context)
-            stored = self._node.state.alarms.targets.get(name)
             if stored is None:
                 raise InvalidArgument(
                     "url", f"missing, and there is no target {name} whose URL could be kept"
@@ -125,10 +126,11 @@ class LocalService(Service):
         kind = kind or guess_kind(url)
         check_url(url, kind)
         target = Target(name, kind, url, request.heartbeat_nano, not request.no_node_problems)
-        if target.heartbeat_ns:
+        # The check sends a message to the owner's phone.
+        if target.heartbeat_ns and target != stored:
             await self._check_heartbeat(target)
-        outcome = await self._node.commit(set_alarm_target(target), deadline_ns=deadline_ns(context))
-        return local_pb2.SetAlarmTargetResponse(kind=kind, index=outcome.index, term=outcome.term)
+        result = await commit_if_changed(self._node, set_alarm_target(target), deadline_ns(context))
+        return local_pb2.SetAlarmTargetResponse(kind=kind, **result)
 
     async def DeleteAlarmTarget(
         self, request: local_pb2.DeleteAlarmTargetRequest, context: Context

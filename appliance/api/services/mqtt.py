@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 
 from appliance import features, limits
 from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns, read_barrier
+from appliance.api.repeatable import SetResult, commit_if_changed
 from appliance.api.services.cluster import AskPeers
 from appliance.devices.discovered import discovery_operations
 from appliance.devices.former import FORMER_PREFIX
@@ -126,8 +127,9 @@ class MqttService(Service):
             subscribe = valid_filters("subscribe", new.user.subscribe)
             users[name] = MqttUser(name, await _hash_of(new, settings), publish, subscribe)
             await maybe_yield()
+        changed = [name for name, user in users.items() if user != settings.users.get(name)]
         return mqtt_pb2.SetMqttUsersResponse(
-            **await self._write(operations.put_users(users.values()), context)
+            **await self._write(operations.put_users(users.values()), context), changed_users=changed
         )
 
     async def ListMqttUsers(
@@ -144,7 +146,8 @@ class MqttService(Service):
         self, request: mqtt_pb2.DeleteMqttUserRequest, context: Context
     ) -> mqtt_pb2.DeleteMqttUserResponse:
         operation = operations.delete_user(_name(request.name))
-        return mqtt_pb2.DeleteMqttUserResponse(**await self._write(operation, context))
+        result = await self._write(operation, context)
+        return mqtt_pb2.DeleteMqttUserResponse(index=result["index"], term=result["term"])
 
     async def ListMqttClients(self, request: mqtt_pb2.ListMqttClientsRequest, context: Context) -> Message:
         return await self._ask_serving_node(methods.LIST_MQTT_CLIENTS, request, context)
@@ -195,14 +198,15 @@ class MqttService(Service):
             raise NotFound(
                 "the cluster has no source as a setting; if [mqtt] in the configuration names one, remove it there"
             )
-        return mqtt_pb2.DeleteMqttSourceResponse(**await self._write(operations.delete_source(), context))
+        result = await self._write(operations.delete_source(), context)
+        return mqtt_pb2.DeleteMqttSourceResponse(index=result["index"], term=result["term"])
 
     async def SetDiscoveryPrefix(
         self, request: mqtt_pb2.SetDiscoveryPrefixRequest, context: Context
     ) -> mqtt_pb2.SetDiscoveryPrefixResponse:
         prefix = request.prefix.strip().removesuffix("/")
         prefix = check_discovery_prefix("" if prefix == HOME_ASSISTANT_PREFIX else prefix)
-        position = await self._write(operations.set_discovery_prefix(prefix), context)
+        result = await self._write(operations.set_discovery_prefix(prefix), context)
         table = self._node.state.descriptions
         read = (FORMER_PREFIX, *(f"{each}/" for each in (*FIXED_DISCOVERY_PREFIXES, prefix)))
         unread = [topic for topic in table.discovery.topics() if not topic.startswith(read)]
@@ -213,7 +217,8 @@ class MqttService(Service):
                 raise OutcomeUnknown(
                     f"the prefix is set, but descriptions from the earlier one remain; repeat the call: {error}"
                 ) from error
-        return mqtt_pb2.SetDiscoveryPrefixResponse(**position)
+            result["changed"] = True
+        return mqtt_pb2.SetDiscoveryPrefixResponse(**result)
 
     async def GetDiscoveryPrefix(
         self, request: mqtt_pb2.GetDiscoveryPrefixRequest, context: Context
@@ -253,11 +258,8 @@ class MqttService(Service):
         position = self._node.state.position
         return {"index": position.index, "term": position.term}
 
-    async def _write(self, operation: command_pb2.Operation, context: Context) -> dict[str, Any]:
-        """Commit an operation, and return its `index` and `term` as keyword arguments for a response."""
-        await self._settings(context)  # After the read barrier, a follower knows the current level.
-        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
-        return {"index": outcome.index, "term": outcome.term}
+    async def _write(self, operation: command_pb2.Operation, context: Context) -> SetResult:
+        return await commit_if_changed(self._node, operation, deadline_ns(context))
 
     async def _status_of(self, name: str) -> Mapping[str, Any] | None:
         if name == self._node.name:
@@ -297,9 +299,13 @@ def _check_retained_filter(topic_filter: str) -> None:
 async def _hash_of(new: mqtt_pb2.NewMqttUser, settings: SettingsTable) -> str:
     """Return the password hash to store for a user: from the given password, the given hash, or the stored one."""
     name = new.user.name
+    stored = settings.users.get(name)
     if new.HasField("password"):
         if not 0 < len(new.password) <= PASSWORD_BYTES_MAX:
             raise InvalidArgument("password", f"a password has 1 to {PASSWORD_BYTES_MAX} bytes")
+        # A new salt would be a change, which ends the user's connections.
+        if stored and await _has_password(stored, new.password):
+            return stored.password_hash
         return await asyncio.to_thread(hash_password, new.password)
     if new.HasField("password_hash"):
         try:
@@ -307,9 +313,15 @@ async def _hash_of(new: mqtt_pb2.NewMqttUser, settings: SettingsTable) -> str:
         except ValueError as error:
             raise InvalidArgument("password_hash", f"of {name}: {error}") from None
         return new.password_hash
-    if name not in settings.users:
+    if stored is None:
         raise NotFound(f"there is no MQTT user {name}, and a new one needs a password: nothing was changed")
-    return settings.users[name].password_hash
+    if new.HasField("expected_password") and not await _has_password(stored, new.expected_password):
+        raise ConditionFailed(f"the MQTT user {name} has another password: nothing was changed")
+    return stored.password_hash
+
+
+async def _has_password(user: MqttUser, password: bytes) -> bool:
+    return await asyncio.to_thread(parse_hash(user.password_hash).matches, password)
 
 
 def _certificates(pem: str) -> str:

@@ -12,6 +12,7 @@ from typing import Final
 from appliance import limits
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.api.services.ignored_series import (
     IgnoreCertainty,
     deletable,
@@ -44,9 +45,8 @@ class MqttIgnoreService(Service):
         self, request: pb.AddIgnoreRuleRequest, context: Context
     ) -> pb.AddIgnoreRuleResponse:
         operation = add_ignore_rule(rule_of(request.rule))
-        await self._rules(context)  # After the read barrier, a follower knows the current level.
-        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
-        return pb.AddIgnoreRuleResponse(index=outcome.index, term=outcome.term)
+        result = await commit_if_changed(self._node, operation, deadline_ns(context))
+        return pb.AddIgnoreRuleResponse(**result)
 
     async def ListIgnoreRules(
         self, request: pb.ListIgnoreRulesRequest, context: Context

@@ -10,6 +10,7 @@ from itertools import product
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
 from appliance.api.warnings.forecasts import policy_warnings
@@ -56,9 +57,10 @@ class PolicyService(Service):
         response = policy_pb2.SetPolicyResponse()
         for policy in await self._spelled(request.policy):
             await self._set_zone(policy, context)
-            outcome = await self._node.commit(set_policy(policy), deadline_ns=deadline_ns(context))
-            response.index = outcome.index
-            response.term = outcome.term
+            result = await commit_if_changed(self._node, set_policy(policy), deadline_ns(context))
+            response.index = result["index"]
+            response.term = result["term"]
+            response.changed |= result["changed"]
         return response
 
     async def GetPolicyForecast(

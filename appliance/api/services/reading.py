@@ -27,6 +27,7 @@ from appliance.api.calls import (
 )
 from appliance.api.columns import grouped
 from appliance.api.delete_preview import find_only_copies, span_to_delete, spelled_deletes
+from appliance.api.repeatable import commit_if_changed
 from appliance.api.services.correction import previewed
 from appliance.api.slices import result_batches
 from appliance.api.span_deletes import delete_span
@@ -272,6 +273,10 @@ class ReadingService(Service):
             sequence=request.sequence,
             set_series=attributes,
         )
+        # A producer's sequence must reach the log, also with an equal value.
+        if not operation.producer_id:
+            result = await commit_if_changed(self._node, operation, deadline_ns(context))
+            return reading_pb2.SetSeriesResponse(**result)
         outcome = await self._node.commit(
             with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
         )

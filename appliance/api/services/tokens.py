@@ -13,6 +13,7 @@ from typing import Final, Protocol
 from appliance import features, limits
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token, parse_token
 from appliance.node.membership.feature_levels import check_level
@@ -86,11 +87,10 @@ class AccessService(Service):
             record.created_unix_nano = held.created_unix_nano
             if request.ttl_nano:
                 record.expires_unix_nano = held.expires_unix_nano
-        if record != held:
-            await self._node.commit(
-                command_pb2.Operation(create_token=record), deadline_ns=deadline_ns(context)
-            )
-        return access_pb2.SetTokenResponse(token=_token(record), changed=record != held)
+        result = await commit_if_changed(
+            self._node, command_pb2.Operation(create_token=record), deadline_ns(context)
+        )
+        return access_pb2.SetTokenResponse(token=_token(record), changed=result["changed"])
 
     def _record(
         self, request: access_pb2.CreateTokenRequest | access_pb2.SetTokenRequest, text: str

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.repeatable import commit_if_changed
 from appliance.api.spelled_globs import listable
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.quantities import counted_unit, factor_between, usual_price_unit
@@ -41,8 +42,8 @@ class ViewService(Service):
             if one not in before.series:
                 _check_exists(node, (one.sensor, one.metric))
         change = ChangeViews(set=view, replace=request.replace)
-        outcome = await node.commit(Operation(change_views=change), deadline_ns=deadline_ns(context))
-        return view_pb2.SetViewResponse(index=outcome.index, term=outcome.term)
+        result = await commit_if_changed(node, Operation(change_views=change), deadline_ns(context))
+        return view_pb2.SetViewResponse(**result)
 
     async def ListViews(
         self, request: view_pb2.ListViewsRequest, context: Context
@@ -88,8 +89,8 @@ class PriceService(Service):
         meter.sensor, meter.metric = kept_name(node.state.keeps_spelling, meter.sensor, meter.metric)
         if meter.prices:
             meter.unit = self._unit_of(meter)
-        outcome = await node.commit(Operation(set_prices=meter), deadline_ns=deadline_ns(context))
-        return price_pb2.SetPricesResponse(index=outcome.index, term=outcome.term)
+        result = await commit_if_changed(node, Operation(set_prices=meter), deadline_ns(context))
+        return price_pb2.SetPricesResponse(**result)
 
     def _unit_of(self, meter: PricesRecord) -> str:
         """Return the unit that a meter's prices are per: the given one, or the usual one for what it counts.

@@ -8,7 +8,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
-from appliance.cli.output import emit_one
+from appliance.cli.output import changed_field, emit_one
 from appliance.rpc.methods import DELETE_ADDRESS, GET_ADDRESS, SET_ADDRESS
 from raftberry.v1 import address_pb2
 from raftberry_grpc.connection import Connection
@@ -50,7 +50,7 @@ def set_address(connection: Connection, wanted: str, output: str) -> None:
     note(f"checking for {PROBING_S} s that no other machine has the address")
     connection.timeout_s += PROBING_S
     response = connection.call(SET_ADDRESS, address_pb2.SetAddressRequest(address=wanted))
-    _show(response.state, output)
+    _show(response.state, output, **changed_field(response))
     note(f"{wanted} must lie outside the router's DHCP range, or the router may give it to another machine")
 
 
@@ -67,8 +67,8 @@ def delete(connection: Connection, output: str) -> None:
     emit_one({"deleted": response.address}, output)
 
 
-def _show(state: address_pb2.GetAddressResponse, output: str) -> None:
-    emit_one({"address": state.address, "holder": state.holder, "epoch": state.epoch}, output)
+def _show(state: address_pb2.GetAddressResponse, output: str, **result: object) -> None:
+    emit_one({"address": state.address, "holder": state.holder, "epoch": state.epoch, **result}, output)
     if state.address and not state.holder:
         note(f"warning: no node holds {state.address} now")
     for obstacle in state.obstacles:

@@ -12,7 +12,7 @@ import click
 
 from appliance.cli.common import DurationType, note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
-from appliance.cli.output import emit_one
+from appliance.cli.output import changed_field, emit_one
 from appliance.cli.resets import duration_option, warn_of_resets
 from appliance.errors import RaftberryError
 from appliance.limits import MIB
@@ -93,7 +93,10 @@ def on(connection: Connection, folder: Path, every_nano: Duration, keep: int) ->
         earlier = own_node.call(GET_BACKUPS, backups_pb2.GetBackupsRequest())
         with _folder_owned_like(folder, Path(endpoint.removeprefix(UNIX_PREFIX)).stat()):
             response = own_node.call(START_BACKUPS, request)
-    note(f"this node writes a backup to {folder} every {format_duration(every_nano)}, and keeps {keep}")
+    note(
+        f"this node writes a backup to {folder} every {format_duration(every_nano)}, and keeps {keep}"
+        f"{_if_repeated(response)}"
+    )
     if folder.stat().st_dev == Path("/").stat().st_dev:
         note(
             f"warning: {folder} is on the system's disk, so these backups are lost with this machine. If you meant "
@@ -116,8 +119,8 @@ def off(connection: Connection) -> None:
     \b
     Example: sudo raftberry auto-backup off
     """
-    connection.call(STOP_BACKUPS, backups_pb2.StopBackupsRequest())
-    note("automatic backups are off; their files stay")
+    response = connection.call(STOP_BACKUPS, backups_pb2.StopBackupsRequest())
+    note(f"automatic backups are off{_if_repeated(response)}; their files stay")
 
 
 @auto_backup.command()
@@ -129,8 +132,14 @@ def reminder(connection: Connection, switch: str) -> None:
     \b
     Example: sudo raftberry auto-backup reminder off
     """
-    connection.call(SET_BACKUP_REMINDER, backups_pb2.SetBackupReminderRequest(reminds=switch == "on"))
-    note(f"the reminder is {switch}")
+    response = connection.call(
+        SET_BACKUP_REMINDER, backups_pb2.SetBackupReminderRequest(reminds=switch == "on")
+    )
+    note(f"the reminder is {switch}{_if_repeated(response)}")
+
+
+def _if_repeated(response: object) -> str:
+    return " (unchanged)" if changed_field(response)["changed"] is False else ""
 
 
 @contextmanager

@@ -11,7 +11,7 @@ import click
 
 from appliance.cli.common import DurationType, note, output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.output import Row, emit, emit_change, emit_one
+from appliance.cli.output import Row, changed_field, emit, emit_change, emit_one
 from appliance.cli.series_globs import matching, split_globs
 from appliance.errors import InvalidArgument, RaftberryError
 from appliance.names.globs import matcher
@@ -125,7 +125,7 @@ def create(
         response = connection.call(
             SET_TOKEN, access_pb2.SetTokenRequest(name=name, rights=rights, ttl_nano=expires or 0, token=text)
         )
-        made, result = response.token, {"name": name, "changed": response.changed}
+        made, result = response.token, {"name": name, **changed_field(response)}
     emit_change({key: value for key, value in _row(made).items() if value}, result, output)
     for glob in dict.fromkeys((*write, *read)):
         _warn_of_sensors(connection, glob)

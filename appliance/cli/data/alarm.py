@@ -15,7 +15,7 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.data.alarm_history import emit_events, history
 from appliance.cli.data.alarm_quiet import own_zone_name, quiet_hours, quiet_text
 from appliance.cli.data.alarm_target import target, test
-from appliance.cli.output import Row, emit, emit_change, emit_one
+from appliance.cli.output import Row, changed_field, emit, emit_change, emit_one
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.tables import Text
@@ -190,7 +190,11 @@ def set_alarm(
         "series": f"{stored.sensor}/{stored.metric}",
         "condition": _format_condition(stored),
     }
-    result = row | {"watched": state.watched_count, "index": response.index, "term": response.term}
+    result = (
+        row
+        | {"watched": state.watched_count, "index": response.index, "term": response.term}
+        | changed_field(response)
+    )
     emit_change(row | {"to": list(stored.to)} if stored.to else row, result, output)
     _warn_of_resets(earlier, stored)
     _note_remarks(remark, response.remark, is_state=is_on_text and not _is_on_text(stored))

@@ -8,7 +8,7 @@ import click
 
 from appliance.cli.common import output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.output import emit, emit_one
+from appliance.cli.output import changed_field, emit, emit_one
 from appliance.names.from_tags import sensor_name
 from appliance.rpc.methods import LIST_DATABASES, SET_DATABASE
 from raftberry.v1.database_pb2 import Database, ListDatabasesRequest, SetDatabaseRequest
@@ -45,10 +45,10 @@ def separate(connection: Connection, name: str, policy: str, prefix: str | None,
     Example: raftberry database separate home --policy daily
     """
     prefix = prefix or sensor_name(f"db:{name}:{policy}/" if policy else f"db:{name}/")
-    connection.call(
+    response = connection.call(
         SET_DATABASE, SetDatabaseRequest(database=Database(name=name, policy=policy, prefix=prefix))
     )
-    emit_one({"database": name, "policy": policy, "prefix": prefix}, output)
+    emit_one({"database": name, "policy": policy, "prefix": prefix} | changed_field(response), output)
 
 
 @database.command()

@@ -9,7 +9,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
-from appliance.cli.output import Row, emit_one
+from appliance.cli.output import Row, changed_field, emit_one
 from appliance.cli.resets import Options, warn_of_resets
 from appliance.cli.warnings import warn_of
 from appliance.errors import ConditionFailed
@@ -69,13 +69,13 @@ def on(
     settings = mqtt_pb2.BrokerSettings(
         on=True, anonymous=anonymous, topics=topics, acknowledge_alone=acknowledge_alone
     )
-    _replace(connection, settings)
+    result = _replace(connection, settings)
     state = _await_serving(connection)
     if acknowledge_alone and not state.settings.acknowledge_alone:
         raise ConditionFailed(
             "the broker is on, but without --acknowledge-alone, which the node does not know: upgrade every node"
         )
-    _show(state, output)
+    _show(state, output, **result)
     status = state.status
     if not status.serving:
         note("no node serves yet; `raftberry mqtt broker` and `raftberry status` show how it goes on")
@@ -98,14 +98,15 @@ def off(connection: Connection, output: str) -> None:
     Example: sudo raftberry mqtt broker off
     """
     warn_of(connection, stop_broker=True)
-    connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings={"on": False}))
-    _show(connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()), output)
+    response = connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings={"on": False}))
+    _show(connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()), output, **changed_field(response))
 
 
-def _replace(connection: Connection, settings: mqtt_pb2.BrokerSettings) -> None:
+def _replace(connection: Connection, settings: mqtt_pb2.BrokerSettings) -> Row:
     earlier = connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()).settings
-    connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings))
+    response = connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings))
     warn_of_resets(_options(earlier), _options(settings))
+    return changed_field(response)
 
 
 def _options(settings: mqtt_pb2.BrokerSettings) -> Options:
@@ -129,7 +130,7 @@ def _await_serving(connection: Connection) -> mqtt_pb2.GetBrokerResponse:
         time.sleep(POLL_INTERVAL_S)
 
 
-def _show(state: mqtt_pb2.GetBrokerResponse, output: str) -> None:
+def _show(state: mqtt_pb2.GetBrokerResponse, output: str, **result: object) -> None:
     settings = state.settings
     status = state.status
     row: Row = {"broker": "on" if settings.on else "off"}
@@ -151,6 +152,6 @@ def _show(state: mqtt_pb2.GetBrokerResponse, output: str) -> None:
         }
     if settings.on:
         row["acknowledge_alone"] = settings.acknowledge_alone
-    emit_one(row, output)
+    emit_one(row | result, output)
     for problem in status.problems:
         note(f"{state.node}: {problem}")

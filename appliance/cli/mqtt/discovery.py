@@ -6,7 +6,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.output import emit_one
+from appliance.cli.output import Row, changed_field, emit_one
 from appliance.rpc.methods import GET_DISCOVERY_PREFIX, SET_DISCOVERY_PREFIX
 from appliance.state.settings.values import FIXED_DISCOVERY_PREFIXES
 from raftberry.v1 import mqtt_pb2
@@ -28,9 +28,12 @@ def discovery(connection: Connection, prefix: str | None, output: str) -> None:
     Example: sudo raftberry mqtt discovery --prefix ha
     """
     earlier = stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
+    result: Row = {}
     if prefix is not None:
-        connection.call(SET_DISCOVERY_PREFIX, mqtt_pb2.SetDiscoveryPrefixRequest(prefix=prefix))
+        result = changed_field(
+            connection.call(SET_DISCOVERY_PREFIX, mqtt_pb2.SetDiscoveryPrefixRequest(prefix=prefix))
+        )
         stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
-    emit_one({"prefix": stored.prefix, "always_read": list(FIXED_DISCOVERY_PREFIXES)}, output)
+    emit_one({"prefix": stored.prefix, "always_read": list(FIXED_DISCOVERY_PREFIXES), **result}, output)
     if earlier.prefix not in ("", stored.prefix):
         note(f"warning: the prefix {earlier.prefix!r} is no longer read, and its descriptions are removed")

@@ -8,7 +8,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, changed_field, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.warnings import warn_of
 from appliance.rpc.methods import (
@@ -75,6 +75,7 @@ def add(
     """
     rule = pb.IgnoreRule(filter=topic_filter, exceptions=exceptions)
     deleted_count = 0
+    response = pb.AddIgnoreRuleResponse(changed=False)
     delete_series |= delete_older
     found = connection.call(PREVIEW_IGNORE_RULE, pb.PreviewIgnoreRuleRequest(rule=rule))
     _note_matches(found)
@@ -84,7 +85,7 @@ def add(
         count = found.series_count + (found.older_count if delete_older else 0)
         if delete_series and count and not yes:
             confirm(f"Delete these {count:,} series with all their readings?")
-        connection.call(ADD_IGNORE_RULE, pb.AddIgnoreRuleRequest(rule=rule))
+        response = connection.call(ADD_IGNORE_RULE, pb.AddIgnoreRuleRequest(rule=rule))
         deleted_count = (
             _delete_series(connection, topic_filter, include_older=delete_older) if delete_series else 0
         )
@@ -93,7 +94,8 @@ def add(
         "older_count": found.older_count,
         "doubtful_count": found.doubtful_count,
     }
-    emit_one(_row(found.rule) | counts | {"deleted_count": deleted_count}, output)
+    result = {"changed": True} if deleted_count else changed_field(response)
+    emit_one(_row(found.rule) | counts | {"deleted_count": deleted_count} | result, output)
     if dry_run:
         note("nothing was changed")
     elif found.series_count and not delete_series:

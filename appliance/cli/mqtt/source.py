@@ -9,7 +9,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
-from appliance.cli.output import Row, emit_one
+from appliance.cli.output import Row, changed_field, emit_one
 from appliance.cli.resets import warn_of_resets
 from appliance.rpc.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE
 from raftberry.v1 import mqtt_pb2
@@ -57,8 +57,8 @@ def set_source(
         ca_pem=ca_pem.read_text("ascii", "ignore") if ca_pem else "",
     )
     earlier = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
-    connection.call(SET_MQTT_SOURCE, request)
-    stored = _show(connection, output)
+    response = connection.call(SET_MQTT_SOURCE, request)
+    stored = _show(connection, output, **changed_field(response))
     if earlier.user and not stored.user:
         note(f"warning: this drops the login of {earlier.user!r}, because the URL has no USER:PASSWORD@")
     warn_of_resets(
@@ -81,10 +81,10 @@ def delete(connection: Connection, output: str) -> None:
     emit_one({"deleted": "source", "index": response.index, "term": response.term}, output)
 
 
-def _show(connection: Connection, output: str) -> mqtt_pb2.GetMqttSourceResponse:
+def _show(connection: Connection, output: str, **result: object) -> mqtt_pb2.GetMqttSourceResponse:
     found = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
     row: Row = {"url": found.url, "user": found.user, "topics": list(found.topics)}
-    emit_one(row | {"broker_ca": True} if found.ca_pem else row, output)
+    emit_one(row | ({"broker_ca": True} if found.ca_pem else {}) | result, output)
     if not found.url:
         note("the cluster has no such setting; a node reads what [mqtt] in its configuration names")
     return found

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, BinaryIO, Final
 
 import click
@@ -13,7 +14,7 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.mqtt.filters import note_foreign_wildcards
 from appliance.cli.mqtt.password_file import read_password_file
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, changed_field, emit, emit_one
 from appliance.cli.questions import ask_password
 from appliance.cli.resets import Options, warn_of_resets
 from appliance.errors import ConditionFailed, NotFound
@@ -54,19 +55,36 @@ def add(
 ) -> None:
     """Add a user. It asks for a password, or reads it from standard input. If that is empty, it makes one.
 
-    A user with any filter may do only what its filters allow.
+    A user with any filter may do only what its filters allow. A script can repeat the command with the same password
+    and filters.
 
     \b
     Examples:
       sudo raftberry mqtt user add tasmota
       sudo raftberry mqtt user add wall --publish 'wall/#' --subscribe 'zigbee2mqtt/#'
     """
-    if name in _users(connection):
+    added = mqtt_pb2.MqttUser(name=name, publish=publish, subscribe=subscribe)
+    earlier = _users(connection).get(name)
+    if earlier is None:
+        _store(connection, added, output, has_new_password=True)
+    elif _is_repeat(connection, earlier, added):
+        emit_one(_row(added) | {"changed": False}, output)
+    else:
         raise ConditionFailed(
             f"the MQTT user {name} exists, and was not changed; `raftberry mqtt user set` changes it"
         )
-    added = mqtt_pb2.MqttUser(name=name, publish=publish, subscribe=subscribe)
-    _store(connection, added, output, has_new_password=True)
+
+
+def _is_repeat(connection: Connection, earlier: mqtt_pb2.MqttUser, added: mqtt_pb2.MqttUser) -> bool:
+    """Return whether a user has the added one's filters, and the password that a script gives on standard input."""
+    has_filters = ({*earlier.publish}, {*earlier.subscribe}) == ({*added.publish}, {*added.subscribe})
+    if has_filters and sys.stdin and not sys.stdin.isatty() and (password := _asked_password()):
+        with suppress(ConditionFailed):
+            # An older node keeps the password without comparing it, and its response lacks this field.
+            return _set(
+                connection, [mqtt_pb2.NewMqttUser(user=earlier, expected_password=password)]
+            ).HasField("changed")
+    return False
 
 
 @user.command(name="set")
@@ -85,7 +103,7 @@ def set_user(
     has_new_password: bool,
     output: str,
 ) -> None:
-    """Change a user's password, or replace its filters. Its devices must connect again.
+    """Change a user's password, or replace its filters. After a change, its devices must connect again.
 
     \b
     Examples:
@@ -149,8 +167,15 @@ def import_users(connection: Connection, file: BinaryIO, output: str) -> None:
     hashes = read_password_file(file)
     known = _users(connection)
     users = [known.get(name, mqtt_pb2.MqttUser(name=name)) for name in hashes]
-    _set(connection, [mqtt_pb2.NewMqttUser(user=each, password_hash=hashes[each.name]) for each in users])
-    emit(map(_row, users), COLUMNS, output)
+    response = _set(
+        connection, [mqtt_pb2.NewMqttUser(user=each, password_hash=hashes[each.name]) for each in users]
+    )
+    rows = [
+        _row(each)
+        | {"changed": each.name in response.changed_users if response.HasField("changed") else None}
+        for each in users
+    ]
+    emit(rows, (*COLUMNS, "changed"), output)
     if replaced := [name for name in hashes if name in known]:
         note(f"these users existed, and have the file's password now: {', '.join(replaced)}")
     if {"homeassistant", "addons"} <= hashes.keys():
@@ -165,8 +190,8 @@ def _users(connection: Connection) -> dict[str, mqtt_pb2.MqttUser]:
     }
 
 
-def _set(connection: Connection, users: Sequence[mqtt_pb2.NewMqttUser]) -> None:
-    connection.call(SET_MQTT_USERS, mqtt_pb2.SetMqttUsersRequest(users=users))
+def _set(connection: Connection, users: Sequence[mqtt_pb2.NewMqttUser]) -> mqtt_pb2.SetMqttUsersResponse:
+    return connection.call(SET_MQTT_USERS, mqtt_pb2.SetMqttUsersRequest(users=users))
 
 
 def _store(connection: Connection, stored: mqtt_pb2.MqttUser, output: str, *, has_new_password: bool) -> None:
@@ -177,8 +202,8 @@ def _store(connection: Connection, stored: mqtt_pb2.MqttUser, output: str, *, ha
         if not new.password:
             made = "".join(secrets.choice(PASSWORD_CHARACTERS) for _ in range(PASSWORD_LENGTH))
             new.password = made.encode()
-    _set(connection, [new])
-    emit_one(_row(stored) | ({"password": made} if made else {}), output)
+    response = _set(connection, [new])
+    emit_one(_row(stored) | ({"password": made} if made else {}) | changed_field(response), output)
     if made:
         note("the password is shown this once")
     note_foreign_wildcards([*stored.publish, *stored.subscribe])

@@ -175,6 +175,10 @@ class OwnerLayer:
         """
         return partial(self._plan, _Growth(), _Growth())
 
+    def has(self, change: SetOwnerFields) -> bool:
+        """Return whether a change would leave all fields and labels as they are. Raises what `apply` would."""
+        return not any(self._plan(_Growth(), _Growth(), change))
+
     def apply(self, change: SetOwnerFields) -> None:
         """Apply a change. Raises NotApplied, with nothing changed."""
         plan = self._plan(_Growth(), _Growth(), change)

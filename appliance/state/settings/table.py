@@ -21,6 +21,7 @@ default has no record. Loop thread only.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from copy import copy
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -102,6 +103,19 @@ class SettingsTable:
     @property
     def needs_serving_node(self) -> bool:
         return bool(self.address) or self.broker.is_on
+
+    def has(self, change: settings_pb2.ChangeSettings) -> bool:
+        """Return whether a change would leave all settings as they are. Raises what `apply` would.
+
+        It tries the change on a copy, so that a new setting needs no comparison of its own.
+        """
+        trial = SettingsTable()
+        vars(trial).update(
+            {name: copy(value) for name, value in vars(self).items() if value is not self.record_set}
+        )
+        trial.record_set.values.update(self.record_set.values)
+        trial.apply(change)
+        return trial.version == self.version
 
     def apply(self, change: settings_pb2.ChangeSettings) -> None:
         """Apply a change. Raises NotApplied, with nothing changed."""
