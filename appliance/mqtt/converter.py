@@ -49,10 +49,10 @@ from appliance.mqtt.problems import (
     StaleSeries,
 )
 from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
+from appliance.mqtt.stored_values import RETRY_S, StoredValues
 from appliance.names.families import has_ids
 from appliance.names.spelling import kept_name
 from appliance.node.clocks.guess import Guess
-from appliance.node.reads.newest import first_result
 from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason
 from appliance.node.status.status import Problem
@@ -60,14 +60,10 @@ from appliance.state.alarms.rules import Target
 from appliance.state.alarms.urls import MQTT_PREFIX
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
 from appliance.tsdb.encoding.text_ids import text_id
-from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.limit import family_key
 
 ROW_BYTES: Final = 16
 """About the bytes of a reading in the log, for the estimate of a sender's wear."""
-
-RETRY_S: Final = 0.25
-"""The delay between two attempts to read the clock or the store. It trades a message's latency against idle polling."""
 
 CLOCK_WAIT_NS: Final = 5_000_000_000
 """The time for which a message waits for this node's clock. Longer waits would hold up the publishers."""
@@ -128,6 +124,7 @@ class MessageConverter:
         self._start = start
         self._guess = guess
         self._series_max = series_max
+        self._stored = StoredValues(node, start)
         self._arrival_times = ArrivalTimes()
         self._own_times = OwnTimes(self._newest, self._number_at)
         self._unstored = _Unstored()
@@ -443,9 +440,7 @@ class MessageConverter:
         stored = self._node.state.series_by_key(key)
         if stored is None or not stored.first_time <= time_ns <= stored.last_time:
             return None
-        query: asyncio.Task[float | None] = self._start(_stored_number(self._node, key, time_ns))
-        yield query
-        return query.result()
+        return (yield from self._stored.number_at(stored, time_ns))
 
 
 def is_notification(topic: str, payload: bytes, targets: Iterable[Target]) -> bool:
@@ -456,22 +451,6 @@ def is_notification(topic: str, payload: bytes, targets: Iterable[Target]) -> bo
         and all(each in payload for each in _ALARM_SIGNATURES)
         for target in targets
     )
-
-
-async def _stored_number(node: Node, key: SeriesKey, time_ns: int) -> float | None:
-    """Query the stored value of a series at exactly this time, a text as its id. Return None if there is none."""
-    is_text = is_text_key(key)
-    spec = QuerySpec(
-        *names_of(key), start=time_ns, end=time_ns + 1, include_text=is_text, include_numbers=not is_text
-    ).raw()
-    while True:
-        try:
-            found = await first_result(node, spec)
-        except NotApplied:
-            await asyncio.sleep(RETRY_S)
-        else:
-            value = found.value if found else None
-            return text_id(value.encode()) if isinstance(value, str) else value
 
 
 def _key(series: Series, *, is_text: bool) -> SeriesKey:

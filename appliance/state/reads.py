@@ -33,6 +33,7 @@ from appliance.tsdb.encoding.kinds import DELETED, NO_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of, number_key
 from appliance.tsdb.format.deleted_series import read_gone
 from appliance.tsdb.format.texts import TextReader
+from appliance.tsdb.head import Head
 from appliance.tsdb.index.tag_index import TagIndex
 from appliance.tsdb.series.batch_writes import ids_of
 from appliance.tsdb.series.capture import Found
@@ -253,6 +254,10 @@ class StateReads:
 
     def has_series(self, key: SeriesKey) -> bool:
         return key in self._tables.series.rows
+
+    @property
+    def head(self) -> Head:
+        return self._tables.series.stats.head
 
     def series_by_key(self, key: SeriesKey) -> Series | None:
         return self._tables.series.by_key(key)

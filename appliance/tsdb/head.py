@@ -77,6 +77,18 @@ class Head:
         """The number of single readings in all of _parts except the last."""
 
         self._chunked_count = 0
+        self.epoch = object()
+        """Replaced at each change of readings that `times_since` does not show, so that caches begin anew."""
+
+    @property
+    def end_offset(self) -> int:
+        """The offset of the next single reading."""
+        return self._part.offset + self._part.count
+
+    def times_since(self, offset: int, row: int) -> list[int]:
+        """Return the times that were written to a series since an `end_offset` of this epoch."""
+        new = slice(offset - self._part.offset, self._part.count)
+        return list(self._part.times[new][self._part.rows[new] == row].data)
 
     @property
     def count(self) -> int:
@@ -125,12 +137,14 @@ class Head:
             done += size
 
     def add_chunk(self, row: int, chunk: Chunk) -> None:
-        self._chunks.append(PlacedChunk(self._part.offset + self._part.count, row, chunk))
+        self.epoch = object()
+        self._chunks.append(PlacedChunk(self.end_offset, row, chunk))
         self._chunked_count += chunk.count
 
     def cut(self, span: Span) -> Cut:
         """Return a Cut that hides a series' readings in a span if they are in the head now, but not later ones."""
-        return Cut(span, self._part.offset + self._part.count, self._chunk_offset + len(self._chunks))
+        self.epoch = object()
+        return Cut(span, self.end_offset, self._chunk_offset + len(self._chunks))
 
     def view(self) -> HeadView:
         parts = [(part, part.count) for part in self._parts]
@@ -175,7 +189,8 @@ class Head:
         self._earlier_count += self._part.count
         if self._part.count == PART_READINGS:
             self._parts[-1] = self._part.closed()
-        self._part = OpenPart(self._part.offset + self._part.count + gap)
+        self.epoch = object()
+        self._part = OpenPart(self.end_offset + gap)
         self._parts.append(self._part)
         return self._part
 

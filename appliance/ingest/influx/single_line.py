@@ -12,7 +12,9 @@ from appliance.ingest.influx.values import LineError, number_of, time_of
 from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.ingest.readings import NO_TIME
 
-_LINE: Final = re.compile(rb"(?:\xef\xbb\xbf)?+([^ ]{1,1000}+) ([^ \r\n]{1,1000}+)(?: (\d{1,19}+))?(?:\r?\n)?")
+_LINE: Final = re.compile(
+    rb"(?:\xef\xbb\xbf)?+([^ ]{1,1000}+) ([^ \r\n]{1,1000}+)(?: (\d{1,19}+))?(?:\r?\n)?"
+)
 
 
 def read_single_line(

@@ -133,9 +133,7 @@ async def test_the_ends_of_a_series_are_found_without_reading_it(
     assert sum(counts) < count_max
 
 
-@pytest.mark.parametrize(
-    "query", ["value FROM t WHERE time < 9s", "first(value) FROM t WHERE time < 1s"]
-)
+@pytest.mark.parametrize("query", ["value FROM t WHERE time < 9s", "first(value) FROM t WHERE time < 1s"])
 async def test_a_few_readings_of_each_series_do_not_keep_their_blocks(server, query: str) -> None:
     readings = dict.fromkeys(range(0, BLOCK_READINGS_MAX * 10**9, 10**9), 1.0)
     for number in range(12):
