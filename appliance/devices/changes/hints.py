@@ -14,6 +14,7 @@ from appliance.devices.changes.conversions import SAME, conversion_between
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.former import former_layer
 from appliance.devices.renames import renamed_series
+from appliance.names.roll_ups import is_roll_up
 from appliance.state import StateMachine
 from appliance.state.descriptions.device_changes import delete_device_change, is_hint, set_device_change
 from appliance.state.descriptions.discovery import Described
@@ -43,6 +44,12 @@ def discovery_hints(state: StateMachine, before: Described, after: Described, at
         # Another topic may decide the unit.
         if unit and layer.unit and state.descriptions.discovery.of_series(names).unit in (unit, None):
             yield from unit_hint(state, names, unit, layer.unit, at)
+
+
+def announced_rename_hints(state: StateMachine, old: Names, sensor: str, at: int) -> Iterator[Operation]:
+    """Yield the operation, if any, for a series whose gateway has announced a new sensor for it."""
+    if not is_roll_up(old[1]):
+        yield from _rename_hint(state, old, sensor, old[0], at)
 
 
 def unit_hint(

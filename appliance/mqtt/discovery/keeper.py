@@ -9,15 +9,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
 
 from appliance import features, limits
-from appliance.devices.changes.hints import discovery_hints
+from appliance.devices.changes.alarms import watched_by_rule
+from appliance.devices.changes.hints import announced_rename_hints, discovery_hints
 from appliance.devices.description import Layer
 from appliance.devices.discovered import check_space, discovery_operations, storable, without_ignored
 from appliance.devices.former import former_topics, outdated_topics
@@ -34,10 +37,11 @@ from appliance.mqtt.discovery.configs import (
 )
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.mqtt.discovery.publishers import ConfigPublishers
+from appliance.mqtt.discovery.renames import announced_rename
 from appliance.mqtt.discovery.tasmota import describe_tasmota
 from appliance.mqtt.discovery.topics import MARKER_METRIC, DiscoveredTopics, EarlySeries, marker_of
 from appliance.mqtt.discovery.unit_texts import UnitTexts
-from appliance.mqtt.messages.scope import Refuse
+from appliance.mqtt.messages.scope import Refuse, scope_of
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.spelling import kept_name
 from appliance.names.topic_filters import has_wildcard
@@ -67,6 +71,9 @@ TOPICS_PER_WILDCARD_MAX: Final = 8
 
 REMOVED_SERIES_MAX: Final = 1_000
 """The number of series of removed messages that are remembered, in case their device returns under another name."""
+
+RENAMES_MAX: Final = 200
+"""The most announced renames that wait. People rename one device at a time."""
 
 _ENTRY_BYTES: Final = 200
 """The estimated memory of a kept payload, besides its bytes and its topic."""
@@ -117,6 +124,7 @@ class Discovery:
         self._arrivals_ns: dict[str, int] = {}
         """The times of the waiting messages. Readings from then on have their units and names."""
 
+        self._renames: deque[tuple[str, str, int]] = deque(maxlen=RENAMES_MAX)
         self._unit_texts = UnitTexts()
         self._changed = asyncio.Event()
 
@@ -138,6 +146,11 @@ class Discovery:
                 if arrival_ns is not None and payload and topic in self._waiting.by_topic:
                     self._arrivals_ns.setdefault(topic, arrival_ns)
             return
+        if arrival_ns is not None and (sensors := announced_rename(topic, payload)):
+            scope = scope_of(self._node.state, limited_user)
+            if scope is None or all(map(scope.covers, sensors)):
+                self._renames.append((*sensors, arrival_ns))
+                self._changed.set()
         if self._unit_texts.observe(self._node.state, topic, payload):
             self._changed.set()
         for wildcard in self.topics.wildcards_for(topic):
@@ -207,6 +220,8 @@ class Discovery:
             self.early = EarlySeries()
             self._arrivals_ns.clear()
         await self._store_unit_texts()
+        while self._renames and self._node.state.feature_level >= features.V0_3:
+            await self._store_rename(*self._renames.popleft())
 
     def _observe_config(self, topic: str, payload: bytes) -> None:
         rules = self._node.state.settings.ignore_rules.values()
@@ -381,6 +396,21 @@ class Discovery:
                 for operation in change.hints(self._node.state, series.metric):
                     await self._write(operation)
                 await maybe_yield()
+
+    async def _store_rename(self, old: str, new: str, at: int) -> None:
+        """Commit the hint of an announced rename, unless discovery describes the device and so shows it too."""
+        state = self._node.state
+        found = state.begin_series(old, "*")
+        await capture(found)
+        series = [(old, one.metric) for one in islice(found.results(), limits.DESCRIBED_PER_OPERATION_MAX)]
+        if any(map(self.describes, series)):
+            return
+        # A hint names only a few series, and must name those of alarms.
+        watched = set[Series]().union(*watched_by_rule(state).values())
+        for names in sorted(series, key=lambda one: one not in watched):
+            for operation in announced_rename_hints(self._node.state, names, new, at):
+                await self._write(operation)
+            await maybe_yield()
 
     async def _follow_rename(self, topic: str, described: Described) -> None:
         """Move the owner's own descriptions to the new series, if a discovery message shows that a device was renamed.
