@@ -55,6 +55,9 @@ class Route(Enum):
     MINORITY = auto()
     """It is part of the one message of the nodes that have lost their majority (the same module)."""
 
+    ALARM = auto()
+    """The leader sends it to the targets of the alarm that it concerns (node/alarms/silent_values.py)."""
+
     STANDBY = auto()
     """A node sends it as it goes into standby, where its core may not run (daemon/standby_notes.py)."""
 
@@ -168,6 +171,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "alarm_ignores_readings": _private(
         CRITICAL, Notify(LEADER, "it no longer reports an alarm that ignores readings", TELL_AFTER_NS)
     ),
+    "alarm_sensor_silent": _private(CRITICAL, Notify(Route.ALARM)),
     "alarm_matches_nothing": _private(CRITICAL, Notify(LEADER, "no alarm's pattern is misread any more", CHORE_NS)),
     "alarm_series_limit": _private(CRITICAL, Notify(LEADER, "no alarm leaves series out any more", TELL_AFTER_NS)),
     "alarm_outdated": _private(

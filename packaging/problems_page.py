@@ -17,6 +17,7 @@ SENDERS: Final = {
     Route.LEADER: "by the leader",
     Route.LOG: "through the log",
     Route.MINORITY: "as a lost majority",
+    Route.ALARM: "by the leader, if they are the alarm's",
     Route.STANDBY: "by the node",
 }
 

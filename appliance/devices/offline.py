@@ -1,12 +1,14 @@
-"""Finds the series in which the device of a power says that it is offline. Loop thread only."""
+"""Finds the series in which a device says that it is offline. Loop thread only."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import accumulate, product
+from itertools import accumulate, chain, product
 from typing import Final, NamedTuple
 
+from appliance.devices.description import Description
 from appliance.devices.descriptions import Descriptions
+from appliance.names.relayed import RELAYED
 from appliance.state import StateMachine
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.encoding.text_ids import text_id
@@ -20,7 +22,10 @@ _TEXT_IDS: Final = tuple(
 )
 
 _CONNECTIONS: Final = (
-    *(("", metric) for metric in ("LWT", "lwt", "availability", "connected", "online", "status")),
+    *(
+        ("", metric)
+        for metric in ("LWT", "lwt", "availability", "connected", "Connected", "online", "status")
+    ),
     ("/availability", "state"),
     ("/status", "reachable"),
     ("/status", "value"),
@@ -39,18 +44,31 @@ class OfflineSource(NamedTuple):
     values: tuple[float, ...]
 
 
-def offline_sources(state: StateMachine, sensor: str, metric: str) -> list[OfflineSource]:
-    """Return the texts of a series, such as `unavailable`, and the connection states of its device."""
+def offline_sources(
+    state: StateMachine,
+    sensor: str,
+    metric: str,
+    declared: Iterable[Names] = (),
+    own: Description | None = None,
+) -> list[OfflineSource]:
+    """Return the texts of a series, such as `unavailable`, and the connection states of its device or its bridge.
+
+    declared: connections beyond the usual names. own: the series' description without the owner's edits, if known.
+    """
     describe = Descriptions(state).describe
+    device = (own or describe(sensor, metric, without_owner=True)).device.partition(f"/{RELAYED}.")[0]
     found = [OfflineSource((sensor, metric), True, _TEXT_IDS)]
-    topics = accumulate(sensor.rsplit("/", _DEPTH_MAX), "{}/{}".format)
-    for topic, (rest, name) in product(topics, _CONNECTIONS):
-        names = topic + rest, name
+    topics = dict.fromkeys([*accumulate(sensor.rsplit("/", _DEPTH_MAX), "{}/{}".format), device])
+    for names in chain(
+        ((topic + rest, name) for topic, (rest, name) in product(topics, _CONNECTIONS)), declared
+    ):
         if state.find_series(*names) or state.find_series(*names, is_text=True):
-            own, other = (describe(*each, without_owner=True) for each in ((sensor, metric), names))
-            if other.device_class == "connectivity" and other.device == own.device:
-                numbers = tuple(number for number, word in other.all_words.items() if word == "offline")
-                found += [OfflineSource(names, False, numbers or (0,)), OfflineSource(names, True, _TEXT_IDS)]
+            other = describe(*names, without_owner=True)
+            if other.device_class == "connectivity" and other.device == device:
+                # The owner's words come first, since they may be swapped.
+                words = (*describe(*names).all_words.items(), *other.all_words.items())
+                number = next((number for number, word in words if word.casefold() == "offline"), 0)
+                found += [OfflineSource(names, False, (number,)), OfflineSource(names, True, _TEXT_IDS)]
     return [one for one in found if state.find_series(*one.names, is_text=one.is_text)]
 
 

@@ -9,6 +9,7 @@ Invariant: an error of storage or consensus is Fatal, and is never isolated. San
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import wraps
 from typing import Final, NamedTuple
 
@@ -80,6 +81,16 @@ class IsolatedJobs:
                 done(result)
 
         self._workers.read(lambda: _result_or_error(work), finish)
+
+    @contextmanager
+    def isolating(self, name: str) -> Iterator[None]:
+        """Isolate the errors of one run of a job that is a coroutine."""
+        try:
+            yield
+        except (Fatal, MemoryError):
+            raise
+        except Exception as error:  # noqa: BLE001 - it is reported
+            self._note(name, error)
 
     def _note(self, name: str, error: Exception) -> None:
         earlier = self._failures.get(name)

@@ -21,6 +21,7 @@ from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, LISTED_SERIES_MAX, SCANS_
 from appliance.model import Configuration, Position, Role
 from appliance.names.globs import is_pattern
 from appliance.node.alarms.interfaces import Delivery
+from appliance.node.alarms.silent_values import SilentValues
 from appliance.node.aligned_timers import aligned_delay_s
 from appliance.node.core import NodeCore
 from appliance.node.integrity.comparison import REPORT_AFTER_NS, Comparison, compare_states
@@ -28,6 +29,7 @@ from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.membership.transfer import transfer_leadership
 from appliance.node.reads.indexing import keep_index
 from appliance.node.reads.live_watches import LiveWatches, Watcher
+from appliance.node.reads.liveness import Liveness
 from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, capture
 from appliance.node.reads.series_kinds import kinds_of
 from appliance.node.reads.watches import Watches
@@ -63,6 +65,7 @@ from appliance.state.operations import verify_state
 from appliance.state.retention.policies import PolicyTable
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.util.capture import CAPTURED_PER_STEP
 from raftberry.internal.v1 import backup_pb2, command_pb2
@@ -178,6 +181,13 @@ class Node:
         self.other_fields: list[Callable[[NodeStatus], NodeStatus]] = []
         """Functions of other parts of the process that fill in their fields of the status."""
 
+        self._liveness = Liveness(core, self._read_stored)
+        self.silence_of = self._liveness.silence_of
+        self._silent_values = SilentValues(
+            core, self._liveness, self._takes_readings, partial(self.write, deadline_ns=None)
+        )
+        self.silent_alarms = self._silent_values.problems
+        self.other_problems.append(self.silent_alarms)
         core.node_problems.notifier.list_problems = self._problems
 
     # start and stop --------------------------------------------------------------------------------------
@@ -187,7 +197,9 @@ class Node:
             asyncio.create_task(self._poll_quorum_and_rate()),
             asyncio.create_task(wake_all_jobs(self._scheduler)),
             asyncio.create_task(keep_index(lambda: self.state)),
+            searching := asyncio.create_task(self._silent_values.run()),
         ]
+        searching.add_done_callback(lambda task: None if task.cancelled() else self.guarded(task.result))
         self.wake()
 
     async def stop(self, *, deadline_ns: int) -> None:
@@ -432,6 +444,22 @@ class Node:
             self.check_in_service()
             with self._core.store.snapshot() as reader, self._workers.reporting_damage():
                 yield reader
+
+    async def _read_stored(self, work: Callable[[StoredReadings], float]) -> float:
+        """Run a short read in the pool, on the store as it is in this event-loop iteration."""
+        self.check_in_service()
+        reader = self._core.store.snapshot()
+
+        def read() -> float:
+            with reader:
+                return work(StoredReadings(reader))
+
+        # If the caller leaves, the thread must still close the reader.
+        return await asyncio.shield(self._workers.in_pool(read))
+
+    def _takes_readings(self) -> bool:
+        problems = self._problems() if self.state.alarms.rules else ()
+        return self.has_quorum() and not any(one.text and one.stops_writes for one in problems)
 
     async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
         """Reserve capacity for a read whose globs may match many series, which bounds the memory of such reads.

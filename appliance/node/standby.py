@@ -166,6 +166,12 @@ class StandbyNode:
     async def state_hash(self) -> tuple[Position, bytes]:
         self.refuse()
 
+    async def silence_of(self, sensor: str, metric: str) -> NoReturn:
+        self.refuse()
+
+    def silent_alarms(self) -> Iterable[Problem]:
+        return ()
+
     def elapsed_ns(self) -> int:
         return 0
 

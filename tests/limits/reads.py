@@ -278,7 +278,7 @@ WEB: Final = [
         get(path, lambda size, path=path: f"{path}?" + "a&" * (size // 2), URL_BYTES, "200 204 400 404")
         for path in (
             *("/", "/api/v1/cluster", "/api/v1/session", "/metrics", "/healthz", "/readyz", "/ca.pem"),
-            *("/ping", "/health", "/ready", "/query", "/api/v1/alarms"),
+            *("/ping", "/health", "/ready", "/query", "/api/v1/alarms", "/api/v1/ringing"),
         )
     ),
     get("a long path", lambda size: "/" + "a/" * (size // 2), 100_000, "400 414 431"),

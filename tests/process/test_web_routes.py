@@ -34,6 +34,7 @@ REQUESTS: dict[str, list[tuple[str, str, int]]] = {
     "/api/v1/device": [("GET", "/api/v1/device?id=kitchen", 200)],
     "/api/v1/description": [("GET", "/api/v1/description?s=kitchen%0Aenergy_total", 200)],
     "/api/v1/curves": [("GET", "/api/v1/curves?s=kitchen%0Aenergy_total", 200)],
+    "/api/v1/ringing": [("GET", "/api/v1/ringing", 200)],
     "/api/v1/alarms": [("GET", "/api/v1/alarms", 200)],
     "/api/v1/call/{service}/{method}": [("POST", "/api/v1/call/ClusterService/GetStatus", 403)],
     "/api/v1/backup": [("GET", "/api/v1/backup", 403)],

@@ -36,42 +36,14 @@ def test_language_and_zone_are_the_browsers(tmp_path: Path) -> None:
     assert said(tmp_path, script, **GERMAN) == "-7,2 °C 13:00"
 
 
-@pytest.mark.parametrize(
-    ("age_ms", "silent_ms", "usual_ms", "text"),
-    [
-        (4 * MINUTE_MS, None, 1_000, ""),
-        (6 * MINUTE_MS, None, 1_000, "silent for 6 min"),
-        (6 * MINUTE_MS, None, 2 * MINUTE_MS, ""),
-        (11 * MINUTE_MS, None, 2 * MINUTE_MS, "silent for 11 min"),
-        (2 * MINUTE_MS, MINUTE_MS, 2 * MINUTE_MS, "silent for 2 min"),
-        (23 * 60 * MINUTE_MS, None, None, ""),
-        (25 * 60 * MINUTE_MS, None, 20 * 60 * MINUTE_MS, "silent for 1 d"),
-        (-3 * MINUTE_MS, None, None, "in 3 min: wrong clock?"),
-    ],
-)
-def test_silence_is_judged_by_the_usual_interval(
-    tmp_path: Path, age_ms: int, silent_ms: int | None, usual_ms: int | None, text: str
-) -> None:
-    series = as_script({"time_ms": NOON_MS - age_ms, "silent_ms": silent_ms})
-    rhythm = usual_ms and {"idle_max": 0, "idle_ms": DAY_MS, "busy_ms": 5 * usual_ms}
-    assert said(tmp_path, f"warningOf({series}, {as_script(rhythm)}, {NOON_MS})") == text
-
-
-def test_a_plug_at_rest_is_silent_only_beyond_its_idle_rhythm(tmp_path: Path) -> None:
-    rhythm = as_script({"idle_max": 200, "idle_ms": 240 * MINUTE_MS, "busy_ms": MINUTE_MS})
+def test_a_row_is_silent_only_if_the_node_says_so(tmp_path: Path) -> None:
     rows = [
-        {"value": watts, "time_ms": NOON_MS - age * MINUTE_MS}
-        for watts, age in ((0, 40), (2000, 40), (0, 300))
+        {"time_ms": NOON_MS - 3 * DAY_MS},
+        {"silence": "silent", "silence_since_ms": NOON_MS - 6 * MINUTE_MS},
+        {"time_ms": NOON_MS + 3 * MINUTE_MS},
     ]
-    script = f"{as_script(rows)}.map((row) => warningOf(row, {rhythm}, {NOON_MS})).join('|')"
-    assert said(tmp_path, script) == "|silent for 40 min|silent for 5 h"
-
-
-def test_a_state_is_silent_only_with_its_whole_device(tmp_path: Path) -> None:
-    door = {"kind": "state", "time_ms": NOON_MS - 3 * DAY_MS}
-    rows = [{**door, "heard_ms": NOON_MS - DAY_MS // 2}, {**door, "heard_ms": NOON_MS - 2 * DAY_MS}]
-    script = f"{as_script(rows)}.map((row) => warningOf(row, 1000, {NOON_MS})).join('|')"
-    assert said(tmp_path, script) == "|silent for 3 d"
+    script = f"{as_script(rows)}.map((row) => warningOf(row, {NOON_MS})).join('|')"
+    assert said(tmp_path, script) == "|silent for 6 min|in 3 min: wrong clock?"
 
 
 def test_a_value_is_shown_by_its_description(tmp_path: Path) -> None:

@@ -6,12 +6,13 @@ moment of the listing. Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Final, NamedTuple
 
 from appliance.api.alarms.messages import alarm_message
 from appliance.node.alarms.blind_spots import BlindSpots
 from appliance.node.alarms.wording import Wordings
+from appliance.node.status.status import Problem
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.alarms.episodes import Episode, episodes_of, is_beginning
@@ -56,7 +57,10 @@ class ListedAlarm(NamedTuple):
 class AlarmListing:
     """One listing. It shows only the series that `may_read` allows; None allows all, and the targets too."""
 
-    def __init__(self, state: StateMachine, elapsed_ns: int, may_read: MayRead = None) -> None:
+    def __init__(
+        self, state: StateMachine, elapsed_ns: int, may_read: MayRead = None, silent: Iterable[Problem] = ()
+    ) -> None:
+        self._silent = {one.subject: one.text for one in silent}
         self._state = state
         self._alarms = state.alarms
         self._wordings = Wordings(state)
@@ -101,7 +105,7 @@ class AlarmListing:
             if self._is_readable(sensor, metric):
                 instances[name].append(instance)
         # A warning reveals that series exist, so only a reader of all series gets it.
-        warnings = self._alarms.pattern_warnings() if self._may_read is None else {}
+        warnings = self._silent | self._alarms.pattern_warnings() if self._may_read is None else {}
         async for name, found in yielding(instances.items()):
             rule = states[name].rule
             if found or self._is_readable(rule.sensor, rule.metric):

@@ -11,11 +11,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from appliance import features
 from appliance.api.alarms.messages import alarm_message
 from appliance.errors import InvalidArgument
 from appliance.limits import ALARM_INSTANCES_MAX
 from appliance.model import ValueType
 from appliance.names.from_tags import switch_value
+from appliance.names.relayed import RELAYED
 from appliance.node.alarms.blind_spots import BlindSpots, is_placeholder
 from appliance.node.alarms.wording import Wordings
 from appliance.node.reads.scan import capture
@@ -238,9 +240,13 @@ class RulePreview:
         rule = self.rule
         watched = self._texts if rule.is_on_text else self._numbers
         if rule.is_silence:
-            firsts: dict[str, Names] = {}
+            firsts: dict[Names, Names] = {}
             async for names in yielding(watched):
-                firsts.setdefault(names[0], names)
+                if part := rule.part_of(*names):
+                    firsts.setdefault((names[0], ""), (names[0], RELAYED))
+                firsts.setdefault(
+                    (names[0], part if self._state.feature_level >= features.V0_5 else ""), names
+                )
             watched = list(firsts.values()) or ([(rule.sensor, "")] if rule.names_one_sensor else [])
         self._state.alarms.check_watched_count(rule, len(watched))
         return alarm_pb2.PreviewAlarmResponse(

@@ -74,7 +74,9 @@ class AlarmService(Service):
         may_read = check_list("*", "*")
         state = self._node.state
         position = state.position
-        response = await AlarmListing(state, self._node.elapsed_ns(), may_read).answer(request)
+        response = await AlarmListing(
+            state, self._node.elapsed_ns(), may_read, self._node.silent_alarms()
+        ).answer(request)
         response.index = position.index
         response.term = position.term
         return response

@@ -259,6 +259,10 @@ class NotificationDelivery:
             self.counts[delivery.verdict.value] += 1
         self._job.wake()
 
+    def send_note(self, message: Message, done: Callable[[Delivery], None]) -> None:
+        """Send a message that has no events, if this node still leads once it is connected."""
+        self._sender.send(message, self.may_send, done)
+
     def test(self, name: str, done: Callable[[Delivery], None]) -> None:
         """Send a test message. Any node may send it. Raises NotFound, RateLimited."""
         now_ns = self._node.clock.monotonic_ns()

@@ -16,10 +16,12 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Final
 
 from appliance.devices.descriptions import SLICE_SERIES, Descriptions
+from appliance.names.relayed import RELAYED
 from appliance.state import StateMachine
 from appliance.state.alarms.availability import asks_for_availability
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.row import Series
 
 PAUSE_NS: Final = SECOND_NS
@@ -34,8 +36,8 @@ class SilentDevices:
     """
 
     def __init__(self) -> None:
-        self._device_of: dict[str, str] = {}
-        self._sensors_of: dict[str, list[str]] = {}
+        self._device_of: dict[Names, str] = {}
+        self._sensors_of: dict[str, list[Names]] = {}
         self._search: Iterator[bool] | None = None
         self._links_version = -1
         self._descriptions_version: Hashable = None
@@ -55,7 +57,7 @@ class SilentDevices:
         if (
             self._links_version != state.alarms.links_version
             or (self._descriptions_version != version and elapsed_ns >= self._paused_until_ns)
-            or any(one.key[1] not in self._device_of for one in silences)
+            or any(one.key[1:] not in self._device_of for one in silences)
         ):
             self._links_version = state.alarms.links_version
             self._descriptions_version = version
@@ -110,25 +112,26 @@ class SilentDevices:
         """Group `silences` by alarm and device. Yield all instances of each group, and those that are in `silences`."""
         given: dict[tuple[str, str], list[AlarmInstance]] = {}
         for instance in silences:
-            given.setdefault((instance.key[0], self._device_of[instance.key[1]]), []).append(instance)
+            given.setdefault((instance.key[0], self._device_of[instance.key[1:]]), []).append(instance)
         for (alarm, device), own in given.items():
-            keys = ((alarm, sensor, "") for sensor in self._sensors_of[device])
+            keys = ((alarm, *sensor) for sensor in self._sensors_of[device])
             yield list(filter(None, map(state.alarms.instances.get, keys))), own
 
     def _map_devices(self, state: StateMachine) -> Iterator[bool]:
         """Build the table between sensors and devices, yielding after each slice. Publish it at the end."""
         descriptions = Descriptions(state)
-        device_of: dict[str, str] = {}
-        sensors_of: dict[str, list[str]] = {}
+        device_of: dict[Names, str] = {}
+        sensors_of: dict[str, list[Names]] = {}
         for instance in list(state.alarms.instances.values()):
-            sensor = instance.key[1]
+            sensor = instance.key[1:]
             if not instance.rule.is_silence or sensor in device_of:
                 continue
             # After a start, the links have yet to find a metric of the sensor.
             while not instance.named_by and not state.alarms.is_linked:
                 state.alarms.search_some()
                 yield True
-            device_of[sensor] = descriptions.describe(sensor, instance.named_by, without_owner=True).device
+            device = descriptions.describe(sensor[0], instance.named_by, without_owner=True).device
+            device_of[sensor] = "/".join(sensor) if sensor[1] else device.partition(f"/{RELAYED}.")[0]
             sensors_of.setdefault(device_of[sensor], []).append(sensor)
             if not len(device_of) % SLICE_SERIES:
                 yield True

@@ -25,7 +25,7 @@ ENTRY_EVERY_MIN_NS: Final = 5 * 1_000_000_000
 """The shortest interval of log entries that only record elapsed time. It bounds their wear on the disk."""
 
 InstanceKey = tuple[str, str, str]
-"""Names of the rule, the sensor and the metric. The metric of a silence is empty."""
+"""Names of the rule, the sensor and the metric. That of a silence is empty, or names a device behind a bridge."""
 
 
 class Now(NamedTuple):
@@ -73,14 +73,15 @@ class AlarmInstance:
         "named_by",
         "remind_at_ns",
         "rule",
+        "silence_told",
         "silent_before_ns",
         "since",
         "slot",
     )  # fmt: skip
 
-    def __init__(self, rule: Rule, sensor: str, metric: str, now: Now) -> None:
+    def __init__(self, rule: Rule, sensor: str, metric: str, now: Now, part: str = "") -> None:
         self.rule = rule
-        self.key: InstanceKey = (rule.name, sensor, "" if rule.is_silence else metric)
+        self.key: InstanceKey = (rule.name, sensor, part if rule.is_silence else metric)
         self.is_bad = False
         self.since: NDArray[np.int64] = np.array(now, np.int64)
         """The two times of a Now. While the instance has a slot, this is a view of its row in AlarmBounds."""
@@ -93,6 +94,9 @@ class AlarmInstance:
         self.meter = MeterWindow(rule.within_ns) if rule.is_on_count else None
         self.known_kind = MeterKind.METER
         """The kind of its meter unless the owner has declared one. The leader brings it into the log."""
+
+        self.silence_told: tuple[str, ...] = ()
+        """The targets that know that this series of a rule on values is silent, sorted."""
 
         self.named_by = metric
         self.slot = -1
@@ -207,14 +211,20 @@ def instance_record(instance: AlarmInstance) -> bytes:
         remind_at_nano=instance.remind_at_ns,
         meter=instance.meter.record() if instance.meter else None,
         known_kind="" if instance.known_kind is MeterKind.METER else instance.known_kind,
+        silence_told=instance.silence_told,
     ).SerializeToString(deterministic=True)
 
 
 def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
     instance = AlarmInstance(
-        rule, record.sensor, record.metric, Now(min(record.since_nano, NEVER), record.since_unix_nano)
+        rule,
+        record.sensor,
+        record.metric,
+        Now(min(record.since_nano, NEVER), record.since_unix_nano),
+        record.metric,
     )
     instance.is_bad = record.bad
+    instance.silence_told = tuple(record.silence_told)
     instance.is_firing = record.ringing
     instance.is_notified = record.told
     instance.muted_until_ns = record.muted_until_nano

@@ -15,6 +15,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.names.relayed import RELAYED
 from appliance.state.alarms.availability import (
     Availability,
     has_availability_name,
@@ -73,6 +74,9 @@ class AlarmLinks:
 
         self.ignores_offline = False
         """Whether `offline`, wills and a gateway's availability reports do not count as signs of life."""
+
+        self.has_parts = False
+        """Whether each device behind a bridge has a silence instance too."""
 
         self.will_topics: Collection[str] = ()
         """The topics of the wills that leave the broker's state in the current operation."""
@@ -212,21 +216,26 @@ class AlarmLinks:
         on_values: list[AlarmInstance] = []
         begun: list[AlarmInstance] = []
         is_left_out = False
-        for state in states:
+        parts = [(one, part) for one in states if self.has_parts and (part := one.rule.part_of(*names))]
+        for state, part in [*((one, "") for one in states), *parts]:
             rule = state.rule
             if is_text and not rule.is_on_text:
                 continue
-            instance = self._instances.by_key.get((rule.name, names[0], "" if rule.is_silence else names[1]))
+            instance = self._instances.by_key.get(
+                (rule.name, names[0], part if rule.is_silence else names[1])
+            )
             if instance is None and rule.is_on_text == is_text:
                 if now is None:
                     return []
-                instance = self._begin(state, names, now)
+                instance = self._begin(state, names, now, part)
                 if instance is None:
                     is_left_out = True
                 elif is_text:
                     begun.append(instance)
             if instance is not None:
-                instance.named_by = _naming_metric(names[0], instance.named_by or names[1], names[1])
+                # The instance of the whole sensor is named after the bridge.
+                metric = RELAYED if not part and rule.part_of(*names) else names[1]
+                instance.named_by = _naming_metric(names[0], instance.named_by or metric, metric)
                 if not (self.ignores_offline and is_gateway_report(rule, *names)):
                     (silences if rule.is_silence else on_values).append(instance)
         self.silence_sets[row] = self._number_of(tuple(silences))
@@ -243,14 +252,14 @@ class AlarmLinks:
                     self._look_up(partner, now)
         return begun
 
-    def _begin(self, state: AlarmState, names: Names, now: Now) -> AlarmInstance | None:
+    def _begin(self, state: AlarmState, names: Names, now: Now, part: str) -> AlarmInstance | None:
         """Create a rule's instance for a series. At the limit, record the series as left out and return None."""
         if not self._instances.has_space(state.rule):
             if state.left_out is None:
                 state.left_out = names
                 self._rules.dirty_rules.add(state.rule.name)
             return None
-        return self._instances.add(AlarmInstance(state.rule, *names, now))
+        return self._instances.add(AlarmInstance(state.rule, *names, now, part))
 
     def _number_of(self, instances: tuple[AlarmInstance, ...]) -> int:
         number = self._numbers.setdefault(instances, len(self._sets))

@@ -55,6 +55,17 @@ def set_known_kinds(kinds: Mapping[InstanceKey, MeterKind]) -> command_pb2.Opera
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(known_kinds=known))
 
 
+def note_silences_told(keys: Iterable[InstanceKey], target: str, *, is_silent: bool) -> command_pb2.Operation:
+    """Return the operation that records a message about silent series, or its all-clear. It needs features.V0_5."""
+    told = [
+        command_pb2.TurnAlarms.SilenceTold(
+            alarm=alarm, sensor=sensor, metric=metric, target=target, silent=is_silent
+        )
+        for alarm, sensor, metric in keys
+    ]
+    return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(silences_told=told))
+
+
 def end_silences(revived: Iterable[AlarmInstance], taker: int) -> command_pb2.Operation:
     """Return an operation that ends silences whose device sends again. It needs features.V0_3."""
     operation = turn_alarms(revived, taker)

@@ -14,7 +14,8 @@ from msgspec import Struct
 
 from appliance import limits
 from appliance.errors import InvalidArgument
-from appliance.names.globs import check_name, check_pattern, is_pattern
+from appliance.names.globs import check_name, check_pattern, is_pattern, literal_prefix
+from appliance.names.relayed import relayed_part
 from appliance.names.roll_ups import is_roll_up
 from appliance.state.alarms.quiet_hours import QuietHours, quiet_hours_of
 from appliance.tsdb.encoding.text_ids import text_id
@@ -107,6 +108,16 @@ class Rule(Struct, frozen=True):
         if self.condition is Condition.ABOVE:
             return (math.nextafter(self.until, math.inf), math.inf) if was_bad else (-math.inf, self.limit)
         return (-math.inf, math.nextafter(self.until, -math.inf)) if was_bad else (self.limit, math.inf)
+
+    def part_of(self, sensor: str, metric: str) -> str:
+        """Return the device behind a bridge whose silence this rule watches beside that of the sensor, or "".
+
+        There is none if the rule or the topic singles that device out already.
+        """
+        part = (
+            relayed_part(metric) if self.is_silence and not relayed_part(literal_prefix(self.metric)) else ""
+        )
+        return part if part and part.partition(".")[2].removeprefix("0x") not in sensor.split("/") else ""
 
     def means_metric(self, metric: str) -> bool:
         """Return whether the rule applies to a metric that its glob matches. Roll-ups need an `@` in the glob."""

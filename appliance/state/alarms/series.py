@@ -67,13 +67,13 @@ def present_value(table: SeriesTable, instance: AlarmInstance, elapsed_ns: int) 
 
 
 def first_instances(
-    table: SeriesTable, rule: Rule, retired: Container[Names], now: Now
+    table: SeriesTable, rule: Rule, retired: Container[Names], now: Now, *, has_parts: bool
 ) -> dict[InstanceKey, AlarmInstance]:
     """Create the instances of a new rule for the series that exist. retired: the series that no rule watches."""
     instances: dict[InstanceKey, AlarmInstance] = {}
     last_seen: dict[InstanceKey, int] = {}
-    for names, watched in sorted(_series_by_instance(table, rule, retired).items()):
-        instance = AlarmInstance(rule, *names, now)
+    for names, watched in sorted(_series_by_instance(table, rule, retired, has_parts).items()):
+        instance = AlarmInstance(rule, *names, now, part=names[1])
         instances[instance.key] = instance
         if rule.is_silence and (times := [one.time for one in map(table.present.of, watched) if one]):
             last_seen[instance.key] = max(times)
@@ -88,7 +88,7 @@ def first_instances(
 
 
 def _series_by_instance(
-    table: SeriesTable, rule: Rule, retired: Container[Names]
+    table: SeriesTable, rule: Rule, retired: Container[Names], has_parts: bool
 ) -> dict[Names, list[Series]]:
     """Return the series of each instance of a new rule. Raises Overloaded as soon as the instances are too many."""
     found: dict[Names, list[Series]] = {}
@@ -98,6 +98,8 @@ def _series_by_instance(
             continue
         if series.is_text == rule.is_on_text and series.reading_count and rule.means_metric(metric):
             found.setdefault((sensor, "" if rule.is_silence else metric), []).append(series)
+            if has_parts and (part := rule.part_of(sensor, metric)):
+                found.setdefault((sensor, part), []).append(series)
             if len(found) > limits.ALARM_INSTANCES_MAX:
                 raise Overloaded(
                     f"this alarm would watch more than {limits.ALARM_INSTANCES_MAX} series, the limit: nothing "
@@ -122,6 +124,7 @@ def silences_with_series(
         if (sensor, metric) in retired:
             continue
         for instance in by_sensor.get(sensor, ()):
-            if matcher(instance.rule.metric)(metric) and instance.rule.means_metric(metric):
+            is_own = instance.key[2] in ("", instance.rule.part_of(sensor, metric))
+            if is_own and matcher(instance.rule.metric)(metric) and instance.rule.means_metric(metric):
                 found.add(instance.key)
     return found

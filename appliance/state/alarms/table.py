@@ -124,6 +124,9 @@ class AlarmTable:
         self._keeps_mutes = level >= features.V0_3
         self._instances.has_meter_kinds = level >= features.V0_4
         self._instances.has_known_kinds = level >= features.V0_5
+        if self._links.has_parts != (level >= features.V0_5):
+            self._links.has_parts = level >= features.V0_5
+            self._links.forget_all()
         if self._links.ignores_offline != (level >= features.V0_3):
             self._links.ignores_offline = self._instances.has_reserve = level >= features.V0_3
             self._forget_links()
@@ -143,6 +146,11 @@ class AlarmTable:
     def is_history(self, series: Series | None) -> bool:
         """Return whether the present reading of a series is imported history, which fires no alarm."""
         return series is not None and is_history(self._series, series)
+
+    def history_end(self, names: Names) -> int:
+        """Return the time of the newest number or text of a name that was imported as history, or TIME_MIN."""
+        series = self._series.find(*names) or self._series.find(*names, is_text=True)
+        return self._present.history_ends.get(series.series_ref, TIME_MIN) if series else TIME_MIN
 
     def _live_series_of(self, instance: AlarmInstance) -> Series | None:
         series = self.series_of(instance)
@@ -265,7 +273,7 @@ class AlarmTable:
                 self._firing.fire_if_due(instance, now)
 
     def _turn(self, operation: command_pb2.Operation, now: Now) -> None:
-        """Apply the leader's kinds of meters, and its transitions. A count goes on, so an upgrade ends no alarm."""
+        """Apply kinds of meters, receipts and transitions. A count goes on, so an upgrade ends no alarm."""
         for known in operation.turn_alarms.known_kinds if self._instances.has_known_kinds else ():
             instance = self.instances.get((known.alarm, known.sensor, known.metric))
             if instance and instance.meter and known.kind in tuple(MeterKind):
@@ -275,6 +283,13 @@ class AlarmTable:
                     instance, series, now
                 ):
                     self._firing.fire_if_due(instance, now)
+        for told in (
+            operation.turn_alarms.silences_told if self._firing.feature_level >= features.V0_5 else ()
+        ):
+            if instance := self.instances.get((told.alarm, told.sensor, told.metric)):
+                self._instances.change(instance)
+                others = (self.targets.keys() & instance.silence_told) - {told.target}
+                instance.silence_told = tuple(sorted(others | {told.target} if told.silent else others))
         self._firing.turn(operation, now)
 
     def follow_meter_kinds(self, now: Now) -> None:
@@ -372,7 +387,7 @@ class AlarmTable:
         rule = rule_of(operation.set_alarm.rule)
         self.check_rule(rule)
         self._rules.check_zone(rule)
-        instances = first_instances(self._series, rule, self._retired, now)
+        instances = first_instances(self._series, rule, self._retired, now, has_parts=self._links.has_parts)
         self.check_watched_count(rule, len(instances))
         state = AlarmState(rule)
         replaced: dict[InstanceKey, AlarmInstance] = {}
@@ -396,6 +411,7 @@ class AlarmTable:
         muted_until_ns = 0
         is_notified = False
         if earlier is not None:
+            instance.silence_told = earlier.silence_told
             if earlier.rule.within_ns == rule.within_ns:
                 instance.meter, instance.known_kind = earlier.meter, earlier.known_kind
             due_ns = earlier.since_ns - earlier.silent_before_ns + rule.for_ns

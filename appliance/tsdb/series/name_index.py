@@ -70,8 +70,9 @@ class _NameOrder:
             return True
         del self._runs[count // RUN_ROWS :]
         begin = len(self._runs) * RUN_ROWS
-        rows = range(begin, min(begin + RUN_ROWS, self._stats.count))
-        self._runs.append(np.array(sorted(rows, key=self._name_of), np.int32).data)
+        keys = self._keys[begin : min(begin + RUN_ROWS, self._stats.count)]
+        names = [both[self._part] for both in map(encoded_names_of, keys)]
+        self._runs.append((np.array(sorted(range(len(names)), key=names.__getitem__), np.int32) + begin).data)
         return False
 
     def _read_count(self) -> int:

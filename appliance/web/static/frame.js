@@ -1,5 +1,6 @@
 // What stands around every page: the links to the pages, the state of the connection, the menu with the theme, the foot.
 
+import { useRinging } from "./alarms/ringing.js";
 import { Icon } from "./icons.js";
 import { useLive } from "./live.js";
 import { logOut } from "./login.js";
@@ -37,6 +38,12 @@ function ThemeButton() {
     onClick=${next}>${THEMES[theme]}</button>`;
 }
 
+/** @param {{ page: string }} props */
+function RingingCount({ page }) {
+  const count = useRinging([page]).answer?.ringing_count;
+  return count ? html`<span class="ringing-count">${count}<span class="sr"> firing</span></span>` : null;
+}
+
 function Connection() {
   const live = useLive();
   const [text, look] =
@@ -61,7 +68,7 @@ export function Header({ current, onRepeat }) {
     <nav aria-label="Pages">
       <a ...${to("home")}><${Icon} name="home" />Home</a>
       <a ...${to("chart")}><${Icon} name="chart" />Chart</a>
-      <a ...${to("alarms")}><${Icon} name="alarms" />Alarms</a>
+      <a ...${to("alarms")}><${Icon} name="alarms" />Alarms${current && !isLocked() && html`<${RingingCount} page=${current} />`}</a>
       <a ...${to("settings")}><${Icon} name="settings" />Settings</a>
     </nav>
     <div class="top-end">

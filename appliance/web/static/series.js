@@ -1,17 +1,14 @@
-// A series on the pages: its key, the way to its chart, and whether it is silent.
+// A series on the pages: its key, the way to its chart, and its warning.
 
 import * as format from "./format.js";
 
 /**
- * @import { ChartAnswer, DeviceTile, HomeRow, ListedSeries, MeterToday, SilenceMax } from "#api"
+ * @import { ChartAnswer, HomeRow, ListedSeries, MeterToday } from "#api"
  * @typedef {Pick<HomeRow, "sensor" | "metric">} SeriesName
- * @typedef {(HomeRow | ListedSeries) & Partial<HomeRow & Pick<DeviceTile, "heard_ms" | "offline_ms">>} SeriesRow
- *   a series with its newest reading, and with the signs of life of its device
+ * @typedef {(HomeRow | ListedSeries) & Partial<HomeRow>} SeriesRow a series with its newest reading
  */
 
 const MINUTE_MS = 60e3;
-const DAY_MS = 24 * 60 * MINUTE_MS;
-const SILENT_MS_MIN = 5 * MINUTE_MS;
 // A sensor's clock may be a little ahead.
 const AHEAD_MS = MINUTE_MS;
 
@@ -33,25 +30,18 @@ export function firstOf(keys) {
 /** @type {(row: SeriesRow, now: number) => number} */
 const ageOf = ({ time_ms, future_ms }, now) => now - (time_ms ?? future_ms ?? now);
 
-/** @param {SeriesRow} row @param {SilenceMax | null | undefined} rhythm of its curve, if known @param {number} now */
-export function isSilent(row, rhythm, now) {
-  // Text is often sent only when it changes.
-  if (row.text !== undefined || ageOf(row, now) < 0) return false;
-  // So is a state. It counts as silent only if its whole device has been, for a day.
-  if (row.kind === "state" && !row.silent_ms) return now - (row.heard_ms ?? row.time_ms ?? now) > DAY_MS;
-  const own = rhythm && (Math.abs(Number(row.value)) <= rhythm.idle_max ? rhythm.idle_ms : rhythm.busy_ms);
-  return ageOf(row, now) > (row.silent_ms ?? Math.min(Math.max(own ?? DAY_MS, SILENT_MS_MIN), DAY_MS));
+/** Return the words for a series that the node calls silent, or "". @param {SeriesRow} row @param {number} now */
+export function silenceOf({ silence, silence_since_ms }, now) {
+  const since = silence_since_ms ?? now;
+  if (silence === "offline") return `offline since ${format.since(since, now)}`;
+  return silence ? `silent for ${format.age(now - since)}` : "";
 }
 
-/**
- * Return the warning about a reading that is old or no measurement, or "" if there is none.
- * @type {(...given: Parameters<typeof isSilent>) => string}
- */
-export function warningOf(row, rhythm, now) {
-  if (row.offline_ms) return `offline since ${format.since(row.offline_ms, now)}`;
+/** Return the warning about a reading that is old or no measurement, or "". @param {SeriesRow} row @param {number} now */
+export function warningOf(row, now) {
+  if (row.silence) return silenceOf(row, now);
   const age = ageOf(row, now);
   if (age < -AHEAD_MS) return `in ${format.age(-age)}: wrong\u00a0clock?`;
-  if (isSilent(row, rhythm, now)) return `silent for ${format.age(age)}`;
   return row.is_probe_lost ? "probe\u00a0failed?" : "";
 }
 

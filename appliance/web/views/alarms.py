@@ -158,6 +158,7 @@ class AlarmIndex:
 
 
 async def ringing_alarms(request: Request) -> RingingAlarms:
+    """Answer GET /api/v1/ringing, which is also a part of Home."""
     node: AnyNode = request.app.state.node
     index: AlarmIndex = request.app.state.alarms
     await index.refresh()
@@ -175,7 +176,7 @@ async def ringing_alarms(request: Request) -> RingingAlarms:
 async def get_alarms(request: Request) -> AlarmsAnswer:
     """Answer GET /api/v1/alarms."""
     node: AnyNode = request.app.state.node
-    listing = AlarmListing(node.state, node.elapsed_ns())
+    listing = AlarmListing(node.state, node.elapsed_ns(), silent=node.silent_alarms())
     return AlarmsAnswer(
         alarms=[await _shown(node, listing, one) async for one in listing.alarms()],
         targets=[message_json(one) for one in listing.targets()],

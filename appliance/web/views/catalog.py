@@ -69,7 +69,6 @@ _RANK_SHIFT: Final = 22
 _KIND_SHIFT: Final = 20
 _QUANTITY_SHIFT: Final = 4
 _STATUS: Final = 8
-_CONNECTION: Final = 4
 _BATTERY: Final = 2
 _PINNED: Final = 1
 _KINDS: Final = {Kind.MEASUREMENT: 0, Kind.METER: 1, Kind.STATE: 2}
@@ -152,9 +151,6 @@ class SeriesCatalog(Struct, frozen=True):
 
     def batteries(self, indexes: Indexes) -> Indexes:
         return indexes.compress(self.sort_keys[indexes] & _BATTERY != 0)
-
-    def connections(self, indexes: Indexes) -> Indexes:
-        return indexes.compress(self.sort_keys[indexes] & _CONNECTION != 0)
 
     async def containing(self, text: str) -> NDArray[np.bool_]:
         """Return a mask of the names: True where each word of `text` is in the stored names or the label."""
@@ -304,7 +300,6 @@ def _sort_key(description: Description, state: StateMachine) -> int:
         | _KINDS[description.kind] << _KIND_SHIFT
         | quantity << _QUANTITY_SHIFT
         | _STATUS * _is_status(description, state)
-        | _CONNECTION * (description.device_class == "connectivity")
         | _BATTERY * (description.device_class == "battery")
         | _PINNED * description.pinned
     )

@@ -19,7 +19,6 @@ from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument, NotApplied
 from appliance.limits import DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX, UNIT_BYTES_MAX
 from appliance.names.roll_ups import rolled_from
-from appliance.node.reads.newest import is_corrected
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import StateMachine
@@ -50,9 +49,6 @@ PINNED_MAX: Final = 60
 DEVICE_ROWS_MAX: Final = 200
 """The most series in a device's own list. The others are only counted."""
 LOW_BATTERY_PERCENT: Final = 20
-
-TOGETHER_MS: Final = 2_000
-"""The time after a last will in which a reading is no sign of life. Retained messages come together, in any order."""
 
 
 class HomeRow(SeriesRow, kw_only=True):
@@ -201,7 +197,7 @@ async def get_device(request: Request) -> DeviceAnswer:
         now_ms=page.now_ns / MILLISECOND_NS,
         series_count=len(indexes),
         heard_ms=page.last_seen_ms(indexes),
-        series=await page.rows(catalog.names.at(indexes[:DEVICE_ROWS_MAX])),
+        series=await page.rows(catalog.names.at(indexes[:DEVICE_ROWS_MAX]), page.last_seen_ms(indexes)),
         automatic=page.automatic(device, indexes),
         changes=changes_by_device(page.state, with_done=True).get(device, []),
         rooms=catalog.rooms,
@@ -261,7 +257,9 @@ class _Page(Struct, frozen=True):
         changes = changes_by_device(self.state, with_done=False)
         while number < min(offset + limit, len(tiles)) and row_count < PAGE_ROWS:
             if tile := self._tile(tiles.tile(number)):
-                await self._correct(tile.series)
+                await self._complete(tile.series, tile.heard_ms)
+                if all(row.silence == "offline" for row in tile.series):
+                    tile.offline_ms = tile.series[0].silence_since_ms
                 tile.changes = changes.get(tile.device, [])
                 found.append(tile)
                 row_count += len(tile.series)
@@ -269,22 +267,22 @@ class _Page(Struct, frozen=True):
             await maybe_yield()
         return found, number if number < len(tiles) else None
 
-    async def rows(self, names: Iterable[Name]) -> list[HomeRow]:
+    async def rows(self, names: Iterable[Name], heard_ms: float | None = None) -> list[HomeRow]:
         rows = [row async for name in yielding(names) if (row := self._row(name))]
-        await self._correct(rows)
+        await self._complete(rows, heard_ms)
         return rows
 
-    async def _correct(self, rows: list[HomeRow]) -> None:
-        """Update the rows of corrected series with their newest corrected reading, which may need the store.
+    async def _complete(self, rows: list[HomeRow], heard_ms: float | None) -> None:
+        """Give the rows what may need the store: corrected readings, those that have come due, and their silence.
 
         If the store cannot be read, they keep the value on which alarms are evaluated.
         """
-        for row in rows:
+        async for row in yielding(rows):
             name = row.sensor, row.metric
-            if not is_corrected(self.state, name):
-                continue
             with suppress(NotApplied):
                 await row.correct(self.node, self.now_ns + AHEAD_NS)
+                await row.take_due(self.node)
+            await row.mark_silence(self.node, heard_ms)
             if row.time_ms is not UNSET:
                 row.future_ms = UNSET
             elif (row.future_ms or 0) <= self.now_ns / MILLISECOND_NS:
@@ -308,11 +306,9 @@ class _Page(Struct, frozen=True):
         return max((time_ns / MILLISECOND_NS for time_ns in times if time_ns <= end_ns), default=None)
 
     def _last_seen_ns(self, series: Series) -> int | None:
-        """Return the time of a series' last reading that no correction hides, or None if it has none."""
-        if series.key in self.state.corrections.present.keys:
-            present = self.state.alarms.present_of(series)
-            return present.time if present else None
-        return None if series.value_type is None else series.last_time
+        """Return the time of a series' last reading that is neither hidden nor written ahead, or None."""
+        present = self.state.alarms.present_of(series)
+        return present.time if present else None
 
     def automatic(self, device: str, indexes: Indexes) -> DeviceFields:
         """Return a device's name, room and hidden flag without the owner's changes.
@@ -335,19 +331,10 @@ class _Page(Struct, frozen=True):
             name=rows[0].device_name,
             room=rows[0].room,
             heard_ms=heard_ms,
-            offline_ms=self._offline_ms(indexes, heard_ms),
+            offline_ms=None,
             more_count=len(indexes) - len(rows),
             series=rows,
         )
-
-    def _offline_ms(self, indexes: Indexes, heard_ms: float | None) -> float | None:
-        """Return when a device was reported offline. None if it was not, or has sent readings since."""
-        names = self.catalog.names.at(self.catalog.connections(indexes)[:ROWS_MAX])
-        rows = [row for row in map(self._row, names) if row and row.time_ms is not UNSET]
-        if not rows or not all(map(self._is_offline, rows)):
-            return None
-        since_ms = max(row.time_ms or 0.0 for row in rows)
-        return since_ms if (heard_ms or 0) <= since_ms + TOGETHER_MS else None
 
     def _main_rows(self, indexes: Indexes) -> list[HomeRow]:
         """Return the rows of a tile: up to ROWS_MAX main values, one of each quantity first, and a low battery.
@@ -397,11 +384,6 @@ class _Page(Struct, frozen=True):
             probe is not None and isinstance(row.value, int | float) and probe.is_lost(row.value)
         )
         return row
-
-    def _is_offline(self, row: HomeRow) -> bool:
-        if row.text is not UNSET:
-            return row.text.casefold() in {"offline", "off", "false", "disconnected", "lost"}
-        return row.value == self._number_of((row.sensor, row.metric), "offline", usual=0)
 
     def _is_low_battery(self, description: Description, value: object) -> bool:
         if description.device_class != "battery" or not isinstance(value, int | float):

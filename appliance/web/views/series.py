@@ -210,8 +210,9 @@ async def list_series(request: Request) -> SeriesAnswer:
         page = found.part(offset, limit)
     await alarms.refresh()
     rows = [row async for name in yielding(page) if (row := _row(node, alarms, name))]
-    for row in rows:
+    async for row in yielding(rows):
         await row.correct(node, await _pass_abandoned(node, row))
+        await row.mark_silence(node)
     return SeriesAnswer(total, request.app.state.node.cluster_clock.wall_ns() / MILLISECOND_NS, rows)
 
 

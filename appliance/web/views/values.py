@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final, Literal
 
@@ -11,11 +12,12 @@ from google.protobuf.message import Message
 from msgspec import UNSET, Struct, UnsetType, field
 
 from appliance.devices.description import Description, Kind
+from appliance.errors import NotApplied
 from appliance.model import MeterKind
 from appliance.node.reads.newest import is_corrected, newest
 from appliance.node.standby import AnyNode
 from appliance.state.results import SeriesLatest
-from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS
 from appliance.tsdb.series.row import Series
 
 SAFE_INTEGER_MAX: Final = 1 << 53
@@ -61,6 +63,49 @@ class SeriesRow(DescribedSeries, kw_only=True):
     alarm: Literal["ringing", "muted"] | None
     silent_ms: int | None
     """The time for which an alarm lets the sensor be silent."""
+
+    silence: Literal["offline", "silent"] | None = None
+    silence_since_ms: float | None = None
+
+    async def mark_silence(self, node: AnyNode, heard_ms: float | None = None) -> None:
+        """Mark the row if its series is silent. heard_ms: the last reading on its tile, if it has one."""
+        now_ms = node.cluster_clock.wall_ns() / MILLISECOND_NS
+        with suppress(NotApplied):
+            found = await node.silence_of(self.sensor, self.metric)
+            if found and found.cause == "offline":
+                self.silence, self.silence_since_ms = "offline", found.since_ns / MILLISECOND_NS
+                return
+            age_ms = now_ms - (self.time_ms or now_ms)
+            if self.silent_ms and self.text is UNSET:
+                is_silent = age_ms > self.silent_ms
+            elif found and found.cause == "old" and (self.kind is Kind.STATE or self.text is not UNSET):
+                # States and texts are often sent only when they change.
+                seen_ms = max(found.seen_ns / MILLISECOND_NS, heard_ms or 0)
+                is_silent = self.text is UNSET and now_ms - seen_ms > DAY_NS / MILLISECOND_NS
+            else:
+                is_silent = found is not None and found.cause != "ahead"
+            if is_silent:
+                since_ms = found.since_ns / MILLISECOND_NS if found else 0
+                self.silence, self.silence_since_ms = (
+                    "silent",
+                    max(since_ms, now_ms - age_ms if age_ms > 0 else 0),
+                )
+
+    async def take_due(self, node: AnyNode) -> None:
+        """Take the newest reading up to now, if the series has some that were written ahead. Raises NotApplied."""
+        name, now_ns = (self.sensor, self.metric), node.cluster_clock.wall_ns()
+        for is_text in (False, True):
+            series = node.state.find_series(*name, is_text=is_text)
+            present = node.state.alarms.present_of(series)
+            if series and (present is None or present.time < series.last_time):
+                due = await newest(node, name, is_text=is_text, end=now_ns + 1)
+                if (
+                    due
+                    and not due.time / MILLISECOND_NS
+                    <= (self.time_ms or -math.inf)
+                    <= now_ns / MILLISECOND_NS
+                ):
+                    self.take(due)
 
     def take_number(self, time_ns: int, value: float) -> None:
         self.value = as_json_number(value)

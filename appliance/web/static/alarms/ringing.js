@@ -1,8 +1,9 @@
 // A series that rings, as Home and the page Alarms show it: its link, since when it rings, and its button to mute.
 
-import { call } from "../call.js";
+import { call, get } from "../call.js";
 import * as format from "../format.js";
 import { chartLink, keyOf } from "../series.js";
+import { useAnswer } from "../ui/hooks.js";
 import { Button } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { timeText } from "./numbers.js";
@@ -10,13 +11,19 @@ import { timeText } from "./numbers.js";
 /** @import { Proto, RingingSeries } from "#api" */
 
 export const RINGING_SHOWN = 5;
+const ASK_EVERY_MS = 10_000;
+
+/** Follow the alarms that ring. @param {unknown[]} [inputs] a change asks again at once */
+export const useRinging = (inputs) => useAnswer(() => get("/api/v1/ringing"), inputs, { every_ms: ASK_EVERY_MS });
 
 /**
- * A silence has no metric, and leads to all series of its sensor.
+ * A silence has no metric, and leads to all series of its sensor, or of its device behind a bridge.
  * @param {{ sensor: string, metric: string }} series
  */
 export const linkTo = (series) =>
-  series.metric ? chartLink(keyOf(series)) : `#/sensors?${new URLSearchParams({ q: series.sensor })}`;
+  /^(ZbReceived\.[^.]+)?$/.test(series.metric)
+    ? `#/sensors?${new URLSearchParams({ q: `${series.sensor} ${series.metric}`.trim() })}`
+    : chartLink(keyOf(series));
 
 /** @param {RingingSeries} series @param {number} now */
 export const sinceText = ({ since_ms }, now) =>

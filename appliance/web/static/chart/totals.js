@@ -1,6 +1,7 @@
 // The figures above a plot: what its meters come to, what that has cost, and how both compare with the earlier period.
 
 import * as format from "../format.js";
+import { keyOf } from "../series.js";
 import { html } from "../ui/preact.js";
 import { stacksOf } from "./bars.js";
 import { spanText } from "./caption.js";
@@ -13,7 +14,7 @@ import { amountOf, isPower, isSold, ofBars, quantityOf } from "./units.js";
  * @import { ChartAnswer } from "#api"
  * @import { Drawn } from "./lines.js"
  * @import { Chart } from "./load.js"
- * @typedef {{ name: string, value: string, warning?: string, notes: (string | false | undefined)[], isLast?: boolean }} Total
+ * @typedef {{ name: string, value: string, warning?: string, notes: (string | false | undefined)[], isLast?: boolean, key?: string }} Total
  */
 
 const percent = new Intl.NumberFormat(undefined, { style: "percent", signDisplay: "exceptZero" });
@@ -123,16 +124,33 @@ export function totalsOf(chart, hasLines = false) {
       return totalOf(named("Total"), [each], amountOf, ofBars(answer), chart);
     if (each.earlier) return totalOf(named("Mean"), [each], ({ time_mean }) => time_mean, answer, chart);
     const [low, , high, last] = figuresOf(answer).found.map((value) => format.described(value, answer));
-    return { name: drawn.length > 1 ? answer.title : "Last", value: last, notes: [`${low} to ${high}`], isLast: true };
+    return {
+      name: drawn.length > 1 ? answer.title : "Last",
+      value: last,
+      notes: [`${low} to ${high}`],
+      isLast: true,
+      key: keyOf(answer),
+    };
   });
   return [...stacks, ...figures, ...costsOf(chart)];
 }
 
-/** @param {{ chart: Chart, hasLines?: boolean }} props */
-export function Totals({ chart, hasLines }) {
+/**
+ * A silence stands at the last value of its series. Without one, as for a meter or a state, it gets a line of its own.
+ * @param {{ chart: Chart, hasLines?: boolean, silences?: { key: string, title: string, text: string }[] }} props
+ */
+export function Totals({ chart, hasLines, silences = [] }) {
   const { isRunning } = chart;
-  const totals = totalsOf(chart, hasLines).map(
-    ({ name, value, warning, notes, isLast }) => html`<div>
+  /** @type {Total[]} */
+  const figures = totalsOf(chart, hasLines);
+  const others = [];
+  for (const { key, title, text } of silences) {
+    const own = figures.find((each) => each.key === key);
+    if (own) own.warning = `⚠\u00a0${text}`;
+    else others.push(html`<p class="silences">⚠\u00a0<bdi>${title}</bdi>: ${text}</p>`);
+  }
+  const totals = figures.map(
+    ({ name, value, warning, notes, isLast }) => html`<div class=${isLast && warning ? "stale" : null}>
       <dt><bdi>${name}</bdi>${isRunning && !isLast && " so far"}</dt>
       <dd>
         ${value}${warning && html`<small class="caveat">${warning}</small>`}
@@ -140,5 +158,5 @@ export function Totals({ chart, hasLines }) {
       </dd>
     </div>`,
   );
-  return totals.length ? html`<dl class="totals">${totals}</dl>` : null;
+  return html`${others}${totals.length > 0 && html`<dl class="totals">${totals}</dl>`}`;
 }

@@ -1,7 +1,9 @@
 // A saved view that only shows, on Home or on a wall. It follows today, changes of the view, and a node that restarts.
 
+import { get } from "../call.js";
 import * as format from "../format.js";
 import { live } from "../live.js";
+import { keyOf, silenceOf } from "../series.js";
 import { useAnswer } from "../ui/hooks.js";
 import { breakable, classes } from "../ui/parts.js";
 import { html, useRef } from "../ui/preact.js";
@@ -22,7 +24,16 @@ async function loadView(name, hasMeter) {
   const [saved] = await listViews(name);
   if (!saved) return null;
   const parameters = parametersOf(saved);
-  return load(namesIn(parameters), Object.assign(new View(parameters, () => live.now()), { hasMeter }));
+  const names = namesIn(parameters);
+  const chart = await load(names, Object.assign(new View(parameters, () => live.now()), { hasMeter }));
+  // Today's silence says nothing about last month.
+  if (saved.periods_back) return { ...chart, silences: [] };
+  const { series, now_ms } = await get("/api/v1/series", { s: names.map(keyOf) });
+  const silent = series.filter((row) => row.silence);
+  return {
+    ...chart,
+    silences: silent.map((row) => ({ key: keyOf(row), title: row.title, text: silenceOf(row, now_ms) })),
+  };
 }
 
 /** @param {{ name: string, height: number }} props `height`: that of all its plots */
@@ -41,7 +52,7 @@ export function ViewCard({ name, height }) {
     </div>
     <p class="error" role="status">${error ? `${failure} Trying again.` : chart === null ? "This view was deleted." : null}</p>
     ${chart && !chart.panels.length && html`<p class="muted">No readings in this span.</p>`}
-    ${chart && html`<${Totals} chart=${chart} hasLines />`}
+    ${chart && html`<${Totals} chart=${chart} silences=${chart.silences} hasLines />`}
     ${chart && html`<${Panels} key=${height} chart=${chart} height=${height} touch=${touch} inert />`}
   </section>`;
 }

@@ -1,5 +1,7 @@
 // The page for a display on the wall: one saved view that fills the screen, and stays for weeks.
 
+import { useRinging } from "../alarms/ringing.js";
+import { AlarmBox } from "../home/alarm-box.js";
 import { live } from "../live.js";
 import { useInterval, useListener } from "../ui/hooks.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
@@ -11,6 +13,11 @@ const FIT_EVERY_MS = 1000;
 
 /** The browser ends the lock when the page is hidden, and may refuse it. */
 const keepScreenOn = () => (document.hidden ? undefined : navigator.wakeLock?.request("screen").catch(() => {}));
+
+function WallAlarms() {
+  const { answer, reload } = useRinging();
+  return html`<${AlarmBox} home=${answer && { alarms: { ...answer, may_mute: false }, now_ms: live.now() }} onChange=${reload} />`;
+}
 
 /** @param {{ parameters: URLSearchParams }} props */
 export default function WallPage({ parameters }) {
@@ -41,6 +48,7 @@ export default function WallPage({ parameters }) {
     if (present && present !== version.current) location.reload();
   });
   return html`<div class="chart wall" ref=${box}>
+    <${WallAlarms} />
     ${name ? html`<${ViewCard} name=${name} height=${height} />` : html`<${SavedViews} page="wall" /><a href="#/home">Home</a>`}
   </div>`;
 }

@@ -29,7 +29,7 @@ function ringingSentence(alarm, series, now) {
   return phase === "was_bad" ? `not good ${since}, after being ${bad}` : `${bad} ${since}`;
 }
 
-/** @param {{ home?: HomeAnswer, onChange: () => unknown }} props `onChange` is called after an alarm was muted */
+/** @param {{ home?: Pick<HomeAnswer, "alarms" | "now_ms">, onChange: () => unknown }} props `onChange` is called after an alarm was muted */
 export function AlarmBox({ home, onChange }) {
   const answer = home?.alarms;
   const [error, setError] = useState("");

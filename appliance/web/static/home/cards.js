@@ -2,8 +2,8 @@
 
 import * as format from "../format.js";
 import { Icon } from "../icons.js";
-import { chartLink, countedToday, isActive, isSilent, keyOf, midnight } from "../series.js";
-import { useId, useRedraw } from "../ui/hooks.js";
+import { chartLink, countedToday, isActive, keyOf, midnight } from "../series.js";
+import { useId } from "../ui/hooks.js";
 import { breakable, classes } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { Curve } from "./curve.js";
@@ -14,7 +14,7 @@ import { RowWarning, Newest, useRow } from "./rows.js";
 /**
  * @import { Children } from "../ui/preact.js"
  * @import { Row } from "./rows.js"
- * @typedef {{ row: Row, onCurve?: () => void, children: Children }} ValueProps the children stand at the end of the row
+ * @typedef {{ row: Row, children: Children }} ValueProps the children stand at the end of the row
  */
 
 /**
@@ -50,7 +50,9 @@ function iconOf(row) {
  */
 function figuresOf(row) {
   const value = countedToday(row, curveOf(row)?.today, row.now_ms);
-  if (value === null) return { amount: html`<span class="num"><${Newest} row=${row} /></span>` };
+  // A meter that has been silent since yesterday has not counted 0 today.
+  if (value === null || (row.silence && (row.time_ms ?? 0) < midnight(row.now_ms)))
+    return { amount: html`<span class="num"><${Newest} row=${row} /></span>` };
   const first_ms = row.first_ms ?? 0;
   const span = first_ms > midnight(row.now_ms) ? ` since\u00a0${format.since(first_ms, row.now_ms)}` : " today";
   const hasTotal = row.meter_kind !== "amount" && row.meter_kind !== "restarting";
@@ -61,8 +63,8 @@ function figuresOf(row) {
 }
 
 /** @param {ValueProps} props */
-export function ValueRow({ row, onCurve, children }) {
-  const { curve, warning, attributes } = useRow(row, { look: "value", countsToday: true, onCurve });
+export function ValueRow({ row, children }) {
+  const { curve, warning, attributes } = useRow(row, { look: "value", countsToday: true });
   const { amount, note } = figuresOf(row);
   return html`<li ...${attributes}>
     <span class="label">
@@ -78,8 +80,8 @@ export function ValueRow({ row, onCurve, children }) {
  * Show the top of a card: icon, heading, and one value in large type.
  * @param {ValueProps & { heading: Children, label?: string }} props
  */
-function MainValue({ row, onCurve, heading, label, children }) {
-  const { curve, warning, attributes } = useRow(row, { look: "first", countsToday: true, onCurve });
+function MainValue({ row, heading, label, children }) {
+  const { curve, warning, attributes } = useRow(row, { look: "first", countsToday: true });
   const { amount, note } = figuresOf(row);
   const icon = iconOf(row);
   const badge = classes("badge", `${icon}-badge`, isActive(format.newest(row)) && "active");
@@ -106,19 +108,18 @@ const MoreButton = (attributes) =>
  *   `onOpen` shows all of the device. `onChange`: the reader has changed something
  */
 export function DeviceCard({ card, now_ms, onOpen, onChange }) {
-  const { device, name, heard_ms, offline_ms, more_count } = card;
+  const { device, name, more_count } = card;
   const id = useId();
-  const redraw = useRedraw();
-  const rows = card.series.map((row) => ({ ...row, heard_ms, offline_ms, now_ms }));
+  const rows = card.series.map((row) => ({ ...row, now_ms }));
   const [first, ...others] = rows;
   // One warning on top is enough for a device that is silent as a whole.
   const judged = [first, ...others.filter((row) => row.text === undefined)];
-  const isQuiet = offline_ms || judged.every((row) => isSilent(row, curveOf(row)?.silence_max, now_ms));
+  const isQuiet = judged.every((row) => row.silence);
   const heading = html`<h3 id=${id}>${breakable(name)}</h3>`;
   const more = more_count ? { title: `${format.count(more_count)} more` } : {};
-  const values = others.map((row) => html`<${ValueRow} key=${keyOf(row)} row=${row} onCurve=${redraw} />`);
+  const values = others.map((row) => html`<${ValueRow} key=${keyOf(row)} row=${row} />`);
   return html`<section class=${classes("card group", isQuiet && "silent")} aria-labelledby=${id}>
-    <${MainValue} row=${first} onCurve=${redraw} heading=${heading} label=${first.title === name ? "" : first.name}>
+    <${MainValue} row=${first} heading=${heading} label=${first.title === name ? "" : first.name}>
       <${MoreButton} aria-label=${`All of ${name}`} data-key=${device} onClick=${onOpen} ...${more} />
     <//>
     ${values.length > 0 && html`<ul class="values">${values}</ul>`}

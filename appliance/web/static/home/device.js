@@ -59,7 +59,7 @@ function Shelves({ answer: { series, series_count, heard_ms, now_ms, changes }, 
   function item(row) {
     const key = keyOf(row);
     const edit = html`<${EditButton} label=${row.name} data-key=${key} onPress=${() => onEdit(editSeries(row))} />`;
-    return html`<${ValueRow} key=${key} row=${{ ...row, heard_ms, now_ms }}>${isOwner() && edit}<//>`;
+    return html`<${ValueRow} key=${key} row=${{ ...row, now_ms }}>${isOwner() && edit}<//>`;
   }
   const shelves = SHELVES.map((title, shelf) => {
     const own = series.filter((row) => shelfOf(row) === shelf);

@@ -14,14 +14,14 @@ import { curveOf, useCurveInView } from "./curves.js";
 
 /**
  * Return the curve of a row, its warning, and the attributes of its element.
- * @param {Row} row @param {{ look?: string, countsToday?: boolean, onCurve?: () => void }} options
+ * @param {Row} row @param {{ look?: string, countsToday?: boolean }} options
  */
-export function useRow(row, { look, countsToday, onCurve } = {}) {
+export function useRow(row, { look, countsToday } = {}) {
   const redraw = useRedraw();
   const day_ms = countsToday && row.kind === "meter" ? midnight(row.now_ms) : 0;
-  const ref = useCurveInView({ key: keyOf(row), day_ms, onCurve: onCurve ?? redraw });
+  const ref = useCurveInView({ key: keyOf(row), day_ms, onCurve: redraw });
   const curve = curveOf(row);
-  const warning = warningOf(row, curve?.silence_max, row.now_ms);
+  const warning = warningOf(row, row.now_ms);
   // The first date that a page formats takes long, so it waits for the pointer.
   function onPointerMove(/** @type {{ currentTarget: HTMLElement }} */ { currentTarget }) {
     if (row.time_ms !== undefined) currentTarget.title = format.when(row.time_ms);

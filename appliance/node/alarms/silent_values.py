@@ -1,0 +1,219 @@
+"""Notifies the targets of an alarm on values when a series that it watches is certainly silent, and when it is back.
+
+Every node searches, for its status. The leader sends, and then records in the alarm's instance which targets know. So
+a message is repeated only if its sender dies in between. Nothing is written while nothing changes. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from appliance import features
+from appliance.devices.changes.shown import shown_changes
+from appliance.devices.descriptions import Descriptions
+from appliance.errors import NotApplied, OutcomeUnknown
+from appliance.names.globs import is_pattern
+from appliance.names.roll_ups import rolled_from
+from appliance.node.alarms.interfaces import LINES_MAX, Delivery, DeliveryVerdict, Message
+from appliance.node.alarms.notification_queue import TargetQueue
+from appliance.node.alarms.problem_notifier import END_AFTER_NS, backed_off_ns
+from appliance.node.aligned_timers import aligned_delay_s
+from appliance.node.core import NodeCore
+from appliance.node.reads.liveness import SILENT_NS_MIN, Liveness, Silence
+from appliance.node.status.status import Problem
+from appliance.node.writes.responses import settle
+from appliance.node.yielding import yielding
+from appliance.problems import TELL_AFTER_NS
+from appliance.state.alarms.instances import AlarmInstance, InstanceKey
+from appliance.state.alarms.operations import note_silences_told
+from appliance.state.alarms.rules import Target
+from appliance.state.alarms.texts import duration_text
+from appliance.state.reading_writes import HISTORY_AFTER_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
+from appliance.util.batched import batched
+from raftberry.internal.v1.command_pb2 import Operation
+
+STEP_S: Final = 20
+STEP_SERIES: Final = 250
+"""The watched series that one step examines. That bounds the CPU, and 10,000 take a quarter of an hour."""
+
+OUTAGE_NS: Final = 90 * SECOND_NS
+"""The time without a step in service that counts as an outage of the cluster. An election is none."""
+
+ASLEEP_SHARE: Final = 0.3
+"""The share of its limit for which a regular device may be offline. One in deep sleep is, between any two readings."""
+
+
+class SilentValues:
+    def __init__(
+        self,
+        core: NodeCore,
+        liveness: Liveness,
+        is_in_service: Callable[[], bool],
+        write: Callable[[Operation], Awaitable[object]],
+    ) -> None:
+        """Begin without findings. is_in_service: returns whether readings can arrive and be stored."""
+        self._core = core
+        self._liveness = liveness
+        self._is_in_service = is_in_service
+        self._write = write
+        self._served_ns = core.cluster_clock.wall_ns()
+        # A new cluster has had no outage.
+        self._serving_since_ns = (
+            0 if core.boot_count == 1 and not core.state.series_count else self._served_ns
+        )
+        self.found: dict[str, dict[InstanceKey, Silence]] = {}
+        """The silences of the last pass, by the alarm's name."""
+
+        self._ends: dict[InstanceKey, tuple[int, int]] = {}
+        """For each series that was silent within a day: when it last was, and how long its all-clear waits."""
+
+        self._queues: dict[str, TargetQueue] = {}
+
+    async def run(self) -> None:
+        while True:
+            with self._core.isolated_jobs.isolating("silent sensors"), suppress(NotApplied, OutcomeUnknown):
+                await self._pause()
+                back = await self._search()
+                for target in list(self._core.state.alarms.targets.values()):
+                    await self._notify(target, back, is_silent=False)
+                    await self._notify(
+                        target, (key for own in self.found.values() for key in own), is_silent=True
+                    )
+
+    async def _pause(self) -> None:
+        """Wait for the next step in service. A jump of the clock counts as an outage too."""
+        while True:
+            await asyncio.sleep(aligned_delay_s(STEP_S))
+            if self._is_in_service():
+                break
+        before_ns, self._served_ns = self._served_ns, self._core.cluster_clock.wall_ns()
+        if abs(self._served_ns - before_ns) > OUTAGE_NS:
+            self._serving_since_ns = self._served_ns
+
+    async def _search(self) -> list[InstanceKey]:
+        """Renew `found`. Return the instances whose all-clear is due."""
+        found: dict[str, dict[InstanceKey, Silence]] = {}
+        back = []
+        watched = [one for one in self._core.state.alarms.instances.values() if not one.rule.is_silence]
+        for number, step in enumerate(batched(watched, STEP_SERIES)):
+            if number:
+                await self._pause()
+            now_ns = self._served_ns
+            renamed = {one.old_device for one in shown_changes(self._core.state, with_done=False)}
+            async for instance in yielding(step):
+                key = instance.key
+                last = self._liveness.last_of(key[1:])
+                is_recent = (
+                    last
+                    and now_ns - last.time < TELL_AFTER_NS
+                    and not (last.is_text or instance.silence_told)
+                )
+                silence = None if is_recent else await self._liveness.silence_of(*key[1:])
+                silent_ns, wait_ns = self._ends.get(key, (0, 0))
+                if silence and self._is_blinding(instance, silence, renamed):
+                    found.setdefault(key[0], {})[key] = silence
+                    if not instance.silence_told and key not in self.found.get(key[0], ()):
+                        wait_ns = backed_off_ns(wait_ns)
+                    self._ends[key] = now_ns, wait_ns or END_AFTER_NS
+                elif instance.silence_told and now_ns - silent_ns >= wait_ns and _is_back(silence, now_ns):
+                    back.append(key)
+        self.found = found
+        self._ends = {key: end for key, end in self._ends.items() if self._served_ns - end[0] < DAY_NS}
+        return back
+
+    def _is_blinding(self, instance: AlarmInstance, silence: Silence, renamed: set[str]) -> bool:
+        """Return whether a silence is certain, is the device's own, and has no other message."""
+        if silence.cause not in ("offline", "overdue"):
+            return False
+        state, rule = self._core.state, instance.rule
+        names = instance.key[1], rolled_from(instance.key[2])[0]
+        limit_ns = silence.limit_ns if math.isfinite(silence.limit_ns) else 0
+        description = Descriptions(state).describe(*names)
+        is_early = silence.cause == "offline" and (
+            self._served_ns - silence.since_ns < TELL_AFTER_NS
+            or self._served_ns - silence.seen_ns < ASLEEP_SHARE * limit_ns
+        )
+        is_after_outage = self._served_ns - self._serving_since_ns < max(limit_ns / 2, SILENT_NS_MIN)
+        # Only what is over a week old is marked as history, and the rest of the same import follows it.
+        is_imported = silence.since_ns <= state.alarms.history_end(names) + HISTORY_AFTER_NS + limit_ns / 2
+        fires_for_it = instance.is_bad and (rule.is_on_text or description.device_class == "connectivity")
+        is_retired = description.device in renamed or (description.device_hidden and is_pattern(rule.sensor))
+        return not (
+            is_early
+            or is_imported
+            or fires_for_it
+            or is_retired
+            or (is_after_outage and not instance.silence_told)
+        )
+
+    def _is_wanted(self, instance: AlarmInstance, target: Target) -> bool:
+        """Return whether a target is to hear of a silence: it is the alarm's, and no alarm on silence tells it."""
+        alarms, (name, sensor, metric) = self._core.state.alarms, instance.key
+        silence = self.found[name][instance.key]
+        is_whole = silence.seen_ns <= silence.since_ns + silence.limit_ns / 2
+        is_covered = any(
+            target.name in (one.rule.to or alarms.targets) and (is_whole or one.rule.metric == metric)
+            for other in alarms.rules
+            if (one := alarms.instances.get((other, sensor, "")))
+        )
+        muted_until_ns = max(alarms.rules[name].muted_until_ns, instance.muted_until_ns)
+        is_muted = self._core.state.elapsed_ns + self._core.writes.idle_ns() < muted_until_ns
+        return target.name in (instance.rule.to or alarms.targets) and not (is_covered or is_muted)
+
+    async def _notify(self, target: Target, keys: Iterable[InstanceKey], *, is_silent: bool) -> None:
+        """Send one message about the instances whose change a target does not know, and record that it does."""
+        core = self._core
+        # A service that waits for heartbeats would take the message for one.
+        is_heartbeat_service = target.heartbeat_ns and target.kind == "json"
+        is_leading = core.engine.has_committed_in_term and core.notifications.may_send()
+        if core.state.feature_level < features.V0_5 or is_heartbeat_service or not is_leading:
+            return
+        due = [
+            key
+            async for key in yielding(keys)
+            if (one := core.state.alarms.instances.get(key))
+            and (target.name in one.silence_told) != is_silent
+            and not core.state.alarms.is_quiet(one.rule.quiet, self._served_ns)
+            and (not is_silent or self._is_wanted(one, target))
+        ]
+        queue = self._queues.setdefault(target.name, TargetQueue())
+        if not due or not queue.is_free(core.clock.monotonic_ns(), target):
+            return
+        lines = [f"Alarm {self._text(key)}" for key in due[:LINES_MAX]]
+        lines += [f"and {len(due) - LINES_MAX} more"] * (len(due) > LINES_MAX)
+        sent: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
+        queue.begin(target)
+        core.notifications.send_note(
+            Message(target, note="\n".join(lines), is_problem=is_silent), partial(settle, sent)
+        )
+        queue.ended(delivery := await sent, core.clock.monotonic_ns())
+        # A slow receiver is no outage.
+        self._served_ns = core.cluster_clock.wall_ns()
+        if delivery.verdict is DeliveryVerdict.SENT or delivery.reached:
+            for some in batched(due, STEP_SERIES):
+                await self._write(note_silences_told(some, target.name, is_silent=is_silent))
+
+    def _text(self, key: InstanceKey) -> str:
+        title = Descriptions(self._core.state).describe(*key[1:]).title
+        if (silence := self.found.get(key[0], {}).get(key)) is None:
+            return f"{key[0]} can ring again: {title} is back"
+        word = "offline" if silence.cause == "offline" else "silent"
+        minutes = max((self._served_ns - silence.since_ns) // (60 * SECOND_NS), 1)
+        return f"{key[0]} cannot ring: {title} has been {word} for {duration_text(minutes * 60 * SECOND_NS)}"
+
+    def problems(self) -> Iterator[Problem]:
+        for name, own in sorted(self.found.items()):
+            if (key := next(iter(own))) in self._core.state.alarms.instances:
+                others = f", and {len(own) - 1} more of its series are silent" * (len(own) > 1)
+                yield Problem("alarm_sensor_silent", f"alarm {self._text(key)}{others}", subject=name)
+
+
+def _is_back(silence: Silence | None, now_ns: int) -> bool:
+    """Return whether a device gives signs of life. A door that is online again need not have a new reading."""
+    return silence is None or (silence.cause == "old" and now_ns - silence.seen_ns < DAY_NS)

@@ -1,0 +1,190 @@
+"""Answers whether a series is silent, for the pages and for alarms.
+
+Invariant: a silence is *certain* only if the device says that it is offline, or has missed a regular interval. The
+store is read only for a series whose last reading is old. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from itertools import islice
+from typing import Final, Literal, NamedTuple
+
+from appliance.devices.description import Description, Kind
+from appliance.devices.descriptions import Descriptions
+from appliance.devices.offline import offline_sources
+from appliance.limits import MIB
+from appliance.names.relayed import relayed_part
+from appliance.names.roll_ups import is_roll_up, rolled_from
+from appliance.node.parts import NodeParts
+from appliance.node.reads.scan import capture
+from appliance.state.alarms.availability import has_availability_name
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MIN
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.reporting_intervals import ReportingIntervals
+from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.util.bounded_cache import BoundedCache
+
+SILENT_NS_MIN: Final = 300 * SECOND_NS
+"""The shortest silence. A device or a router that restarts is back by then."""
+
+TOGETHER_NS: Final = 2 * SECOND_NS
+"""The time after a last will in which a reading is no sign of life. Retained messages come together, in any order."""
+
+SIBLINGS_MAX: Final = 40
+"""The most series of a sensor, and discovery topics of a device, that are searched for a sign of life."""
+
+CACHE_BYTES_MAX: Final = 5 * MIB
+_ENTRY_BYTES: Final = 450
+"""The memory of one cached limit. Those of all series that alarms can watch fit."""
+
+LIMIT_KEPT_NS: Final = 6 * HOUR_NS
+"""A sensor that keeps its interval has it read again so seldom."""
+
+_AMBIENT: Final = ("temperature", "humidity", "atmospheric_pressure")
+"""The classes for which a value near 0 does not mean that something is switched off."""
+
+
+class Silence(NamedTuple):
+    """old: nothing came for a day, which may be right for a door. ahead: its current reading was written ahead."""
+
+    cause: Literal["offline", "overdue", "old", "ahead"]
+    since_ns: int
+    seen_ns: int
+    """The last sign of life of the whole device."""
+
+    limit_ns: float = math.inf
+    """The silence that proves an outage, if the device has a regular interval."""
+
+
+class _Last(NamedTuple):
+    time: int
+    is_text: bool
+    value: float
+    names: Names
+
+
+class Liveness:
+    def __init__(
+        self, node: NodeParts, read: Callable[[Callable[[StoredReadings], float]], Awaitable[float]]
+    ) -> None:
+        """Begin with an empty cache. read: runs a function in the pool, on a snapshot that it takes at once."""
+        self._node = node
+        self._read = read
+        self._limits: BoundedCache[tuple[SeriesKey, bool], tuple[int, int, float]] = BoundedCache(
+            CACHE_BYTES_MAX
+        )
+
+    async def silence_of(self, sensor: str, metric: str) -> Silence | None:
+        """Return why and since when a series is silent, or None if it is not. Raises NotApplied."""
+        names = sensor, rolled_from(metric)[0]
+        state, now_ns = self._node.state, self._node.cluster_clock.wall_ns()
+        if (last := self.last_of(names)) is None:
+            # All its readings may have been written ahead, and have run out.
+            series = state.find_series(*names)
+            ended_ns = series.last_time if series and series.reading_count else now_ns
+            return Silence("old", ended_ns, TIME_MIN) if now_ns - ended_ns > DAY_NS else None
+        description = Descriptions(state).describe(*names, without_owner=True)
+        discovery = state.descriptions.discovery
+        topics = discovery.topics_of_device(description.device)[:SIBLINGS_MAX]
+        layers = dict(
+            item for one in topics for item in islice(discovery.of_topic(one).items(), SIBLINGS_MAX)
+        )
+        declared = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
+        offline_ns, online_ns = self._connection(last, description, declared)
+        if offline_ns is None and now_ns - last.time <= SILENT_NS_MIN:
+            return None
+        newest = await self._newest_of_device(last, layers.keys() - declared)
+        witness, limit_ns = last, await self._limit_ns(last, now_ns, may_rest=False)
+        if math.isinf(limit_ns) and newest.time > last.time + TOGETHER_NS:
+            # A leak sensor sends nothing for years, but its battery may report every hour.
+            witness, limit_ns = newest, await self._limit_ns(newest, now_ns, may_rest=True)
+        if offline_ns is not None and (offline_ns == last.time or newest.time <= offline_ns + TOGETHER_NS):
+            return Silence("offline", offline_ns, newest.time, limit_ns)
+        if await self._has_come_due(last, now_ns, min(limit_ns, DAY_NS)):
+            return Silence("ahead", last.time, newest.time)
+        if now_ns - witness.time > limit_ns:
+            return Silence("overdue", witness.time, newest.time, limit_ns)
+        seen_ns = max(newest.time, online_ns)
+        return (
+            Silence("old", last.time, seen_ns)
+            if math.isinf(limit_ns) and now_ns - last.time > DAY_NS
+            else None
+        )
+
+    def last_of(self, names: Names) -> _Last | None:
+        """Return the newest number or text of a name. One that was written ahead is no sign of life, even when due."""
+        state = self._node.state
+        found = (
+            _Last(reading.time, is_text, reading.value, names)
+            for is_text in (False, True)
+            if (reading := state.alarms.present_of(state.find_series(*names, is_text=is_text)))
+        )
+        return max(found, default=None)
+
+    async def _has_come_due(self, last: _Last, now_ns: int, within_ns: float) -> bool:
+        """Return whether a reading that was written ahead, such as a price, has lately become the current one."""
+        state = self._node.state
+        series = state.find_series(*last.names, is_text=last.is_text)
+        since = max(last.time + 1, now_ns - int(within_ns))
+        if series is None or series.last_time < since:
+            return False
+        view = state.corrections.view_of(series)
+        return (
+            await self._read(
+                lambda store: len(SeriesReader(view, store).last_before(now_ns, 1, since=since).times)
+            )
+            > 0
+        )
+
+    def _connection(
+        self, last: _Last, description: Description, declared: list[Names]
+    ) -> tuple[int | None, int]:
+        """Return since when a series or all connections of its device say `offline`, and their last `online`."""
+        said = {
+            one.names: (reading.time, reading.value in one.values)
+            for one in offline_sources(self._node.state, *last.names, declared, description)
+            if (reading := self.last_of(one.names)) and reading.is_text == one.is_text
+        }
+        if said.pop(last.names, (0, False))[1]:
+            return last.time, TIME_MIN
+        online = [time for time, is_offline in said.values() if not is_offline]
+        return max(said.values())[0] if said and not online else None, max(online, default=TIME_MIN)
+
+    async def _newest_of_device(self, last: _Last, discovered: set[Names]) -> _Last:
+        """Return `last`, or a newer number of its sensor or of the series that discovery gives its device."""
+        sensor, part = last.names[0], relayed_part(last.names[1])
+        found = self._node.state.begin_series(sensor, f"{part}.*" if part else "*")
+        await capture(found)
+        others = discovered.union((sensor, one.metric) for one in islice(found.results(), SIBLINGS_MAX))
+        readings = (
+            self.last_of(one) for one in others if not (is_roll_up(one[1]) or has_availability_name(*one))
+        )
+        return max([last, *(one for one in readings if one and not one.is_text)])
+
+    async def _limit_ns(self, last: _Last, now_ns: int, *, may_rest: bool) -> float:
+        """Return the silence after a series' last reading that proves an outage. It is infinite if none does."""
+        state = self._node.state
+        if (series := state.find_series(*last.names, is_text=last.is_text)) is None:
+            return math.inf
+        key, count = (series.key, may_rest), series.reading_count
+        if kept := self._limits.get(key):
+            is_in_time = now_ns - last.time <= kept[2] < math.inf and abs(last.time - kept[0]) < LIMIT_KEPT_NS
+            if is_in_time or kept[:2] == (last.time, count):
+                return kept[2]
+        view = state.corrections.view_of(series)
+        description = Descriptions(state).describe(*last.names)
+
+        def read(store: StoredReadings) -> float:
+            return ReportingIntervals(SeriesReader(view, store), last.time).overdue_after_ns(
+                last.value,
+                is_state=last.is_text or description.kind is Kind.STATE,
+                may_rest=may_rest or description.kind is Kind.METER,
+                rests_at_zero=description.device_class not in _AMBIENT,
+            )
+
+        limit_ns = max(await self._read(read), SILENT_NS_MIN)
+        self._limits.put(key, (last.time, count, limit_ns), _ENTRY_BYTES)
+        return limit_ns

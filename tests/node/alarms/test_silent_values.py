@@ -1,0 +1,117 @@
+"""Silent series of alarms on values: in a cluster, before an upgrade, and on recorded readings."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from appliance import features
+from appliance.node.alarms import silent_values
+from appliance.state.alarms.operations import set_alarm, set_alarm_target
+from appliance.state.alarms.rules import Condition, Rule
+from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
+from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, memory_node
+from tests.node.alarms.test_keeper import PHONE
+from tests.virtual_loop import in_virtual_time
+
+pytestmark = pytest.mark.slow
+
+MINUTE_NS = 60 * SECOND_NS
+RECORDED = Path(__file__).parents[2] / "data/real-sensors"
+
+
+@pytest.fixture(autouse=True)
+def short_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(silent_values, "STEP_S", 1)
+
+
+async def watch_dead(node: MemoryNode, *sensors: str) -> None:
+    for sensor in sensors:
+        await node.store(sensor, "t", {NOW_NS - age * MINUTE_NS: -18.0 for age in range(60, 80)})
+    await node.commit(set_alarm_target(PHONE))
+    await node.commit(set_alarm(Rule("thaw", "*", "t", Condition.ABOVE)))
+
+
+async def notes(nodes: Sequence[MemoryNode]) -> list[str]:
+    await asyncio.sleep(6 * silent_values.STEP_S)
+    return [message.note for node in nodes for message in node.outbox.messages]
+
+
+@in_virtual_time
+async def test_the_next_leader_repeats_nothing_and_sends_the_all_clear(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(silent_values, "END_AFTER_NS", 0)
+    async with memory_cluster(3) as nodes:
+        first, second, _ = nodes
+        await watch_dead(first, "freezer")
+        assert await notes(nodes) == ["Alarm thaw cannot ring: freezer T has been silent for 1 h"]
+        assert all(list(node.silent_alarms()) for node in nodes)
+        await first.transfer_leadership(second.name, deadline_ns=None)
+        assert len(await notes(nodes)) == 1
+        await second.store("freezer", "t", {NOW_NS: -18.0})
+        assert await notes([second]) == ["Alarm thaw can ring again: freezer T is back"]
+        assert len(await notes(nodes)) == 2
+
+
+@in_virtual_time
+async def test_the_steps_of_a_pass_make_one_message_and_then_nothing_is_written(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(silent_values, "STEP_SERIES", 10)
+    async with memory_node() as node:
+        await watch_dead(node, *map(str, range(silent_values.LINES_MAX + 3)))
+        (note,) = await notes([node])
+        assert note.endswith("\nand 3 more")
+        index = node.state.position.index
+        await node.wait(MINUTE_NS)
+        assert await notes([node]) == [note]
+        assert node.state.position.index == index
+
+
+@in_virtual_time
+async def test_an_older_cluster_only_shows_the_problem_and_watches_a_bridge_as_a_whole() -> None:
+    async with memory_node(level=features.V0_4) as node:
+        await watch_dead(node, "freezer")
+        await node.store("tele/bridge/SENSOR", "ZbReceived.0x1A2B.Power", {NOW_NS: 1.0})
+        await node.commit(set_alarm(Rule("dead", "tele/*", "*", Condition.SILENT, for_ns=HOUR_NS)))
+        await node.store("tele/bridge/SENSOR", "ZbReceived.0x3C4D.Power", {NOW_NS: 1.0})
+        assert await notes([node]) == []
+        assert [one.subject for one in node.silent_alarms()] == ["thaw"]
+        assert [key[2] for key in node.state.alarms.instances if key[0] == "dead"] == [""]
+
+
+async def overdue_gaps(metric: str, times: list[int], values: list[float]) -> list[int]:
+    """Replay readings, and return the minutes of each gap at whose end the node is certain of a silence."""
+    gaps = np.diff(times)
+    found, begin = [], 0
+    async with memory_node() as node:
+        shifted = [time - times[0] + NOW_NS for time in times]
+        for end in (np.flatnonzero(gaps > max(1.5 * np.median(gaps), 5 * MINUTE_NS)) + 1).tolist():
+            await node.wait(shifted[end] - node.wall_ns())
+            await node.store("sensor", metric, dict(zip(shifted[begin:end], values[begin:end], strict=True)))
+            begin = end
+            silence = await node.silence_of("sensor", metric)
+            if silence and silence.cause == "overdue":
+                found.append(int(gaps[end - 1]) // MINUTE_NS)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("name", "outages"),
+    [
+        ("ambient_temperature_system_failure", [1920, 2880, 9600, 5760, 4260, 1800, 900, 10440]),
+        # Detectors on a road send nothing while no car passes.
+        ("speed_7578", []),
+        pytest.param("speed_t4013", [5061], marks=pytest.mark.long),
+        pytest.param("TravelTime_387", [], marks=pytest.mark.long),
+    ],
+)
+async def test_recorded_sensors_are_overdue_only_in_their_outages(name: str, outages: list[int]) -> None:
+    times, values = np.loadtxt(RECORDED / f"{name}.csv", str, delimiter=",", skiprows=1, unpack=True)
+    times_ns = times.astype("datetime64[ns]").astype(np.int64)
+    assert await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist()) == outages
