@@ -25,8 +25,8 @@ WINDOW_NS_MAX: Final = 100 * MILLISECOND_NS
 WINDOW_NS_MIN: Final = 2_500_000
 """On a fast disk, a round is over before a client can write again."""
 
-ROUNDS_PER_WINDOW: Final = 6
-"""With rounds of 9 ms, 100 sensors that each write once a second then cause about 20 commits a second."""
+ROUNDS_PER_WINDOW: Final = 7
+"""With rounds of 9 ms, 100 sensors that each write once a second then cause under 20 commits a second."""
 
 PAUSE_RATIO_MAX: Final = 2
 """A pause is quick up to this multiple of the shortest."""
@@ -54,8 +54,9 @@ class Batching:
         self._window_ns = self._flood_pause_ns = WINDOW_NS_MIN
         self._sent_ns = self._committed_ns = -TIME_MAX
         self._is_in_flight = self._was_full = False
-        self._expected_ns: list[int] = []
-        """The sorted pauses of the writes whose successors are expected."""
+        self._answered_ns: list[int] = []
+        self._carried_ns: list[int] = []
+        """The sorted pauses of the last batch's writes, and of those that arrived during it."""
 
         self.clear()
 
@@ -85,12 +86,15 @@ class Batching:
         if self.is_urgent:
             due_ns = 0
         elif self.pauses_ns or queued_count > self._delayed_count:
-            pauses, expected = self.pauses_ns, self._expected_ns
-            shortest_ns = min(pauses[:1] + expected[:1], default=0)
+            pauses, answered = self.pauses_ns, self._answered_ns
+            shortest_ns = min(pauses[:1] + answered[:1], default=0)
             quick_ns = max(PAUSE_RATIO_MAX * shortest_ns, self._flood_pause_ns)
-            slow_count = self._delayed_count + len(pauses) - bisect(pauses, quick_ns)
-            is_complete = queued_count - slow_count >= AWAITED_FRACTION * bisect(expected, quick_ns)
-            due_ns = 0 if is_complete else min(due_ns, self._committed_ns + min(quick_ns, self._window_ns))
+            # A follower's caller gets its answer later, and its next write must be forwarded. That takes up to a round.
+            wait_ns = quick_ns + self._round_ns
+            slow_count = self._delayed_count + len(pauses) - bisect(pauses, wait_ns)
+            expected_count = bisect(answered, quick_ns) + bisect(self._carried_ns, wait_ns)
+            is_complete = queued_count - slow_count >= AWAITED_FRACTION * expected_count
+            due_ns = 0 if is_complete else min(due_ns, self._committed_ns + min(wait_ns, self._window_ns))
         return max(due_ns, self._sent_ns + pace_ns if pace_ns else 0)
 
     def forward_ns(self, queued_count: int, caller_count: int, now_ns: int) -> int:
@@ -108,7 +112,7 @@ class Batching:
         self._sent_ns = now_ns
         self._is_in_flight = True
         self._was_full = is_full
-        self._expected_ns = self.pauses_ns[:count]
+        self._answered_ns = self.pauses_ns[:count]
         is_rest_urgent = is_full and self.is_urgent
         self.clear()
         self.is_urgent = is_rest_urgent
@@ -120,11 +124,10 @@ class Batching:
         self._is_in_flight = False
         self._committed_ns = now_ns
         # After a full batch, the next could not hold its senders and those that came meanwhile.
-        if self.pauses_ns and not self._was_full:
-            self._expected_ns = sorted(self._expected_ns + self.pauses_ns)
+        self._carried_ns = [] if self._was_full else self.pauses_ns.copy()
         took_ns = min(now_ns - self._sent_ns, ROUND_NS_MAX)
         self._round_ns += (took_ns - self._round_ns) // (ROUNDS_AVERAGED if self._round_ns else 1)
         self._window_ns = min(max(ROUNDS_PER_WINDOW * self._round_ns, WINDOW_NS_MIN), WINDOW_NS_MAX)
-        flood_pause_ns = self._round_ns * len(self._expected_ns) // WRITES_PER_ROUND
+        flood_pause_ns = self._round_ns * (len(self._answered_ns) + len(self._carried_ns)) // WRITES_PER_ROUND
         # Below the cap of pauses, so that no flood is so large that every sensor counts as a part of it.
         self._flood_pause_ns = min(max(flood_pause_ns, WINDOW_NS_MIN), self._window_ns, WINDOW_NS_MAX - 1)
