@@ -288,6 +288,9 @@ class Node:
         if self._is_stopped:
             return
         self.scheduled_ns = began_ns = self._now_ns()
+        # Not only when the timer fires: after a stall, a frame may come first, and its run moves the timer.
+        if due_ns or (self._timer is not None and began_ns > self._timer_ns):
+            self.loop_stalls.observe_lag(self._timer_ns)
         self.guarded(partial(self._scheduler.run, due_ns))
         now_ns = self._now_ns()
         self.loop_stalls.observe("cycle", now_ns - began_ns)
@@ -306,7 +309,6 @@ class Node:
 
     def _on_timer(self) -> None:
         self._timer = None
-        self.loop_stalls.observe_lag(self._timer_ns)
         self._run_jobs(self._timer_ns)
 
     def guarded(self, call: Callable[[], None]) -> None:

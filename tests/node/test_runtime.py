@@ -409,10 +409,13 @@ async def test_background_work_runs_after_the_answers_of_its_entry(node: MemoryN
     assert order == ["told", "background"]
 
 
-async def test_the_lag_of_the_loop_is_measured(node: MemoryNode) -> None:
+@pytest.mark.parametrize("is_woken_first", [False, True])
+async def test_the_lag_of_the_loop_is_measured(node: MemoryNode, is_woken_first: bool) -> None:
     blocked_ns = 200 * MILLISECOND_NS
     await node.wait()
     node.clock.skipped_ns += node.core.consensus_options.heartbeat_ns + 2 * blocked_ns
+    if is_woken_first:
+        node.wake()
     await until(lambda: node.loop_stalls.longest_ns()["lag"] >= blocked_ns)
 
 
