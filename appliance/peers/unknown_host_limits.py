@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 HANDSHAKES_PER_S: Final = 20.0
-"""The rate per address. A Pi takes some milliseconds for each, on the loop; a refused peer dials twice a second."""
+"""The rate per address. Each handshake blocks the event loop, and a refused peer dials twice a second."""
 
 HANDSHAKES_AT_ONCE: Final = 100.0
 """The burst size per address: several nodes on one machine may start together."""

@@ -35,7 +35,7 @@ def read_pair(certificate_file: str, key_file: str) -> bytes:
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         raise ConfigurationError(f"{certificate_file} holds no certificate in PEM format") from None
     try:
-        # Testing an RSA key's primes would hold up a Pi's event loop for seconds.
+        # Testing an RSA key's primes is slow, and would block the event loop.
         key = load_pem_private_key(_read(key_file), None, unsafe_skip_rsa_key_validation=True)
     except (ValueError, UnsupportedAlgorithm, TypeError):
         raise ConfigurationError(f"{key_file} holds no key in PEM format without a password") from None

@@ -14,7 +14,7 @@ from operator import itemgetter
 from typing import Any, AnyStr, Final, Generic, TypeVar
 
 CAPTURED_PER_STEP: Final = 128
-"""The items of one step, which are sorted in one call. They take about 0.5 ms on a desktop and 2 ms on a Pi."""
+"""The items of one step, which are sorted in one call. They take about 0.5 ms on a desktop."""
 
 Item = TypeVar("Item")
 Taken = TypeVar("Taken")

@@ -5,7 +5,7 @@
 home       A phone opens Home on a node with four years of readings: first after the node's start, then again.
 elections  The usual house with an open page and Grafana, on harness/slow_board.py. It needs root and a quiet machine.
 
-CPU times are those of this machine. A Pi 4 takes about 6 times as long.
+CPU times are those of this machine. The stand-in assumes that a Pi 4 takes 6 times as long.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ COMMIT_BOUNDS_NS: Final = tuple(
     milliseconds * _MS
     for milliseconds in (1, 2, 4, 8, 16, 32, 64, 125, 250, 500, 1_000, 2_000, 5_000, 10_000)
 )
-"""The bounds for commits. An NVMe disk takes 1 to 4 ms, a good SD card 8 to 60 ms, and a worn one seconds."""
+"""The bounds for commits. They reach from a fast SSD to a worn SD card that stalls."""
 
 
 class Histogram:

@@ -14,7 +14,7 @@ from appliance.node.standby import AnyNode
 from appliance.query.influxql.lexer import StatementError
 
 TIME_S: Final = 120
-"""The time limit of a request. Two years of a hundred sensors take a Pi less than a minute."""
+"""The time limit of a request. It is generous, so that a slow board can still read years of a house's sensors."""
 
 MEMORY_BYTES: Final = 64 * MIB
 """The memory of all queries together, with the answers that wait for their clients. The largest statement fits."""
