@@ -1,7 +1,7 @@
 """The only reasons for which a checker lets a broken rule pass, or a fault is not made.
 
-Invariant: each value is the passage of docs/promises.md that allows it, and test_reasons.py finds it there. A reason
-excuses one reading or message, never the rest of a run.
+Invariant: each value is the passage of docs/promises.md that allows it, and test_reasons.py finds it there. Those about
+an old release are in docs/upgrade.md. A reason excuses one reading or message, never the rest of a run.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ class Reason(Enum):
 
     # A message is lost or repeated.
     UNACKNOWLEDGED = "**Keeping what was not acknowledged.**"
-    NOT_QUEUED_ALONE = "Their places in queues survive neither."
-    REPEATED_ALONE = "One with QoS 2 may count twice."
+    NOT_QUEUED_ALONE = "may miss these messages, because its queue is only in that node's memory."
+    REPEATED_ALONE = "A message with QoS 2 may count twice."
     UNNUMBERED_RETRY = "A write with neither a sequence number nor a time may count twice if it is sent again"
     NOTIFIED_TWICE = "**Sending each notification only once**"
-    REMINDER_REPLACED = "A reminder that still waits gives way to the next."
+    REMINDER_REPLACED = "An unsent reminder is replaced by the next one."
 
     # A time changes, or an older value is the latest.
     ARRIVAL_CORRECTED = "is corrected if that node's clock was over a minute off"
     NEXT_FREE_TIME = "the spooled MQTT reading takes the next free nanosecond"
     PUT_BEFORE_SUCCESSOR = "is put before its successor's readings"
     CAME_LATE = "Any other old value that came late may be the latest until the device sends again."
-    DATED_AHEAD = "One that a clock dated ahead may be the latest until that time has passed"
-    BEFORE_SPOOLS = "**The order of a device's messages while a node still runs 0.2.0.**"
-    BEFORE_STORED_TIME = "**A time that goes on after a power cut while a node still runs 0.2.0.**"
+    DATED_AHEAD = "A value that a clock dated ahead may be the latest until that time has passed"
+    BEFORE_SPOOLS = "An older message that waited there may become a device's latest."
+    BEFORE_STORED_TIME = "After a power cut without a time server, the cluster's time may go back"
     TIME_SERVER = "**Protection from a wrong date that you or a time server confirm.**"
 
     # A disk is damaged or forgets.
