@@ -1,4 +1,4 @@
-"""The manual's pictures of the dashboard: a house as its owner sees it, and an election, on real clusters.
+"""The manual's pictures of the dashboard: the first steps, a house and an election, on real clusters.
 
 Run by script/check web pictures. Look at each before it is committed.
 """
@@ -16,8 +16,9 @@ from PIL import Image
 from playwright.sync_api import Page, expect
 
 from tests.process.support.nodes import ROOT
+from tests.system.browser.connect import row, run, shown
 from tests.system.browser.house import write_house
-from tests.system.browser.tour import Tour, card_of, press, sheet, touring
+from tests.system.browser.tour import Tour, card_of, field, press, sheet, touring
 
 PICTURES: Final = ROOT / "docs" / "pictures"
 COLOURS: Final = 256
@@ -43,10 +44,65 @@ CURVES_DRAWN: Final = """() => [...document.querySelectorAll(".curve")]
 
 
 def main(build: Path) -> int:
-    troubles = take_house(build) + take_cluster(build)
+    troubles = take_first_steps(build) + take_house(build) + take_cluster(build)
     for trouble in troubles:
         print(f"TROUBLE {trouble}")
     return 1 if troubles else 0
+
+
+def take_first_steps(build: Path) -> list[str]:
+    """Take the pictures of Getting started. Return the browser's errors."""
+    with (
+        touring(build / "first-steps", build, series=(), own_sensors=False) as tour,
+        tour.owner_page("#/connect", "phone") as page,
+    ):
+        page.set_viewport_size({"width": 390, "height": 770})
+        choice = page.get_by_role("link", name="My own MQTT device")
+        expect(choice).to_be_visible()
+        screens = [shot(page)]
+        choice.tap()
+        press(page, "Make the user")
+        publish = shown(page, "Command")
+        assert run(publish) == 0
+        expect(row(page, "Arrived")).to_contain_text("12.5")
+        page.evaluate("scrollTo(0, document.body.scrollHeight)")
+        screens.append(shot(page))
+        assert run(publish.replace("12.5", "-18.5")) == 0
+        tour.command("series", "set", "shed", "temperature", "--unit", "°C")
+        page.get_by_role("link", name="Home", exact=True).first.tap()
+        expect(card_of(page, "shed")).to_contain_text("18.5")
+        press(page, "All of shed")
+        press(page, "Edit device")
+        field(page, "Name").fill("Freezer")
+        field(page, "Room").fill("Cellar")
+        keep("first-sensor", *screens, shot(page))
+        press(page, "Save")
+        expect(page.get_by_role("dialog")).to_have_count(1)
+        press(page, "Close")
+
+        page.get_by_role("link", name="Alarms", exact=True).first.tap()
+        press(page, "Add target")
+        expect(field(page, "Topic")).to_be_visible()
+        screens = [shot(page)]
+        # Saving would send a test to ntfy.sh. The cluster's own broker stands in as the target.
+        press(page, "Cancel")
+        socket = next((build / "first-steps").rglob("raftberry.sock")).resolve()
+        tour.command("alarm", "target", "set", "phone", "mqtt:alarms", "-e", f"unix:{socket}")
+        page.get_by_role("link", name="Home", exact=True).first.tap()
+        card_of(page, "Freezer").get_by_role("link").first.tap()
+        page.get_by_role("button", name="Alarm on this").tap()
+        field(page, "Limit").fill("-10")
+        page.wait_for_timeout(DRAWING_MS)
+        screens.append(shot(page))
+        press(page, "Save")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        assert run(publish.replace("12.5", "-7.2")) == 0
+        page.get_by_role("link", name="Home", exact=True).first.tap()
+        expect(page.get_by_role("region", name="Alarms")).to_contain_text("Freezer")
+        expect(card_of(page, "Freezer")).to_contain_text("7.2")
+        page.wait_for_timeout(DRAWING_MS)
+        keep("first-alarm", *screens, shot(page))
+    return tour.troubles
 
 
 def take_house(build: Path) -> list[str]:
