@@ -6,11 +6,16 @@ Names of sensors often contain slashes. So `zigbee2mqtt/Living room` may mean a 
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+import click
+
+from appliance.errors import RaftberryError
 from appliance.limits import NAME_BYTES_MAX
 from appliance.names.globs import other_splits
 from appliance.names.roll_ups import is_roll_up
 from appliance.rpc.methods import LIST_SERIES
-from appliance.util.shell import shell_word
+from appliance.util.shell import shell_command, shell_word
 from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection
 
@@ -39,6 +44,21 @@ def matching(connection: Connection, sensor: str, metric: str, *, is_text: bool 
         for one in response.series
         if is_text in (None, one.text) and ("@" in metric or not is_roll_up(one.metric))
     ]
+
+
+def two_words_advice(connection: Connection, sensor: str, metric: str) -> str:
+    """Return the end of an error that says what to type, if `sensor` is a stored SENSOR/METRIC. Otherwise ""."""
+    first, _, last = sensor.rpartition("/")
+    for globs in [(first, last), *other_splits(first, last)] if first and last and metric == "*" else []:
+        request = reading_pb2.ListSeriesRequest(
+            sensor=globs[0], metric=globs[1], include_text=True, consistency=reading_pb2.CONSISTENCY_LOCAL
+        )
+        # Advice that fails must not replace the error and its exit status.
+        with suppress(RaftberryError):
+            if any(response.series for response in connection.stream(LIST_SERIES, request)):
+                command = shell_command(click.get_current_context().command_path, *globs)
+                return f"; here sensor and metric are two words: `{command}`"
+    return ""
 
 
 def describe_mismatch(connection: Connection, series: str, *, is_text: bool | None = None) -> str:

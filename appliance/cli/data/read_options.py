@@ -6,6 +6,7 @@ from typing import Final
 
 import click
 
+from appliance.cli.series_globs import two_words_advice
 from appliance.errors import NotFound
 from appliance.rpc.methods import LIST_SERIES
 from raftberry.v1 import reading_pb2
@@ -29,5 +30,5 @@ def no_series(connection: Connection, sensor: str, metric: str, *, with_text: bo
     if with_text or not any(
         one.text for part in connection.stream(LIST_SERIES, request) for one in part.series
     ):
-        return NotFound(message)
+        return NotFound(message + two_words_advice(connection, sensor, metric))
     return NotFound(f"{message}, except series of text: --text shows them")
