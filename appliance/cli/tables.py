@@ -47,7 +47,7 @@ def table_lines(rows: Iterable[Row], columns: Sequence[str]) -> Iterator[str]:
     """Yield the lines of an aligned table: the header, then each row. Numbers are right-aligned."""
     rest = iter(rows)
     first = list(islice(rest, ALIGNED_ROWS))
-    titles = [column.removesuffix("_bytes").replace("_", " ").upper() for column in columns]
+    titles = [title_of(column).upper() for column in columns]
     cells = [_cells(column, first) for column in columns]
     widths = [max(map(_width, (title, *some))) for title, some in zip(titles, cells, strict=True)]
     is_right = [
@@ -58,6 +58,10 @@ def table_lines(rows: Iterable[Row], columns: Sequence[str]) -> Iterator[str]:
     yield from _aligned(cells, widths, is_right)
     while some_rows := list(islice(rest, ALIGNED_ROWS)):
         yield from _aligned([_cells(column, some_rows) for column in columns], widths, is_right)
+
+
+def title_of(column: str) -> str:
+    return column.removesuffix("_bytes").replace("_", " ")
 
 
 def render_table(rows: Sequence[Row], columns: Sequence[str]) -> str:

@@ -3,18 +3,32 @@
 from __future__ import annotations
 
 import sys
+from typing import Final
 
 import click
 
 from appliance.cli.cluster import live, survey
-from appliance.cli.common import DurationType, given, note, output_option
+from appliance.cli.common import DurationType, given, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
-from appliance.cli.output import emit, emit_one
+from appliance.cli.narrow import emit_fitted, note_fitted
+from appliance.cli.output import emit_one
 from appliance.rpc.methods import TRANSFER_LEADERSHIP
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2
 from raftberry_grpc.connection import Connection
+
+NARROW_COLUMNS: Final = (
+    "name",
+    "role",
+    "term",
+    "lag",
+    "readings_per_second",
+    "stored_bytes",
+    "room_until",
+    "endpoint",
+)
+"""The roles show the leader, and the lag stands for the indexes."""
 
 interval_option = click.option(
     "--interval", type=DurationType(), default="1s", show_default=True, help="How often to refresh."
@@ -44,6 +58,8 @@ def status(
     asks the others. The exit status is 3 if no endpoint reports a majority. Other problems leave it at 0, even a full
     disk: a monitor should ask /readyz whether a node takes writes.
 
+    A narrow terminal gets fewer columns. A pipe and `-o json` always get all.
+
     \b
     Example: raftberry status -e 127.0.0.1:7440 -e 127.0.0.1:7450 -e 127.0.0.1:7460
     """
@@ -54,16 +70,16 @@ def status(
     if named := given("--interval", "--for"):
         raise click.UsageError(f"{named[0]} needs --live.")
     responses = survey.ask_all(connection)
-    emit(survey.rows(responses), survey.COLUMNS, output)
+    emit_fitted(survey.rows(responses), survey.COLUMNS, output, narrow=NARROW_COLUMNS)
     sys.stdout.flush()
     if output == "table" and (line := survey.address_line(responses)):
-        note(line)
+        note_fitted(line)
     if output == "table" and (line := survey.copy_line(survey.members_of(responses))):
-        note(line)
+        note_fitted(line)
     for alarm in survey.alarms(responses):
-        note(f"alarm: {alarm}")
+        note_fitted(f"alarm: {alarm}")
     if not survey.has_quorum(responses):
-        note(survey.no_quorum_line(responses))
+        note_fitted(survey.no_quorum_line(responses))
         return EXIT_NO_QUORUM
     return EXIT_OK
 

@@ -15,6 +15,7 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.data.alarm_history import emit_events, history
 from appliance.cli.data.alarm_quiet import own_zone_name, quiet_hours, quiet_text
 from appliance.cli.data.alarm_target import target, test
+from appliance.cli.narrow import emit_fitted, note_fitted
 from appliance.cli.output import Row, changed_field, emit, emit_change, emit_one
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
@@ -40,6 +41,18 @@ COLUMNS: Final = (
     "condition",
     "watched",
     "state",
+    "sensor",
+    "metric",
+    "value",
+    "unit",
+    "since",
+)
+NARROW_COLUMNS: Final = (
+    "alarm",
+    "state",
+    "watched",
+    "condition",
+    "series",
     "sensor",
     "metric",
     "value",
@@ -225,11 +238,16 @@ def list_alarms(connection: Connection, is_history: bool, output: str) -> None:
     if is_history:
         emit_events(response.history, output)
     else:
-        emit((row for one in response.alarms for row in _rows(one, output)), COLUMNS, output)
+        emit_fitted(
+            [row for one in response.alarms for row in _rows(one, output)],
+            COLUMNS,
+            output,
+            narrow=NARROW_COLUMNS,
+        )
         sys.stdout.flush()
         for one in response.alarms:
             if one.warning:
-                note(f"warning: {one.warning}")
+                note_fitted(f"warning: {one.warning}")
 
 
 @alarm.command()
