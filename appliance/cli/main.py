@@ -16,6 +16,7 @@ from typing import Final
 import click
 
 from appliance import errors
+from appliance.cli.help import SECTIONS, suggestions
 from appliance.cli.standard_streams import OutputFailed, ReaderGone, abandon_output, guard_streams
 
 EXIT_OK: Final = 0
@@ -115,6 +116,7 @@ COMMANDS: Final = {
     "sensor": ("appliance.cli.data.sensor:sensor", "Stream this machine's own sensors into the cluster."),
     "wired": ("appliance.cli.data.wired:wired", "Show the sensors that are wired to the nodes."),
     "version": ("appliance.cli.machine.version:version", "Show the version."),
+    "help": ("appliance.cli.help:help_command", "List the commands, or explain one."),
 }
 
 HIDDEN_COMMANDS: Final = {
@@ -124,8 +126,9 @@ HIDDEN_COMMANDS: Final = {
 }
 """Commands for the project's own scripts. The help does not list them."""
 
-EPILOG: Final = """\b
+EPILOG: Final = """\
 Exit status: 0 ok, 1 error, 2 usage, 3 no quorum or no node reachable, 4 not found, 5 conflict.
+
 Nodes are named with --endpoint HOST:PORT (repeatable) or RAFTBERRY_ENDPOINTS=HOST:PORT,HOST:PORT.
 """
 
@@ -158,11 +161,15 @@ class LazyGroup(click.Group):
         try:
             return super().resolve_command(ctx, args)
         except click.NoSuchCommand as error:
+            if lines := suggestions(error.command_name):
+                ctx.fail(f"No such command {error.command_name!r}. You may want:\n{lines}")
             raise click.NoSuchCommand(error.command_name, possibilities=COMMANDS, ctx=ctx) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in COMMANDS.items()])
+        width = max(map(len, COMMANDS))
+        for title, names in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), COMMANDS[name][1]) for name in names])
 
 
 def _show_version(context: click.Context, _: click.Parameter, is_asked: bool) -> None:
