@@ -25,15 +25,19 @@ class Grid:
         gets no windows before its earliest point.
         """
         self._points = points
+        self.size = len(points)
+        if points.groups[0] == points.groups[-1] and np.array_equal(points.times, starts):
+            # One group has all its windows, as most small panels do.
+            return
         self._starts = starts
         self._is_first = begins_run(points.groups)
-        self._group_of = np.cumsum(self._is_first) - 1
+        self._group_of = self._is_first.cumsum() - 1
         times = points.times
-        windows = np.searchsorted(~starts, ~times) if is_descending else np.searchsorted(starts, times)
+        windows = (~starts).searchsorted(~times) if is_descending else starts.searchsorted(times)
         floors = self._group_of * (len(starts) + len(points)) - ranks_in_runs(self._is_first)
         self._windows = np.maximum.accumulate(windows + floors) - floors
         self._skipped = self._windows[self._is_first] * (is_open and not is_descending)
-        ends = self._windows[np.roll(self._is_first, -1)] + 1
+        ends = self._windows[np.concatenate((self._is_first[1:], [True]))] + 1
         self._counts = np.maximum(ends, 0 if is_open and is_descending else len(starts)) - self._skipped
         self.size = int(self._counts.sum())
 
@@ -42,12 +46,12 @@ class Grid:
         points = self._points
         if self.size == len(points):
             return points
-        shifts = np.cumsum(self._counts) - self._counts - self._skipped
+        shifts = self._counts.cumsum() - self._counts - self._skipped
         indexes = self._windows + shifts[self._group_of]
-        times = self._starts.take(np.arange(self.size) - np.repeat(shifts, self._counts), mode="clip")
+        times = self._starts.take(np.arange(self.size) - shifts.repeat(self._counts), mode="clip")
         times[indexes] = points.times
         return Points(
-            np.repeat(points.groups[self._is_first], self._counts),
+            points.groups[self._is_first].repeat(self._counts),
             times,
             points.values.spread(indexes, self.size),
             {name: values.spread(indexes, self.size) for name, values in points.beside.items()},

@@ -31,6 +31,9 @@ class Windows(Struct, frozen=True):
 
     def starts_of(self, times: Integers) -> Integers:
         """Return the start of each time's window, or 0 if there is only one window."""
+        if self and self.zone is None and not self.offset_ns:
+            starts = times // self.width_ns * self.width_ns
+            return np.where(starts <= times, starts, TIME_MIN)
         return self.bounds_of(times)[0] if self and len(times) else np.zeros(len(times), np.int64)
 
     def bounds_of(self, times: Integers) -> tuple[Integers, Integers]:

@@ -10,13 +10,13 @@ Written on the loop thread. Any thread may read a view.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from copy import copy
 from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.model import ValueType
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span, chunks_without, outside, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Times, Values
 from appliance.tsdb.head_parts import PART_READINGS, OpenPart, Part, WantedRows, with_rows
@@ -254,10 +254,12 @@ class HeadView:
         The rows ascend, and there is at least one. Return None if several rows have more than `singles_max` single
         readings there.
         """
-        found = _sort_wanted(self._parts, WantedRows(rows, first, last), singles_max)
-        if found is None:
+        if len(rows) == 1:
+            times, bits, offsets = self._scan_for(rows.item(), first, last)
+            found: Sorted | None = Sorted(rows.repeat(len(times)), times, bits, offsets)
+        elif (found := _sort_wanted(self._parts, WantedRows(rows, first, last), singles_max)) is None:
             return None
-        view = copy(self)
+        view = HeadView(self._parts, [], self._chunk_offset, self.texts)
         view._is_reused = True
         view._sorted = found
         view._chunks_by_row = {}
@@ -285,8 +287,14 @@ class HeadView:
         begin, end = found.rows.searchsorted((row, row + 1)).tolist()
         return found.times[begin:end], found.bits[begin:end], found.offsets[begin:end]
 
-    def _scan_for(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
-        found = [(part, *part.find(row, count)) for part, count in self._parts]
+    def _scan_for(
+        self, row: int, first: int = TIME_MIN, last: int = TIME_MAX
+    ) -> tuple[Times, Bits, NDArray[np.int64]]:
+        found = [
+            (part, *part.find(row, count, first, last))
+            for part, count in self._parts
+            if part.span.meets(first, last)
+        ]
         found = [(part, at, times) for part, at, times in found if len(at)]
         return (
             _joined([times for _, _, times in found]),
@@ -346,7 +354,7 @@ def _order_of(rows: Rows) -> Rows:
 
 
 def _sort_wanted(parts: Sequence[tuple[Part, int]], wanted: WantedRows, count_max: int) -> Sorted | None:
-    """Collect the wanted single readings, sorted by row. Return None if several rows have more than `count_max`.
+    """Collect the wanted single readings, sorted by row. Return None if they are more than `count_max`.
 
     One column is put in order at a time, which keeps the memory small.
     """
@@ -357,7 +365,7 @@ def _sort_wanted(parts: Sequence[tuple[Part, int]], wanted: WantedRows, count_ma
     offsets: list[NDArray[np.int64]] = []
     ranks = [np.empty(0, rank_type)]
     counts = np.zeros(len(wanted.rows), np.intp)
-    for part, count in parts:
+    for part, count in [each for each in parts if each[0].span.meets(wanted.first, wanted.last)]:
         at, found_times, found_ranks = part.find_many(wanted, count)
         if len(at):
             times.append(found_times)
@@ -365,7 +373,7 @@ def _sort_wanted(parts: Sequence[tuple[Part, int]], wanted: WantedRows, count_ma
             offsets.append(at + part.offset)
             ranks.append(found_ranks.astype(rank_type))
             counts += np.bincount(found_ranks, minlength=len(counts))
-            if len(counts) > 1 and counts.sum() > count_max:
+            if counts.sum() > count_max:
                 return None
     order = np.concatenate(ranks).argsort(kind="stable")
 

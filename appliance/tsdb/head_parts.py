@@ -11,6 +11,8 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Times
 
 PART_READINGS: Final = 1 << 16
@@ -36,7 +38,7 @@ class WantedRows:
 
 def ranges(begins: Indexes, counts: Indexes) -> Indexes:
     """Concatenate `arange(begin, begin + count)` for all pairs of begin and count."""
-    numbers: Indexes = np.repeat(begins + counts - np.cumsum(counts), counts).astype(np.intp, copy=False)
+    numbers: Indexes = (begins + counts - counts.cumsum()).repeat(counts).astype(np.intp, copy=False)
     numbers += np.arange(len(numbers))
     return numbers
 
@@ -47,11 +49,13 @@ class OpenPart:
     The memory is reserved at once, and used only as far as it is written.
     """
 
-    __slots__ = ("bits", "bits_view", "count", "offset", "row_view", "rows", "time_view", "times")
+    __slots__ = ("bits", "bits_view", "count", "offset", "row_view", "rows", "span", "time_view", "times")
 
     def __init__(self, offset: int) -> None:
         self.offset = offset
         self.count = 0
+        self.span = Span(TIME_MIN, TIME_MAX)
+        """No reading lies outside it. It is narrowed when the part is full."""
         self.rows = np.empty(PART_READINGS, np.uint32)
         self.times = np.empty(PART_READINGS, np.int64)
         self.bits = np.empty(PART_READINGS, np.int64)
@@ -66,10 +70,10 @@ class OpenPart:
     def first_times(self, count: int) -> Times:
         return self.times[:count]
 
-    def find(self, row: int, count: int) -> tuple[Indexes, Times]:
-        """Return the indexes and the times of a row's readings among the first `count`."""
+    def find(self, row: int, count: int, first: int, last: int) -> tuple[Indexes, Times]:
+        """Return the indexes and the times of a row's readings from `first` to `last`, among the first `count`."""
         at = (self.rows[:count] == row).nonzero()[0]
-        return at, self.times[at]
+        return _within(at, self.times[at], self.span, first, last)
 
     def find_many(self, wanted: WantedRows, count: int) -> tuple[Indexes, Times, Indexes]:
         """Return the indexes and times of the wanted readings among the first `count`, and their rows' ranks."""
@@ -84,6 +88,7 @@ class OpenPart:
         """Return the full part as a RunPart if its runs are long enough to save memory, or else unchanged."""
         rows = self.rows[: self.count]
         times = self.times[: self.count]
+        self.span = Span(int(times.min()), int(times.max()))
         # A run goes on while the row rises by one and the time stays the same.
         is_begin = np.ones(self.count, np.bool_)
         is_begin[1:] = (rows[1:] != rows[:-1] + 1) | (times[1:] != times[:-1])
@@ -95,11 +100,12 @@ class OpenPart:
 class RunPart:
     """Readings of little more than 8 bytes each, in runs: consecutive rows at one time, as gateways send them."""
 
-    __slots__ = ("_begins", "_lengths", "_rows", "_times", "bits", "count", "offset")
+    __slots__ = ("_begins", "_lengths", "_rows", "_times", "bits", "count", "offset", "span")
 
     def __init__(self, part: OpenPart, begins: Indexes) -> None:
         self.offset = part.offset
         self.count = part.count
+        self.span = part.span
         self.bits = part.bits
         # One item for each run: its first index, its length, its first row, and its time.
         self._begins = begins
@@ -113,12 +119,12 @@ class RunPart:
     def first_times(self, count: int) -> Times:
         return self._times.repeat(self._lengths)[:count]
 
-    def find(self, row: int, count: int) -> tuple[Indexes, Times]:
-        """Return the indexes and the times of a row's readings."""
+    def find(self, row: int, count: int, first: int, last: int) -> tuple[Indexes, Times]:
+        """Return the indexes and the times of a row's readings from `first` to `last`."""
         assert count == self.count, "a reader gets this form only when the part is complete"
         offsets = row - self._rows
         runs = ((offsets >= 0) & (offsets < self._lengths)).nonzero()[0]
-        return self._begins[runs] + offsets[runs], self._times[runs]
+        return _within(self._begins[runs] + offsets[runs], self._times[runs], self.span, first, last)
 
     def find_many(self, wanted: WantedRows, count: int) -> tuple[Indexes, Times, Indexes]:
         """Return the indexes and the times of the wanted readings, and the ranks of their rows in `wanted`."""
@@ -134,6 +140,13 @@ class RunPart:
 
 
 Part = OpenPart | RunPart
+
+
+def _within(at: Indexes, times: Times, span: Span, first: int, last: int) -> tuple[Indexes, Times]:
+    if first <= span.first and span.last <= last:
+        return at, times
+    is_within = (times >= first) & (times <= last)
+    return at[is_within], times[is_within]
 
 
 def with_rows(part: Part, rows: NDArray[np.int64]) -> OpenPart:

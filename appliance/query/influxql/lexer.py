@@ -112,7 +112,7 @@ class Tokens:
 
     def take_sign(self, sign: str) -> bool:
         """Consume the next token if it is this operator or punctuation. Return whether it was."""
-        is_there = self.next.kind is Kind.SIGN and self.next.text == sign
+        is_there = self.next.text == sign and self.next.kind is Kind.SIGN
         if is_there:
             self.take()
         return is_there

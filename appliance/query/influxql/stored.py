@@ -77,7 +77,7 @@ class Groups:
 
     def ranks(self) -> Integers:
         """Return the rank of each group in the order of measurements and tags."""
-        return np.argsort(sorted(range(len(self.keys)), key=self.keys.__getitem__))
+        return np.array(sorted(range(len(self.keys)), key=self.keys.__getitem__)).argsort()
 
 
 class ReadRequest(Struct, frozen=True):

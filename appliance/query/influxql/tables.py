@@ -74,7 +74,7 @@ def _tables(plan: Plan, workspace: Workspace, epoch: str, points: Points, groups
         return
     workspace.memory.add(points.size_bytes)
     ranks = -groups.ranks() if workspace.is_descending else groups.ranks()
-    order = np.argsort(ranks[points.groups], kind="stable")
+    order = ranks[points.groups].argsort(kind="stable")
     write_times = time_format(epoch, plan.statement.zone)
     at_once = 1 + VALUES_AT_ONCE // (1 + len(plan.columns))
     rows = chain.from_iterable(
@@ -83,7 +83,7 @@ def _tables(plan: Plan, workspace: Workspace, epoch: str, points: Points, groups
     )
     names = (plan.statement.time_name, *plan.column_names())
     counts = np.bincount(points.groups, minlength=len(ranks)).tolist()
-    for number in np.argsort(ranks).tolist():
+    for number in ranks.argsort().tolist():
         if counts[number]:
             measurement, values = groups.keys[number]
             yield Table(
@@ -124,6 +124,8 @@ def _rows(points: Points, write_times: Callable[[Integers], list[Any]], texts: T
 def _listed(values: Values, texts: Texts) -> list[Any]:
     """Convert a column to a list of Python values. A gap is None, or NaN among floats: both are null in JSON."""
     is_number = values.is_number
+    if values.type >= Type.INTEGER and np.count_nonzero(is_number) == len(values):
+        return list(values.numbers.tolist())
     if values.type is Type.FLOAT and (is_number | ~values.is_known).all():
         return list(np.where(is_number, values.numbers, np.nan).tolist())
     listed = np.full(len(values), None)

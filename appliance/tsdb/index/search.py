@@ -209,10 +209,12 @@ class Plan:
         """
         shapes = self._search.shapes
         view = self._search.view
+        ranges = self._ranges() or [terms.EVERY_TERM]
         rows = {
             row
             for postings in (view.written, view.derived, view.former)
-            for wanted in self._ranges() or [terms.EVERY_TERM]
+            if postings.runs
+            for wanted in ranges
             for row, _ in shapes.examples(postings, wanted, times)
         }
         by_sensor = self._search.candidates.in_order(self._of_sensor())

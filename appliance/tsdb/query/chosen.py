@@ -126,6 +126,11 @@ class ChosenSeries:
         """Return the positions of the series that may have readings with first <= time <= last."""
         if first > last:
             return positions[:0]
+        if len(positions) == 1:
+            # Scalars take a fraction of the time, and a read asks several times.
+            at = positions.item()
+            meets = self.first_times.item(at) <= last and self.last_times.item(at) >= first
+            return positions if meets and self.kinds.item(at) != NO_KIND else positions[:0]
         is_met = (self.first_times[positions] <= last) & (self.last_times[positions] >= first)
         met: Positions = positions[is_met & (self.kinds[positions] != NO_KIND)]
         return met

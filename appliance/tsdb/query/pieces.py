@@ -110,6 +110,11 @@ def merge_runs(sources: Sequence[Runs]) -> Piece:
     return _sorted(Piece(owners[firsts], np.add.reduceat(counts, firsts), times, bits))
 
 
+def run_lengths(begins: Indexes, end: int) -> Indexes:
+    """Return the length of each run, given where they begin. `np.diff` takes many times as long for a few."""
+    return np.concatenate((begins[1:], [end])) - begins
+
+
 def changes(column: Values) -> Indexes:
     """Return the index at which each run of equal values begins."""
     is_new = np.ones(len(column), np.bool_)

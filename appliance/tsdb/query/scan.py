@@ -179,14 +179,14 @@ class Scan:
         first = max(start, int(self.first_times[met].min())) if len(met) else 0
         last = min(_last_of(end), int(self.last_times[met].max())) if len(met) else 0
         numbering = Numbering(grid or WindowGrid(), first, last)
-        ranks = self._ranks if (self.kinds[positions] == TEXT_KIND).any() else None
+        ranks = self._ranks if np.count_nonzero(self.kinds[positions] == TEXT_KIND) else None
         dtype = self._dtype(positions)
         table = StatisticsTable(wanted, group_of, numbering, dtype, ranks=ranks, reserve=self._reserve)
         new_meters = self.new_meters(start, end) if is_levelled else {}
         levellings = {position: Levelling(times) for position, times in new_meters.items()}
         if numbering.count == 1 and set(wanted) <= _FIRSTS | _LASTS:
             # The ends of a series are found without the readings between them, unless a step lies among those.
-            has_step = np.isin(positions, list(levellings))
+            has_step = np.isin(positions, list(levellings)) if levellings else np.zeros(len(positions), bool)
             for names, is_last in ((_FIRSTS, False), (_LASTS, True)):
                 if not names.isdisjoint(wanted):
                     table.add(self._typed(self._ends(positions[~has_step], start, end, last=is_last), dtype))
@@ -208,7 +208,7 @@ class Scan:
         return np.arange(len(self._chosen)) if among is None else np.asarray(among, np.intp)
 
     def _dtype(self, positions: Positions) -> np.dtype[Any]:
-        return np.dtype(np.float64 if (self.kinds[positions] == FLOAT_KIND).any() else np.int64)
+        return np.dtype(np.float64 if np.count_nonzero(self.kinds[positions] == FLOAT_KIND) else np.int64)
 
     def _typed(self, piece: Piece, dtype: np.dtype[Any]) -> Piece:
         """Convert a piece's raw bits to values of `dtype`. Among floats, the values of integer series are converted."""
@@ -216,7 +216,7 @@ class Scan:
             return piece
         values = piece.values.view(np.float64)
         is_float = self.kinds[piece.series] == FLOAT_KIND
-        if not is_float.all():
+        if np.count_nonzero(is_float) < len(is_float):
             values = np.where(is_float.repeat(piece.counts), values, piece.values)
         return piece._replace(values=values)
 
@@ -228,6 +228,8 @@ class Scan:
 
     def _layers(self, positions: Positions) -> Sequence[Positions]:
         """Sort the series by ref, and split them into lists in which no ref occurs twice, as `read_many` requires."""
+        if len(positions) == 1:
+            return [positions]
         positions = self._chosen.meeting(positions, TIME_MIN, TIME_MAX)
         positions = positions[self._chosen.refs[positions].argsort(kind="stable")]
         firsts = changes(self._chosen.refs[positions])
@@ -332,9 +334,9 @@ class Scan:
             yield Piece(series, np.array([len(some.times)]), some.times, bits_of(some.values))
 
     def _without_nan(self, piece: Piece) -> Piece:
-        is_float = self.kinds[piece.series] == FLOAT_KIND
-        if not is_float.any() or not (is_nan := np.isnan(piece.values.view(np.float64))).any():
+        if not np.count_nonzero(is_nan := np.isnan(piece.values.view(np.float64))):
             return piece
+        is_float = self.kinds[piece.series] == FLOAT_KIND
         return piece.where(~(is_nan & is_float.repeat(piece.counts)))
 
 

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.columns import Times, Values
-from appliance.tsdb.query.pieces import Indexes, Piece, changes
+from appliance.tsdb.query.pieces import Indexes, Piece, changes, run_lengths
 from appliance.tsdb.query.windows import Numbering
 
 Statistic = Literal[
@@ -105,7 +105,8 @@ class StatisticsTable:
         if not len(piece.series):
             return
         with np.errstate(all="ignore"):
-            rows = self._merge(self._reduce(piece))
+            # The rows of one series are sorted and distinct already.
+            rows = self._reduce(piece) if len(piece.series) == 1 else self._merge(self._reduce(piece))
             self._hold(self._row_count + len(rows["group"]))
             self._parts.append(rows)
             # Merging only when the rows have doubled keeps the total work in proportion to them.
@@ -161,7 +162,7 @@ class StatisticsTable:
         times = piece.times
         values = piece.values
         series, windows, begins = self._numbering.split(piece)
-        counts = np.diff(begins, append=len(times))
+        counts = run_lengths(begins, len(times))
         needed = self._needed
         rows: Rows = {"group": self._groups[series], "window": windows}
         if "count" in needed:
@@ -262,5 +263,5 @@ def _cells(groups: Indexes, windows: NDArray[np.uint64]) -> tuple[Indexes | None
     order = np.argsort(cells, kind="stable")
     firsts = changes(cells[order])
     slots = np.empty(len(cells), np.intp)
-    slots[order] = np.arange(len(firsts)).repeat(np.diff(firsts, append=len(cells)))
+    slots[order] = np.arange(len(firsts)).repeat(run_lengths(firsts, len(cells)))
     return slots, order[firsts]

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from appliance.times.calendar_windows import CalendarWindows, WindowRun
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Times
-from appliance.tsdb.query.pieces import Indexes, Piece
+from appliance.tsdb.query.pieces import Indexes, Piece, changes, run_lengths
 
 WINDOW_READINGS_MIN: Final = 4
 """The readings per window from which searching for the windows' starts is faster than dividing each time."""
@@ -165,7 +165,7 @@ class Numbering:
         np.not_equal(numbers[1:], numbers[:-1], out=is_new[1:])
         is_new[firsts] = True
         begins = is_new.nonzero()[0]
-        window_counts = np.diff(begins.searchsorted(firsts), append=len(begins))
+        window_counts = run_lengths(begins.searchsorted(firsts), len(begins))
         return piece.series.repeat(window_counts), numbers[begins], begins
 
 
@@ -190,7 +190,7 @@ def _split_run(times: Times, run: WindowRun) -> tuple[Times, Indexes]:
         return _occupied(times, _add(begin, np.arange(count, dtype=np.uint64) * np.uint64(width)))
     # The difference of two times fits 64 bits without a sign.
     numbers = (times - np.int64(begin)).view(np.uint64) // np.uint64(width)
-    indexes = np.concatenate(([0], np.flatnonzero(numbers[1:] != numbers[:-1]) + 1))
+    indexes = changes(numbers)
     return _add(begin, numbers[indexes] * np.uint64(width)), indexes
 
 
@@ -199,7 +199,7 @@ def _occupied(times: Times, labels: Times) -> tuple[Times, Indexes]:
 
     labels: the starts of all windows from that of the first time to that of the last.
     """
-    indexes = np.searchsorted(times, labels)
+    indexes = times.searchsorted(labels)
     is_empty = indexes[1:] == indexes[:-1]
     if not np.count_nonzero(is_empty):
         return labels, indexes
