@@ -12,6 +12,7 @@ import logging
 import traceback
 from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent import futures
+from contextlib import nullcontext
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -103,7 +104,7 @@ class Queries:
             return self._refusal(503, error.message)
 
     async def _answer(self, request: Request) -> Response:
-        fields = dict(request.query_params)
+        fields = dict(parse_qsl(request.scope["query_string"].decode("latin-1"), keep_blank_values=True))
         if request.method == "POST":
             fields |= await _form(request)
         query = fields.get("q", "")
@@ -137,7 +138,10 @@ class Queries:
             traceback.clear_frames(error.__traceback__)
             del work
             raise
-        return _Response(buffer, self._headers, budget)
+        if buffer.size_bytes > PIECE_BYTES:
+            return _Response(buffer, self._headers, budget)
+        with budget:
+            return Response(b"".join(buffer.take()), headers=self._headers, media_type="application/json")
 
     async def _pass_on(self, piece: bytes, pieces: asyncio.Queue[bytes | None], budget: Budget) -> None:
         """Queue a piece of a long answer, and wait until it is sent. Raises Overloaded beside another such answer."""
@@ -172,7 +176,7 @@ class Queries:
 
     async def _take_slot(self) -> None:
         try:
-            async with asyncio.timeout(WAIT_S):
+            async with asyncio.timeout(WAIT_S) if self._slots.locked() else nullcontext():
                 await self._slots.acquire()
         except TimeoutError as error:
             raise Overloaded(
@@ -191,16 +195,12 @@ class _Response(StreamedResponse):
         super().__init__(
             yielding(buffer.take()), headers={**headers, **length}, media_type="application/json"
         )
-        self._is_short = buffer.size_bytes <= PIECE_BYTES
         self._budget = budget
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
             async with asyncio.timeout(SEND_S):
-                # To watch for the client's leaving takes longer than to send one piece.
-                await (
-                    self.stream_response(send) if self._is_short else super().__call__(scope, receive, send)
-                )
+                await super().__call__(scope, receive, send)
         except TimeoutError:
             # Logging is enough: the server closes the connection of an incomplete answer.
             log.warning("a client did not accept its answer within %d s", SEND_S)

@@ -5,7 +5,7 @@ A name is a field if one of the statement's measurements has such a field. Other
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from typing import Final, cast
 
 from msgspec import Struct, field
@@ -355,6 +355,11 @@ def _measurements(statement: Select) -> list[tuple[str | Pattern, Bucket]]:
 def buckets_of(statement: Select) -> set[Bucket]:
     """Return the buckets that a statement and its subqueries read, as they name them."""
     return {bucket for select in _selects(statement) for _, bucket in _measurements(select)}
+
+
+def shape_of(statement: Select) -> Hashable:
+    """Return the parts of a statement that choose its series. They stay the same when a dashboard refreshes."""
+    return tuple((select.items, select.condition, *_measurements(select)) for select in _selects(statement))
 
 
 def _names(expressions: list[Expression], condition: Expression | None) -> Iterator[Name]:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
-from functools import partial
+from functools import cache, lru_cache, partial
+from typing import Final
 
 from appliance.names.buckets import Bucket
 from appliance.node.budget import Budget
 from appliance.node.interfaces import IsVisible
 from appliance.node.standby import AnyNode
-from appliance.query.fetch import fetch
+from appliance.query.fetch import Scan, fetch
 from appliance.query.influxql.answer_buffer import AnswerBuffer
 from appliance.query.influxql.corrected.continued import count_once
 from appliance.query.influxql.corrected.levelling import level
@@ -19,7 +20,7 @@ from appliance.query.influxql.evaluation import Workspace
 from appliance.query.influxql.execution import readable_span
 from appliance.query.influxql.expressions import Select
 from appliance.query.influxql.finding import open_catalog
-from appliance.query.influxql.planning import Planner, buckets_of
+from appliance.query.influxql.planning import Planner, buckets_of, shape_of
 from appliance.query.influxql.results import BEGINNING, END, Table, encode_result
 from appliance.query.influxql.show import databases, retention_policies, show
 from appliance.query.influxql.statements import (
@@ -31,6 +32,13 @@ from appliance.query.influxql.statements import (
 )
 from appliance.query.influxql.tables import select_tables, streamed_tables
 from appliance.query.texts import Texts
+from appliance.tsdb.encoding.series_keys import SeriesKey
+
+SHAPES_REMEMBERED: Final = 512
+"""Enough for the panels of several dashboards."""
+
+EXPECTED_SERIES_MAX: Final = 32
+"""The most series that are remembered for a shape. Beside the work on more, a switch of threads does not count."""
 
 
 async def answer(
@@ -95,11 +103,12 @@ async def _select(
     budget = context.budget
     catalog = await open_catalog(context, [*map(context.completed, buckets_of(statement))])
     planner = Planner(context, catalog)
-    plan = await budget.in_thread(partial(planner.plan, statement))
-    if not planner.keys:
-        encode([], planner.warnings)
-        return
-    async with fetch(context.node, budget, planner.keys) as scan:
+    planned = cache(partial(planner.plan, statement))
+
+    def compute(keys: list[SeriesKey], scan: Scan) -> None:
+        plan = planned()
+        if keys != planner.keys:
+            return
         workspace = Workspace(
             catalog,
             scan,
@@ -110,19 +119,35 @@ async def _select(
             is_descending=bool(statement.newest_first),
             readable=readable_span(plan, now_ns),
         )
+        about_steps = level(plan, workspace, starts=count_once(plan, workspace))
+        try:
+            tables, warnings = select_tables(plan, workspace, epoch)
+        except AnswerTooLarge:
+            if not plan.is_streamable:
+                raise
+        else:
+            encode(tables, [*planner.warnings, *about_steps, *warnings])
+            return
+        # Outside the handler, whose traceback holds the rows of the first try.
+        with closing(streamed_tables(plan, workspace, epoch)) as tables:
+            encode(tables, [*planner.warnings, *about_steps], streams=True)
 
-        def compute() -> None:
-            about_steps = level(plan, workspace, starts=count_once(plan, workspace))
-            try:
-                tables, warnings = select_tables(plan, workspace, epoch)
-            except AnswerTooLarge:
-                if not plan.is_streamable:
-                    raise
-            else:
-                encode(tables, [*planner.warnings, *about_steps, *warnings])
-                return
-            # Outside the handler, whose traceback holds the rows of the first try.
-            with closing(streamed_tables(plan, workspace, epoch)) as tables:
-                encode(tables, [*planner.warnings, *about_steps], streams=True)
+    async def run(keys: list[SeriesKey]) -> None:
+        async with fetch(context.node, budget, keys) as scan:
+            await budget.in_thread(partial(compute, keys, scan))
 
-        await budget.in_thread(compute)
+    # Only the loop can open a scan. With the series of the last time, one job of a thread both plans and computes.
+    last_keys = _last_keys(hash((context.bucket, shape_of(statement))))
+    expected = last_keys.copy()
+    await (run(expected) if expected else budget.in_thread(planned))
+    last_keys[:] = planner.keys if len(planner.keys) <= EXPECTED_SERIES_MAX else ()
+    if not planner.keys:
+        encode([], planner.warnings)
+    elif planner.keys != expected:
+        await run(planner.keys)
+
+
+@lru_cache(SHAPES_REMEMBERED)
+def _last_keys(_shape_hash: int) -> list[SeriesKey]:
+    """Return the list in which statements of one shape leave their series. It is a hint, and decides no answer."""
+    return []

@@ -7,6 +7,7 @@ import gc
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 from urllib.parse import urlencode
 
 import pytest
@@ -20,6 +21,7 @@ from appliance.query.influxql import costs, finding, select, show_rows
 from appliance.query.influxql.handler import QUERIES_AT_ONCE
 from appliance.query.influxql.lexer import StatementError
 from appliance.query.influxql.patterns import WEIGHT_MAX, compile_pattern, weight_of
+from appliance.state.operations import delete_series
 from appliance.tsdb.index.search import Search
 from tests.memory_node import NOW_NS
 from tests.query.influxql.server import LINES, Server
@@ -230,3 +232,19 @@ def test_any_text_is_compiled_or_refused(pattern: str) -> None:
         assert compile_pattern(pattern, Budget())("a") in (True, False)
     except (StatementError, OverBudget) as error:
         assert "refused" in str(error)
+
+
+async def test_a_refreshed_panel_takes_one_job_and_sees_changed_series(server) -> None:
+    async def total(start_s: int) -> int:
+        return (await server.rows(f"SELECT sum(value) FROM panel WHERE time >= {start_s}s"))[0][1]
+
+    await server.write_ones("a", "panel", range(1, 10))
+    assert await total(1) == 9
+    with patch.object(Budget, "in_thread", autospec=True, side_effect=Budget.in_thread) as in_thread:
+        assert (await total(2), in_thread.call_count) == (8, 1)
+    await server.write_ones("b", "panel", [5])
+    assert await total(2) == 9
+    await server.node.commit(delete_series("a", "panel"))
+    assert await total(2) == 1
+    await server.node.commit(delete_series("b", "panel"))
+    assert await server.tables("SELECT sum(value) FROM panel") == []
