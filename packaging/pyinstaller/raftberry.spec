@@ -31,6 +31,9 @@ OF_THE_SYSTEM = (
     "libcap.so", "libgcrypt.so", "libgpg-error.so", "liblz4.so", "libzstd.so",
 )
 
+# Linked in by bootloader.sh. PyInstaller's own bootloader cannot start without them, so no build falls back to it.
+IN_THE_BOOTLOADER = ("libpython3", "libexpat.so")
+
 UNPACKED_BYTES_MAX = 70_000_000
 PAGE_BYTES = 16_384  # of a Raspberry Pi 5
 
@@ -73,7 +76,7 @@ analysis.datas = [
     and ".dist-info/licenses/" not in one[0]
 ]
 
-analysis.binaries = [one for one in analysis.binaries if not one[0].startswith(OF_THE_SYSTEM)]
+analysis.binaries = [one for one in analysis.binaries if not one[0].startswith(OF_THE_SYSTEM + IN_THE_BOOTLOADER)]
 
 unpacked_bytes = PAGE_BYTES * sum(
     math.ceil(os.path.getsize(path) / PAGE_BYTES)

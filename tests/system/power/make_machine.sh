@@ -19,7 +19,7 @@ cp kernel/boot/vmlinuz-* vmlinuz
 
 rm -rf root
 cp -a "$debian" root
-rm -rf root/src root/tmp/* root/var/cache root/usr/share/doc root/usr/share/locale
+rm -rf root/src root/libraries root/tmp/* root/var/cache root/usr/share/doc root/usr/share/locale
 mkdir -p root/var/lib/raftberry root/run root/sys
 cp -a "$site" root/site
 cp "$here/guest.py" root/guest.py
