@@ -1,5 +1,5 @@
-# For a tag like v0.4.0: the packages for amd64 and arm64, in a signed apt repository on GitHub Pages.
-# packaging/README.md says what the repository's settings need.
+# For a tag like v0.4.0: the packages for amd64 and arm64, attached to the release and in a signed apt repository on
+# GitHub Pages. packaging/README.md says what the repository's settings need.
 name: Release
 
 on:
@@ -52,7 +52,8 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: packages
-          path: dist/*raftberry_*.deb
+          path: dist/apt/pool/main/r/raftberry/*.deb
+          if-no-files-found: error
       - uses: actions/upload-pages-artifact@v4
         with:
           path: dist/apt
@@ -69,3 +70,19 @@ jobs:
     steps:
       - id: deployment
         uses: actions/deploy-pages@v4
+
+  attach:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages
+          path: packages
+      - run: packaging/scripts/attach "$GITHUB_REF_NAME" packages
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}

@@ -49,7 +49,7 @@ def test_an_unknown_option_is_refused_by_name(name: str) -> None:
     assert "unknown option --sign" in done.stderr
 
 
-@pytest.mark.parametrize("name", ["build", "release"])
+@pytest.mark.parametrize("name", ["build", "build-deb", "release"])
 def test_a_machine_of_32_bits_is_refused_before_anything_is_made(name: str) -> None:
     done = run(name, "--arch", "armhf")
     assert (done.returncode, done.stdout) == (2, "")
@@ -72,7 +72,23 @@ def test_a_release_with_another_tag_or_without_its_key_is_refused(
 def test_the_workflows_only_call_scripts_of_the_project() -> None:
     texts = [path.read_text("utf-8") for path in (ROOT / ".github/workflows").iterdir()]
     called = {name for text in texts for name in re.findall(r"run: (\S+)", text)}
-    assert called == {"script/test", "script/check", "script/release"}
+    assert "script/test" in called
+    assert [name for name in called if not os.access(ROOT / name, os.X_OK)] == []
+
+
+@pytest.mark.parametrize(("view_status", "action"), [(0, "upload"), (1, "create")])
+def test_a_release_gets_the_packages_and_checksums_that_verify_a_download(
+    view_status: int, action: str, tmp_path: Path
+) -> None:
+    (tmp_path / "gh").write_text(f'#!/bin/sh\n[ "$2" != view ] || exit {view_status}\necho "$@"\n')
+    (tmp_path / "gh").chmod(0o755)
+    for name in ("a.deb", "b.deb"):
+        (tmp_path / name).write_text(name)
+    command = [str(ROOT / "packaging/scripts/attach"), "v1.0.0", str(tmp_path)]
+    call = subprocess.check_output(command, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, text=True)
+    assert re.fullmatch(rf"release {action} v1.0.0 .* -- a.deb b.deb SHA256SUMS\n", call)
+    verified = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=tmp_path, text=True)
+    assert verified == "a.deb: OK\nb.deb: OK\n"
 
 
 def test_the_list_of_checks_has_a_sentence_for_each() -> None:
