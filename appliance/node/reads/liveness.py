@@ -7,13 +7,14 @@ store is read only for a series whose last reading is old. Loop thread only.
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final, Literal, NamedTuple
 
-from appliance.devices.description import Description, Kind
+from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
-from appliance.devices.offline import offline_sources
+from appliance.devices.offline import OfflineSource, offline_sources
 from appliance.limits import MIB
 from appliance.names.relayed import relayed_part
 from appliance.names.roll_ups import is_roll_up, rolled_from
@@ -37,8 +38,9 @@ SIBLINGS_MAX: Final = 40
 """The most series of a sensor, and discovery topics of a device, that are searched for a sign of life."""
 
 CACHE_BYTES_MAX: Final = 5 * MIB
-_ENTRY_BYTES: Final = 450
-"""The memory of one cached limit. Those of all series that alarms can watch fit."""
+_NAME_BYTES: Final = 64
+_ENTRY_BYTES: Final = 400
+"""The memory of an entry of either cache. The limits of all series that alarms can watch fit."""
 
 LIMIT_KEPT_NS: Final = 6 * HOUR_NS
 """A sensor that keeps its interval has it read again so seldom."""
@@ -66,13 +68,20 @@ class _Last(NamedTuple):
     names: Names
 
 
+class _Device(NamedTuple):
+    version: int
+    sources: tuple[OfflineSource, ...]
+    series: tuple[Names, ...]
+
+
 class Liveness:
     def __init__(
         self, node: NodeParts, read: Callable[[Callable[[StoredReadings], float]], Awaitable[float]]
     ) -> None:
-        """Begin with an empty cache. read: runs a function in the pool, on a snapshot that it takes at once."""
+        """Begin with empty caches. read: runs a function in the pool, on a snapshot that it takes at once."""
         self._node = node
         self._read = read
+        self._devices: BoundedCache[Names, _Device] = BoundedCache(CACHE_BYTES_MAX)
         self._limits: BoundedCache[tuple[SeriesKey, bool], tuple[int, int, float]] = BoundedCache(
             CACHE_BYTES_MAX
         )
@@ -86,18 +95,14 @@ class Liveness:
             series = state.find_series(*names)
             ended_ns = series.last_time if series and series.reading_count else now_ns
             return Silence("old", ended_ns, TIME_MIN) if now_ns - ended_ns > DAY_NS else None
-        description = Descriptions(state).describe(*names, without_owner=True)
-        discovery = state.descriptions.discovery
-        topics = discovery.topics_of_device(description.device)[:SIBLINGS_MAX]
-        layers = dict(
-            item for one in topics for item in islice(discovery.of_topic(one).items(), SIBLINGS_MAX)
-        )
-        declared = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
-        offline_ns, online_ns = self._connection(last, description, declared)
+        device = await self._device_of(names)
+        offline_ns, online_ns = self._connection(last, device.sources)
         if offline_ns is None and now_ns - last.time <= SILENT_NS_MIN:
             return None
-        newest = await self._newest_of_device(last, layers.keys() - declared)
         witness, limit_ns = last, await self._limit_ns(last, now_ns, may_rest=False)
+        if offline_ns is None and now_ns - last.time <= limit_ns < math.inf:
+            return None
+        newest = max([last, *(one for one in map(self.last_of, device.series) if one and not one.is_text)])
         if math.isinf(limit_ns) and newest.time > last.time + TOGETHER_NS:
             # A leak sensor sends nothing for years, but its battery may report every hour.
             witness, limit_ns = newest, await self._limit_ns(newest, now_ns, may_rest=True)
@@ -139,13 +144,11 @@ class Liveness:
             > 0
         )
 
-    def _connection(
-        self, last: _Last, description: Description, declared: list[Names]
-    ) -> tuple[int | None, int]:
+    def _connection(self, last: _Last, sources: tuple[OfflineSource, ...]) -> tuple[int | None, int]:
         """Return since when a series or all connections of its device say `offline`, and their last `online`."""
         said = {
             one.names: (reading.time, reading.value in one.values)
-            for one in offline_sources(self._node.state, *last.names, declared, description)
+            for one in sources
             if (reading := self.last_of(one.names)) and reading.is_text == one.is_text
         }
         if said.pop(last.names, (0, False))[1]:
@@ -153,16 +156,28 @@ class Liveness:
         online = [time for time, is_offline in said.values() if not is_offline]
         return max(said.values())[0] if said and not online else None, max(online, default=TIME_MIN)
 
-    async def _newest_of_device(self, last: _Last, discovered: set[Names]) -> _Last:
-        """Return `last`, or a newer number of its sensor or of the series that discovery gives its device."""
-        sensor, part = last.names[0], relayed_part(last.names[1])
-        found = self._node.state.begin_series(sensor, f"{part}.*" if part else "*")
-        await capture(found)
-        others = discovered.union((sensor, one.metric) for one in islice(found.results(), SIBLINGS_MAX))
-        readings = (
-            self.last_of(one) for one in others if not (is_roll_up(one[1]) or has_availability_name(*one))
+    async def _device_of(self, names: Names) -> _Device:
+        """Find where the device of a series shows its life: in its sensor, and in what discovery gives it."""
+        state = self._node.state
+        version = hash((id(state), state.descriptions.version, state.series_version))
+        if (kept := self._devices.get(names)) and kept.version == version:
+            return kept
+        description = Descriptions(state).describe(*names, without_owner=True)
+        discovery = state.descriptions.discovery
+        topics = discovery.topics_of_device(description.device)[:SIBLINGS_MAX]
+        layers = dict(
+            item for one in topics for item in islice(discovery.of_topic(one).items(), SIBLINGS_MAX)
         )
-        return max([last, *(one for one in readings if one and not one.is_text)])
+        declared = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
+        sensor, part = names[0], relayed_part(names[1])
+        found = state.begin_series(sensor, f"{part}.*" if part else "*")
+        await capture(found)
+        own = ((sensor, sys.intern(one.metric)) for one in islice(found.results(), SIBLINGS_MAX))
+        others = {*own, *islice(layers, SIBLINGS_MAX)} - {names, *declared}
+        series = tuple(one for one in others if not (is_roll_up(one[1]) or has_availability_name(*one)))
+        device = _Device(version, tuple(offline_sources(state, *names, declared, description)), series)
+        self._devices.put(names, device, _ENTRY_BYTES * (1 + len(device.sources)) + _NAME_BYTES * len(series))
+        return device
 
     async def _limit_ns(self, last: _Last, now_ns: int, *, may_rest: bool) -> float:
         """Return the silence after a series' last reading that proves an outage. It is infinite if none does."""
