@@ -64,6 +64,15 @@ def test_only_the_days_that_readings_cover_are_charged(tmp_path: Path) -> None:
     assert computed(tmp_path, script) == [10, 0]
 
 
+def test_a_view_shows_the_price_of_now_and_not_the_last_one(tmp_path: Path) -> None:
+    script = """[4e6, 8e6].map((now) => {
+      const answer = { unit: "", base_unit: "", times_ms: [0, 3.6e6, 7.2e6], values: [31, 32, 33] };
+      const [{ name, value }] = totalsOf({ drawn: [{ answer, look: "line" }], range: [0, 9e6], now }, true);
+      return `${name} ${value}`;
+    })"""
+    assert computed(tmp_path, script) == ["Now 32", "Last 33"]
+
+
 def test_a_share_compares_only_times_that_both_periods_cover(tmp_path: Path) -> None:
     script = """[[1, 1], [0.5, 1], [1, 0.5]].map(([own, other]) => {
       const edges = ["2026-11-01", "2026-12-01"];

@@ -70,11 +70,11 @@ export function saveView(series, view, isStacked, before) {
     span_ms: period ? "0" : `${Math.round(view.span)}`,
   };
   const shown = { ...span, name: "", series, look, compare, side_by_side: !isStacked, on_home: true };
-  return openDialog(html`<${ViewForm} shown=${shown} before=${before} />`);
+  return openDialog(html`<${ViewForm} shown=${shown} before=${before} hasDates=${!period && !view.isLive} />`);
 }
 
-/** @param {{ shown: SavedView, before?: SavedView }} props */
-function ViewForm({ shown, before }) {
+/** @param {{ shown: SavedView, before?: SavedView, hasDates: boolean }} props */
+function ViewForm({ shown, before, hasDates }) {
   const form = useForm({ name: before?.name ?? "", on_home: before?.on_home ?? true, keeps: true });
   const { on_home, keeps } = form.values;
   const name = form.values.name.trim();
@@ -95,6 +95,7 @@ function ViewForm({ shown, before }) {
   return html`<${FormDialog} title="Save this view" form=${form} onSubmit=${save}
     buttons=${before && html`<${Button} class="danger" onPress=${remove}>Delete<//>`}>
     <${Field} name="name" label="Name" required autocapitalize="sentences" hint=${`It always shows ${spanWords(shown)}.`} />
+    ${hasDates && html`<p class="notice">A view moves on with today, so it does not keep these dates. To keep them, bookmark the chart.</p>`}
     <div>
       <${Checkbox} name="on_home" label="Show on Home" />
       ${isOther && html`<${Checkbox} name="keeps" label=${`Keep “${before.name}” too`} />`}

@@ -109,6 +109,19 @@ function nameOf(stack, drawn) {
   return hasSales && stack.every((each) => each.answer.costs) ? "Bought" : `Sum of ${stack.length} meters`;
 }
 
+// A sensor's clock may be so far ahead.
+const AHEAD_MS = 300_000;
+
+/** Return the current value of a line that goes on into the future, as prices do, or "". @param {ChartAnswer} answer @param {number} now */
+function dueOf(answer, now) {
+  const column = answer.values ?? answer.last ?? [];
+  const points = answer.times_ms.flatMap((time, index) =>
+    column[index] === null ? [] : { time, value: column[index] },
+  );
+  if (!points.some(({ time }) => time > now + AHEAD_MS)) return "";
+  return format.described(points.filter(({ time }) => time <= now).at(-1)?.value ?? null, answer);
+}
+
 /** @param {Chart} chart @param {boolean} hasLines whether lines have a figure without a comparison too */
 export function totalsOf(chart, hasLines = false) {
   const { drawn, isStacked } = chart;
@@ -124,9 +137,10 @@ export function totalsOf(chart, hasLines = false) {
       return totalOf(named("Total"), [each], amountOf, ofBars(answer), chart);
     if (each.earlier) return totalOf(named("Mean"), [each], ({ time_mean }) => time_mean, answer, chart);
     const [low, , high, last] = figuresOf(answer).found.map((value) => format.described(value, answer));
+    const due = dueOf(answer, chart.now);
     return {
-      name: drawn.length > 1 ? answer.title : "Last",
-      value: last,
+      name: drawn.length > 1 ? answer.title : due ? "Now" : "Last",
+      value: due || last,
       notes: [`${low} to ${high}`],
       isLast: true,
       key: keyOf(answer),
