@@ -186,8 +186,8 @@ class Node:
         self._silent_values = SilentValues(
             core, self._liveness, self._takes_readings, partial(self.write, deadline_ns=None)
         )
-        self.silent_alarms = self._silent_values.problems
-        self.other_problems.append(self.silent_alarms)
+        self.silence_warning = self._silent_values.warning
+        self.other_problems.append(self._silent_values.problems)
         core.node_problems.notifier.list_problems = self._problems
 
     # start and stop --------------------------------------------------------------------------------------

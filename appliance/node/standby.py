@@ -169,8 +169,8 @@ class StandbyNode:
     async def silence_of(self, sensor: str, metric: str) -> NoReturn:
         self.refuse()
 
-    def silent_alarms(self) -> Iterable[Problem]:
-        return ()
+    async def silence_warning(self, instances: object) -> str:
+        return ""
 
     def elapsed_ns(self) -> int:
         return 0

@@ -6,13 +6,12 @@ moment of the listing. Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Final, NamedTuple
 
 from appliance.api.alarms.messages import alarm_message
 from appliance.node.alarms.blind_spots import BlindSpots
 from appliance.node.alarms.wording import Wordings
-from appliance.node.status.status import Problem
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.alarms.episodes import Episode, episodes_of, is_beginning
@@ -58,9 +57,13 @@ class AlarmListing:
     """One listing. It shows only the series that `may_read` allows; None allows all, and the targets too."""
 
     def __init__(
-        self, state: StateMachine, elapsed_ns: int, may_read: MayRead = None, silent: Iterable[Problem] = ()
+        self,
+        state: StateMachine,
+        elapsed_ns: int,
+        may_read: MayRead = None,
+        silent: Callable[[list[AlarmInstance]], Awaitable[str]] | None = None,
     ) -> None:
-        self._silent = {one.subject: one.text for one in silent}
+        self._silent = silent
         self._state = state
         self._alarms = state.alarms
         self._wordings = Wordings(state)
@@ -105,7 +108,7 @@ class AlarmListing:
             if self._is_readable(sensor, metric):
                 instances[name].append(instance)
         # A warning reveals that series exist, so only a reader of all series gets it.
-        warnings = self._silent | self._alarms.pattern_warnings() if self._may_read is None else {}
+        warnings = self._alarms.pattern_warnings() if self._may_read is None else {}
         async for name, found in yielding(instances.items()):
             rule = states[name].rule
             if found or self._is_readable(rule.sensor, rule.metric):
@@ -130,6 +133,8 @@ class AlarmListing:
         spots = BlindSpots(self._state, rule, self._elapsed_ns)
         async for instance in yielding(instances):
             spots.examine(instance.key[1:])
+        if self._silent and not spots.warning:
+            return await self._silent(instances)
         return spots.warning and f"alarm {rule.name} {spots.warning}"
 
     async def _common_wording(self, rule: Rule, instances: list[AlarmInstance]) -> Wording:

@@ -75,7 +75,7 @@ class AlarmService(Service):
         state = self._node.state
         position = state.position
         response = await AlarmListing(
-            state, self._node.elapsed_ns(), may_read, self._node.silent_alarms()
+            state, self._node.elapsed_ns(), may_read, self._node.silence_warning
         ).answer(request)
         response.index = position.index
         response.term = position.term

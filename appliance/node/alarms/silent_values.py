@@ -11,6 +11,9 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from heapq import nsmallest
+from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from appliance import features
@@ -41,6 +44,9 @@ from raftberry.internal.v1.command_pb2 import Operation
 STEP_S: Final = 20
 STEP_SERIES: Final = 250
 """The watched series that one step examines. That bounds the CPU, and 10,000 take a quarter of an hour."""
+
+LISTED_SERIES_MAX: Final = 20
+"""The series of an alarm that a listing examines itself. For the others it relies on the last pass."""
 
 OUTAGE_NS: Final = 90 * SECOND_NS
 """The time without a step in service that counts as an outage of the cluster. An election is none."""
@@ -116,7 +122,11 @@ class SilentValues:
                 )
                 silence = None if is_recent else await self._liveness.silence_of(*key[1:])
                 silent_ns, wait_ns = self._ends.get(key, (0, 0))
-                if silence and self._is_blinding(instance, silence, renamed):
+                if (
+                    silence
+                    and self._is_blinding(instance, silence, now_ns)
+                    and self._is_news(instance, silence, renamed)
+                ):
                     found.setdefault(key[0], {})[key] = silence
                     if not instance.silence_told and key not in self.found.get(key[0], ()):
                         wait_ns = backed_off_ns(wait_ns)
@@ -127,30 +137,30 @@ class SilentValues:
         self._ends = {key: end for key, end in self._ends.items() if self._served_ns - end[0] < DAY_NS}
         return back
 
-    def _is_blinding(self, instance: AlarmInstance, silence: Silence, renamed: set[str]) -> bool:
-        """Return whether a silence is certain, is the device's own, and has no other message."""
+    def _is_blinding(self, instance: AlarmInstance, silence: Silence, now_ns: int) -> bool:
+        """Return whether a silence is certain, and is not what the alarm fires for."""
         if silence.cause not in ("offline", "overdue"):
             return False
-        state, rule = self._core.state, instance.rule
+        state, limit_ns = self._core.state, _finite(silence.limit_ns)
         names = instance.key[1], rolled_from(instance.key[2])[0]
-        limit_ns = silence.limit_ns if math.isfinite(silence.limit_ns) else 0
-        description = Descriptions(state).describe(*names)
         is_early = silence.cause == "offline" and (
-            self._served_ns - silence.since_ns < TELL_AFTER_NS
-            or self._served_ns - silence.seen_ns < ASLEEP_SHARE * limit_ns
+            now_ns - silence.since_ns < TELL_AFTER_NS or now_ns - silence.seen_ns < ASLEEP_SHARE * limit_ns
         )
-        is_after_outage = self._served_ns - self._serving_since_ns < max(limit_ns / 2, SILENT_NS_MIN)
         # Only what is over a week old is marked as history, and the rest of the same import follows it.
         is_imported = silence.since_ns <= state.alarms.history_end(names) + HISTORY_AFTER_NS + limit_ns / 2
-        fires_for_it = instance.is_bad and (rule.is_on_text or description.device_class == "connectivity")
-        is_retired = description.device in renamed or (description.device_hidden and is_pattern(rule.sensor))
-        return not (
-            is_early
-            or is_imported
-            or fires_for_it
-            or is_retired
-            or (is_after_outage and not instance.silence_told)
+        description = Descriptions(state).describe(*names)
+        fires_for_it = instance.is_bad and (
+            instance.rule.is_on_text or description.device_class == "connectivity"
         )
+        is_retired = description.device_hidden and is_pattern(instance.rule.sensor)
+        return not (is_early or is_imported or fires_for_it or is_retired)
+
+    def _is_news(self, instance: AlarmInstance, silence: Silence, renamed: set[str]) -> bool:
+        """Return whether neither a rename nor an outage of the cluster explains a silence."""
+        if renamed and Descriptions(self._core.state).describe(*instance.key[1:]).device in renamed:
+            return False
+        grace_ns = max(_finite(silence.limit_ns) / 2, SILENT_NS_MIN)
+        return bool(instance.silence_told) or self._served_ns - self._serving_since_ns >= grace_ns
 
     def _is_wanted(self, instance: AlarmInstance, target: Target) -> bool:
         """Return whether a target is to hear of a silence: it is the alarm's, and no alarm on silence tells it."""
@@ -185,7 +195,10 @@ class SilentValues:
         queue = self._queues.setdefault(target.name, TargetQueue())
         if not due or not queue.is_free(core.clock.monotonic_ns(), target):
             return
-        lines = [f"Alarm {self._text(key)}" for key in due[:LINES_MAX]]
+        lines = [
+            f"Alarm {self._text(key, self.found[key[0]][key] if is_silent else None)}"
+            for key in due[:LINES_MAX]
+        ]
         lines += [f"and {len(due) - LINES_MAX} more"] * (len(due) > LINES_MAX)
         sent: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
         queue.begin(target)
@@ -199,19 +212,38 @@ class SilentValues:
             for some in batched(due, STEP_SERIES):
                 await self._write(note_silences_told(some, target.name, is_silent=is_silent))
 
-    def _text(self, key: InstanceKey) -> str:
+    def _text(self, key: InstanceKey, silence: Silence | None) -> str:
         title = Descriptions(self._core.state).describe(*key[1:]).title
-        if (silence := self.found.get(key[0], {}).get(key)) is None:
+        if silence is None:
             return f"{key[0]} can ring again: {title} is back"
         word = "offline" if silence.cause == "offline" else "silent"
-        minutes = max((self._served_ns - silence.since_ns) // (60 * SECOND_NS), 1)
+        minutes = max((self._core.cluster_clock.wall_ns() - silence.since_ns) // (60 * SECOND_NS), 1)
         return f"{key[0]} cannot ring: {title} has been {word} for {duration_text(minutes * 60 * SECOND_NS)}"
+
+    async def warning(self, instances: list[AlarmInstance]) -> str:
+        """Return a warning if one of an alarm's series is silent now. It needs no pass, so a restart keeps it."""
+        known = [one for one in instances if one.silence_told or one.key in self.found.get(one.key[0], ())]
+        candidates = chain(
+            *(nsmallest(LISTED_SERIES_MAX, each, attrgetter("key")) for each in (instances, known))
+        )
+        with suppress(NotApplied):
+            async for one in yielding(candidates):
+                silence = None if one.rule.is_silence else await self._liveness.silence_of(*one.key[1:])
+                if silence and self._is_blinding(one, silence, self._core.cluster_clock.wall_ns()):
+                    return f"alarm {self._text(one.key, silence)}"
+        return ""
 
     def problems(self) -> Iterator[Problem]:
         for name, own in sorted(self.found.items()):
             if (key := next(iter(own))) in self._core.state.alarms.instances:
-                others = f", and {len(own) - 1} more of its series are silent" * (len(own) > 1)
-                yield Problem("alarm_sensor_silent", f"alarm {self._text(key)}{others}", subject=name)
+                others = f", and {len(own) - 1} more" * (len(own) > 1)
+                yield Problem(
+                    "alarm_sensor_silent", f"alarm {self._text(key, own[key])}{others}", subject=name
+                )
+
+
+def _finite(limit_ns: float) -> float:
+    return limit_ns if math.isfinite(limit_ns) else 0
 
 
 def _is_back(silence: Silence | None, now_ns: int) -> bool:

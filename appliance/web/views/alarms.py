@@ -176,7 +176,7 @@ async def ringing_alarms(request: Request) -> RingingAlarms:
 async def get_alarms(request: Request) -> AlarmsAnswer:
     """Answer GET /api/v1/alarms."""
     node: AnyNode = request.app.state.node
-    listing = AlarmListing(node.state, node.elapsed_ns(), silent=node.silent_alarms())
+    listing = AlarmListing(node.state, node.elapsed_ns(), silent=node.silence_warning)
     return AlarmsAnswer(
         alarms=[await _shown(node, listing, one) async for one in listing.alarms()],
         targets=[message_json(one) for one in listing.targets()],

@@ -36,6 +36,10 @@ async def watch_dead(node: MemoryNode, *sensors: str) -> None:
     await node.commit(set_alarm(Rule("thaw", "*", "t", Condition.ABOVE)))
 
 
+def blind_alarms(node: MemoryNode) -> list[str]:
+    return [one.subject for one in node.status().problems if one.code == "alarm_sensor_silent"]
+
+
 async def notes(nodes: Sequence[MemoryNode]) -> list[str]:
     await asyncio.sleep(6 * silent_values.STEP_S)
     return [message.note for node in nodes for message in node.outbox.messages]
@@ -50,7 +54,7 @@ async def test_the_next_leader_repeats_nothing_and_sends_the_all_clear(
         first, second, _ = nodes
         await watch_dead(first, "freezer")
         assert await notes(nodes) == ["Alarm thaw cannot ring: freezer T has been silent for 1 h"]
-        assert all(list(node.silent_alarms()) for node in nodes)
+        assert all(blind_alarms(node) for node in nodes)
         await first.transfer_leadership(second.name, deadline_ns=None)
         assert len(await notes(nodes)) == 1
         await second.store("freezer", "t", {NOW_NS: -18.0})
@@ -81,7 +85,7 @@ async def test_an_older_cluster_only_shows_the_problem_and_watches_a_bridge_as_a
         await node.commit(set_alarm(Rule("dead", "tele/*", "*", Condition.SILENT, for_ns=HOUR_NS)))
         await node.store("tele/bridge/SENSOR", "ZbReceived.0x3C4D.Power", {NOW_NS: 1.0})
         assert await notes([node]) == []
-        assert [one.subject for one in node.silent_alarms()] == ["thaw"]
+        assert blind_alarms(node) == ["thaw"]
         assert [key[2] for key in node.state.alarms.instances if key[0] == "dead"] == [""]
 
 
