@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -83,14 +84,15 @@ def recipe(proxy: str, url: str, *, is_loopback: bool) -> tuple[str, str]:
 
 
 class Outside(House):
-    def __init__(self) -> None:
+    def __init__(self, package: str) -> None:
         super().__init__("outside", [*PIS, "proxy", "phone"])
-        installed = self.installed_layer("proxy")
+        self._package = package and self.offer(package)
+        layers = [] if package else [self.installed_layer("proxy")]
         self._ca = PublicCa()
         self._root = self.folder / "root.pem"
         self._root.write_text(self._ca.root_pem)
         for name in (*PIS, "proxy"):
-            live = self.issue(self.add(name, layers=[installed]))
+            live = self.issue(self.add(name, layers=layers))
         self.proxy = self.machines["proxy"]
         for file in live.iterdir():
             self.proxy.write(f"/etc/caddy/{file.name}", file.read_text())
@@ -101,6 +103,13 @@ class Outside(House):
         self._playwright = self.enter_context(sync_playwright())
         expect.set_options(timeout=WAIT_MS)
         self._numbers = itertools.count(1)
+
+    def set_up(self, *names: str) -> None:
+        self.switch_on(*names)
+        for name in names:
+            if self._package:
+                self.machines[name].install(self._package)
+            wait_until(f"the node of {name} runs", self.machines[name].is_active)
 
     def issue(self, machine: Machine, **options: int) -> Path:
         return self._ca.issue(machine.root / "etc/letsencrypt", "*.example.org", machine.name, **options)
@@ -136,7 +145,7 @@ class Outside(House):
         assert not errors, errors
 
     def form_cluster(self) -> None:
-        self.switch_on(*PIS)
+        self.set_up(*PIS)
         first, *others = self.pis
         invite = first.sh("raftberry", "invite", "--uses", "2", "--host", self.network.addresses[first.name])
         for pi in others:
@@ -220,6 +229,7 @@ class Outside(House):
     def try_plain_tabs(self) -> None:
         print(f"{TAB_COUNT} visible tabs on plain HTTP")
         HOSTS.write_text("127.0.0.1 localhost pi.lan\n")
+        self.proxy.rows("write", "Cellar", "temperature", "6.5")
         with self.browser("proxy") as page:
             tabs = open_tabs(page, "http://pi.lan:7442", TAB_COUNT)
             assert not any(tab.evaluate("isSecureContext || document.hidden") for tab in tabs)
@@ -285,9 +295,9 @@ def show_live(tabs: Sequence[Page], node: Machine, sensor: str, value: str) -> N
         expect(tab.locator("#link")).to_contain_text("connected to")
 
 
-def main() -> None:
-    with Outside() as house:
-        house.switch_on("proxy")
+def main(package: str = "") -> None:
+    with Outside(package) as house:
+        house.set_up("proxy")
         house.try_plain_tabs()
         house.try_proxies([house.proxy])
         house.try_renewal(house.proxy)
@@ -298,4 +308,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])
