@@ -135,4 +135,4 @@ tests:
           - exp_labels: {severity: warning, job: raftberry, instance: "pi-1:7442", certificate: peer}
             exp_annotations:
               summary: "Certificate peer of pi-1:7442 ends in 7d 0h 0m 0s"
-              action: Renew it; a node with an ended certificate can't talk to the others.
+              action: Renew it, and reload the node. Browsers and nodes refuse an expired certificate.

@@ -122,4 +122,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Certificate {{ $labels.certificate }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          action: Renew it; a node with an ended certificate can't talk to the others.
+          action: Renew it, and reload the node. Browsers and nodes refuse an expired certificate.

@@ -76,6 +76,18 @@ def test_every_line_to_join_can_be_pasted(monkeypatch: pytest.MonkeyPatch, typed
     assert asks_for_invite("192.0.2.2") == (host, "rbj1_x")
 
 
+@pytest.mark.parametrize("flags", [[], ["--yes"]])
+def test_a_node_behind_a_proxy_is_opened_only_by_the_flag(monkeypatch: pytest.MonkeyPatch, flags) -> None:
+    opened = []
+    dashboard = login_pb2.GetDashboardResponse(can_open=True, is_public=True)
+    monkeypatch.setattr(Connection, "call", lambda *_: dashboard)
+    monkeypatch.setattr(login, "other_cluster", lambda _: "")
+    monkeypatch.setattr(login, "open_to_network", lambda *_: opened.append("--yes"))
+    monkeypatch.setattr(login, "print_link", lambda *_: None)
+    monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
+    assert (run(["login", "-e", "unix:unused.sock", *flags]), opened) == (0, flags)
+
+
 def test_a_line_without_an_invite_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
     with pytest.raises(click.UsageError, match="no invite"):

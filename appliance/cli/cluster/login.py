@@ -215,7 +215,8 @@ def _agrees(question: str) -> bool:
 def _hints(dashboard: login_pb2.GetDashboardResponse, *, is_read_only: bool) -> Iterator[str]:
     """Yield the hints about the link's address and certificate."""
     if dashboard.loopback and dashboard.is_public:
-        yield "the dashboard listens on loopback, so the link needs a proxy on this machine"
+        remedy = ". Without one, add --yes" if dashboard.can_open else ""
+        yield f"the dashboard listens on loopback, so the link needs a proxy on this machine{remedy}"
     elif dashboard.loopback:
         yield "the dashboard listens on loopback, so only a browser on this machine can open the link"
     elif dashboard.node_address and f"//{dashboard.node_address}:" not in dashboard.url:
