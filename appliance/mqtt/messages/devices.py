@@ -58,8 +58,6 @@ class Device(Struct, frozen=True):
     name: str
     keys: tuple[str, ...]
     is_certain: bool
-    shared_by: str = ""
-    """The only metric which shows that the topic's sensor has all devices. The gateway's own `name` is empty then."""
 
 
 def device_of(topic: str, content: Mapping[str, object]) -> Device | None:
@@ -70,10 +68,6 @@ def device_of(topic: str, content: Mapping[str, object]) -> Device | None:
     if is_domoticz(topic, content):
         idx = _text(content["idx"])
         return None if idx in topic.split("/") else Device(idx, ("idx",), is_certain=True)
-    if is_meshtastic(content) and isinstance(sender := content["from"], float) and abs(sender) < 1 << 32:
-        # Older firmware sends the number with a sign.
-        name = f"!{int(sender) % (1 << 32):08x}"
-        return Device("" if name in topic.split("/") else name, ("from",), is_certain=False, shared_by="from")
     keys = {"model": "model", "id": "id" if "id" in content else "ERTSerialNumber", "channel": "channel"}
     parts = {part: text for part, key in keys.items() if (text := _text(content.get(key)))}
     if _THEENGS in topic:
@@ -137,8 +131,10 @@ def sender_of(key: str, value: object) -> str:
     return _text(value) if len(key) <= _KEY_END_CHARACTERS and _plain(key) in _DEVICE_KEYS else ""
 
 
-def is_meshtastic(content: Mapping[str, object]) -> bool:
-    return "from" in content and "payload" in content and _text(content.get("sender")).startswith("!")
+def mesh_node(content: Mapping[str, object]) -> str:
+    """Return the node whose message a Meshtastic gateway relays, or else ""."""
+    is_relayed = "payload" in content and _text(content.get("sender")).startswith("!")
+    return _text(content.get("from")) if is_relayed else ""
 
 
 def is_domoticz(topic: str, content: Mapping[str, object]) -> bool:

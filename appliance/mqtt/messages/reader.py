@@ -23,6 +23,7 @@ from appliance.mqtt.messages.devices import (
     is_domoticz,
     is_gateway,
     is_identifier,
+    mesh_node,
     relayed_device,
     sender_of,
     shelly_events,
@@ -236,19 +237,14 @@ class MessageReader:
         leaves = yield from self._numbers(
             sensor, "", members, unwanted=self._without_series(sensor, time_keys)
         )
-        signs = leaves
-        if device is not None and device.shared_by:
-            signs = [leaf for leaf in leaves if leaf.path == device.shared_by]
-            self.found.identifiers = [(device.shared_by, device.name)]
-        if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, signs))):
-            sensor = sensor_name(f"{self._topic}/{device.name}") if device.name else sensor
+        if node := mesh_node(content):
+            self.found.identifiers = [("from", node)]
+        if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, leaves))):
+            sensor = sensor_name(f"{self._topic}/{device.name}")
             self.found = ParsedMessage(
                 naming=NameSource.TOPIC if is_gateway(self._topic) else NameSource.DEVICE
             )
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
-            if device.shared_by:
-                # The `id` is that of a packet.
-                self.found.identifiers.clear()
         yield from self._take(sensor, leaves, time_ns)
         self.found.ahead_ns = ahead_ns
         self._check_count()
