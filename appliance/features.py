@@ -39,8 +39,8 @@ of spools, the records that detect a diverged history, and receipts for notifica
 
 V0_5: Final = 15
 """0.5.0 answers a numbered write as a duplicate only after it has compared the content.
-Alarms count by the kinds of well-known meters. It also brings separate databases, the origins of imported series,
-and tokens from files."""
+Alarms count by the kinds of well-known meters. It also brings separate databases, tokens from files, the origins
+and ends of imported series, messages about silent series, and silences of devices behind a bridge."""
 
 LEVEL: Final = V0_5
 """The highest level that this version knows."""

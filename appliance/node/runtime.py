@@ -184,7 +184,7 @@ class Node:
         self._liveness = Liveness(core, self._read_stored)
         self.silence_of = self._liveness.silence_of
         self._silent_values = SilentValues(
-            core, self._liveness, self._takes_readings, partial(self.write, deadline_ns=None)
+            core, self._liveness, self._outages, partial(self.write, deadline_ns=None)
         )
         self.silence_warning = self._silent_values.warning
         self.other_problems.append(self._silent_values.problems)
@@ -459,9 +459,13 @@ class Node:
         # If the caller leaves, the thread must still close the reader.
         return await asyncio.shield(self._workers.in_pool(read))
 
-    def _takes_readings(self) -> bool:
+    def _outages(self) -> set[str]:
         problems = self._problems() if self.state.alarms.rules else ()
-        return self.has_quorum() and not any(one.text and one.stops_writes for one in problems)
+        return (
+            {one.code for one in problems if one.text and one.stops_writes}
+            if self.has_quorum()
+            else {"no_majority"}
+        )
 
     async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
         """Reserve capacity for a read whose globs may match many series, which bounds the memory of such reads.

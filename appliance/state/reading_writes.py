@@ -25,7 +25,6 @@ from appliance.state.legacy_operations import batch_by_ref
 from appliance.state.producers import Subject, check_sequence
 from appliance.state.results import OperationResult
 from appliance.state.tables import Tables
-from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.encoding.batch import KIND_MASK, Batch, ref_id
 from appliance.tsdb.encoding.batch_codec import DecodedBatch, decode_batch, decode_few
 from appliance.tsdb.encoding.columns import find
@@ -43,6 +42,7 @@ from appliance.tsdb.series.batch_writes import (
     rows_by_ref,
 )
 from appliance.tsdb.series.fingerprints import fingerprint_one, fingerprint_parts
+from appliance.tsdb.series.present_readings import HISTORY_AFTER_NS
 from appliance.tsdb.series.stats import LAST_TIME
 from appliance.tsdb.series.texts import keep_texts
 from raftberry.internal.v1 import command_pb2
@@ -53,9 +53,6 @@ Writer = Callable[[command_pb2.Operation, OperationResult, Now], OperationResult
 _VALUE: Final = struct.Struct("<Q")
 _BITS: Final = struct.Struct("<q")
 _IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
-
-HISTORY_AFTER_NS: Final = 7 * DAY_NS
-"""The age from which an imported reading is history, which alarms ignore. A live one may be old by a wrong clock."""
 
 
 class ReadingWrites:
@@ -187,7 +184,11 @@ class ReadingWrites:
         if is_import:
             rows, times, bits = readings[:3]
             is_recent = times >= now.unix_ns - HISTORY_AFTER_NS
-            tables.series.present.note_history(rows[~is_recent], times[~is_recent])
+            present = tables.series.present
+            present.advance_ends(present.history_ends, rows[~is_recent], times[~is_recent])
+            if tables.feature_level >= features.V0_5:
+                is_past = times <= present.horizon
+                present.advance_ends(present.import_ends, rows[is_past], times[is_past])
             evaluated = RowReadings(rows[is_recent], times[is_recent], bits[is_recent], texts=readings.texts)
         if tables.alarms.rules:
             tables.alarms.write(readings, evaluated, now)

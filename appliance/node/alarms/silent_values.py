@@ -36,14 +36,20 @@ from appliance.state.alarms.instances import AlarmInstance, InstanceKey
 from appliance.state.alarms.operations import note_silences_told
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import duration_text
-from appliance.state.reading_writes import HISTORY_AFTER_NS
-from appliance.times.nanoseconds import DAY_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MIN
 from appliance.util.batched import batched
 from raftberry.internal.v1.command_pb2 import Operation
 
 STEP_S: Final = 20
 STEP_SERIES: Final = 250
 """The watched series that one step examines. That bounds the CPU, and 10,000 take a quarter of an hour."""
+
+DEAD_PER_PASS: Final = 5
+TURNS_MAX: Final = 30
+"""Dead series without a new reading take turns: DEAD_PER_PASS are examined again, but each within so many passes."""
+
+MQTT_OUTAGES: Final = frozenset(("source_not_reached", "source_not_on_leader", "broker_not_storing"))
+"""The outages during which readings still arrive in other ways."""
 
 LISTED_SERIES_MAX: Final = 20
 """The series of an alarm that a listing examines itself. For the others it relies on the last pass."""
@@ -60,19 +66,24 @@ class SilentValues:
         self,
         core: NodeCore,
         liveness: Liveness,
-        is_in_service: Callable[[], bool],
+        outages: Callable[[], set[str]],
         write: Callable[[Operation], Awaitable[object]],
     ) -> None:
-        """Begin without findings. is_in_service: returns whether readings can arrive and be stored."""
+        """Begin without findings. outages: returns the codes of the problems that keep readings out."""
         self._core = core
         self._liveness = liveness
-        self._is_in_service = is_in_service
+        self._outages = outages
         self._write = write
         self._served_ns = core.cluster_clock.wall_ns()
         # A new cluster has had no outage.
         self._serving_since_ns = (
             0 if core.boot_count == 1 and not core.state.series_count else self._served_ns
         )
+        self._mqtt_failed_ns = 0
+        self._pass_count = 0
+        self._dead: dict[InstanceKey, Silence] = {}
+        """The silences of the last pass that were found, or are the end of an import."""
+
         self.found: dict[str, dict[InstanceKey, Silence]] = {}
         """The silences of the last pass, by the alarm's name."""
 
@@ -96,71 +107,98 @@ class SilentValues:
         """Wait for the next step in service. A jump of the clock counts as an outage too."""
         while True:
             await asyncio.sleep(aligned_delay_s(STEP_S))
-            if self._is_in_service():
+            if (outages := self._outages()) <= MQTT_OUTAGES:
                 break
         before_ns, self._served_ns = self._served_ns, self._core.cluster_clock.wall_ns()
         if abs(self._served_ns - before_ns) > OUTAGE_NS:
             self._serving_since_ns = self._served_ns
+        self._mqtt_failed_ns = self._served_ns if outages else min(self._mqtt_failed_ns, self._served_ns)
 
     async def _search(self) -> list[InstanceKey]:
         """Renew `found`. Return the instances whose all-clear is due."""
         found: dict[str, dict[InstanceKey, Silence]] = {}
-        back = []
+        back, dead = [], {}
+        self._pass_count += 1
+        turns = min(len(self._dead) // DEAD_PER_PASS + 1, TURNS_MAX)
         watched = [one for one in self._core.state.alarms.instances.values() if not one.rule.is_silence]
         for number, step in enumerate(batched(watched, STEP_SERIES)):
             if number:
                 await self._pause()
             now_ns = self._served_ns
             renamed = {one.old_device for one in shown_changes(self._core.state, with_done=False)}
-            async for instance in yielding(step):
+            async for turn, instance in yielding(enumerate(step, self._pass_count)):
                 key = instance.key
-                last = self._liveness.last_of(key[1:])
-                is_recent = (
-                    last
-                    and now_ns - last.time < TELL_AFTER_NS
-                    and not (last.is_text or instance.silence_told)
-                )
-                silence = None if is_recent else await self._liveness.silence_of(*key[1:])
+                last, silence = self._liveness.last_of(key[1:]), self._dead.get(key)
+                if silence and last and last.time <= silence.since_ns and turn % turns:
+                    is_found = not silence.is_imported
+                else:
+                    is_recent = (
+                        last
+                        and now_ns - last.time < TELL_AFTER_NS
+                        and not (last.is_text or instance.silence_told)
+                    )
+                    silence = None if is_recent else await self._liveness.silence_of(*key[1:])
+                    is_found = (
+                        silence is not None
+                        and self._is_blinding(instance, silence, now_ns)
+                        and self._is_news(instance, silence, renamed)
+                    )
+                if silence and (is_found or silence.is_imported):
+                    dead[key] = silence
                 silent_ns, wait_ns = self._ends.get(key, (0, 0))
-                if (
-                    silence
-                    and self._is_blinding(instance, silence, now_ns)
-                    and self._is_news(instance, silence, renamed)
-                ):
+                if silence and is_found:
                     found.setdefault(key[0], {})[key] = silence
                     if not instance.silence_told and key not in self.found.get(key[0], ()):
                         wait_ns = backed_off_ns(wait_ns)
                     self._ends[key] = now_ns, wait_ns or END_AFTER_NS
                 elif instance.silence_told and now_ns - silent_ns >= wait_ns and _is_back(silence, now_ns):
                     back.append(key)
-        self.found = found
+        self.found, self._dead = found, dead
         self._ends = {key: end for key, end in self._ends.items() if self._served_ns - end[0] < DAY_NS}
         return back
 
     def _is_blinding(self, instance: AlarmInstance, silence: Silence, now_ns: int) -> bool:
         """Return whether a silence is certain, and is not what the alarm fires for."""
-        if silence.cause not in ("offline", "overdue"):
+        if silence.cause not in ("offline", "overdue") or silence.is_imported:
             return False
         state, limit_ns = self._core.state, _finite(silence.limit_ns)
         names = instance.key[1], rolled_from(instance.key[2])[0]
         is_early = silence.cause == "offline" and (
             now_ns - silence.since_ns < TELL_AFTER_NS or now_ns - silence.seen_ns < ASLEEP_SHARE * limit_ns
         )
-        # Only what is over a week old is marked as history, and the rest of the same import follows it.
-        is_imported = silence.since_ns <= state.alarms.history_end(names) + HISTORY_AFTER_NS + limit_ns / 2
         description = Descriptions(state).describe(*names)
         fires_for_it = instance.is_bad and (
             instance.rule.is_on_text or description.device_class == "connectivity"
         )
         is_retired = description.device_hidden and is_pattern(instance.rule.sensor)
-        return not (is_early or is_imported or fires_for_it or is_retired)
+        return not (is_early or fires_for_it or is_retired)
+
+    async def _blinding_now(self, instance: AlarmInstance) -> Silence | None:
+        silence = await self._liveness.silence_of(*instance.key[1:])
+        return (
+            silence
+            if silence and self._is_blinding(instance, silence, self._core.cluster_clock.wall_ns())
+            else None
+        )
 
     def _is_news(self, instance: AlarmInstance, silence: Silence, renamed: set[str]) -> bool:
         """Return whether neither a rename nor an outage of the cluster explains a silence."""
         if renamed and Descriptions(self._core.state).describe(*instance.key[1:]).device in renamed:
             return False
         grace_ns = max(_finite(silence.limit_ns) / 2, SILENT_NS_MIN)
-        return bool(instance.silence_told) or self._served_ns - self._serving_since_ns >= grace_ns
+        since_ns = max(self._serving_since_ns, self._mqtt_failed_ns if self._may_need_mqtt(instance) else 0)
+        is_known = instance.silence_told or instance.key in self.found.get(instance.key[0], ())
+        return bool(is_known) or self._served_ns - since_ns >= grace_ns
+
+    def _may_need_mqtt(self, instance: AlarmInstance) -> bool:
+        """Return whether MQTT may feed a series. For an old or imported one, its creation does not tell."""
+        state, names = self._core.state, (instance.key[1], rolled_from(instance.key[2])[0])
+        feeds = state.descriptions.feeds
+        return names in feeds.topics or any(
+            one.is_from_mqtt or one.series_ref < feeds.first_ref or state.alarms.import_end(one) > TIME_MIN
+            for is_text in (False, True)
+            if (one := state.find_series(*names, is_text=is_text))
+        )
 
     def _is_wanted(self, instance: AlarmInstance, target: Target) -> bool:
         """Return whether a target is to hear of a silence: it is the alarm's, and no alarm on silence tells it."""
@@ -182,7 +220,9 @@ class SilentValues:
         # A service that waits for heartbeats would take the message for one.
         is_heartbeat_service = target.heartbeat_ns and target.kind == "json"
         is_leading = core.engine.has_committed_in_term and core.notifications.may_send()
-        if core.state.feature_level < features.V0_5 or is_heartbeat_service or not is_leading:
+        queue = self._queues.setdefault(target.name, TargetQueue())
+        may_send = is_leading and queue.is_free(core.clock.monotonic_ns(), target)
+        if core.state.feature_level < features.V0_5 or is_heartbeat_service or not may_send:
             return
         due = [
             key
@@ -190,10 +230,9 @@ class SilentValues:
             if (one := core.state.alarms.instances.get(key))
             and (target.name in one.silence_told) != is_silent
             and not core.state.alarms.is_quiet(one.rule.quiet, self._served_ns)
-            and (not is_silent or self._is_wanted(one, target))
+            and (not is_silent or (self._is_wanted(one, target) and await self._blinding_now(one)))
         ]
-        queue = self._queues.setdefault(target.name, TargetQueue())
-        if not due or not queue.is_free(core.clock.monotonic_ns(), target):
+        if not due:
             return
         lines = [
             f"Alarm {self._text(key, self.found[key[0]][key] if is_silent else None)}"
@@ -228,8 +267,7 @@ class SilentValues:
         )
         with suppress(NotApplied):
             async for one in yielding(candidates):
-                silence = None if one.rule.is_silence else await self._liveness.silence_of(*one.key[1:])
-                if silence and self._is_blinding(one, silence, self._core.cluster_clock.wall_ns()):
+                if not one.rule.is_silence and (silence := await self._blinding_now(one)):
                     return f"alarm {self._text(one.key, silence)}"
         return ""
 

@@ -60,6 +60,9 @@ class Silence(NamedTuple):
     limit_ns: float = math.inf
     """The silence that proves an outage, if the device has a regular interval."""
 
+    is_imported: bool = False
+    """The readings end where an import ended, which says nothing about the device."""
+
 
 class _Last(NamedTuple):
     time: int
@@ -107,11 +110,11 @@ class Liveness:
             # A leak sensor sends nothing for years, but its battery may report every hour.
             witness, limit_ns = newest, await self._limit_ns(newest, now_ns, may_rest=True)
         if offline_ns is not None and (offline_ns == last.time or newest.time <= offline_ns + TOGETHER_NS):
-            return Silence("offline", offline_ns, newest.time, limit_ns)
+            return Silence("offline", offline_ns, newest.time, limit_ns, self._is_imported(newest))
         if await self._has_come_due(last, now_ns, min(limit_ns, DAY_NS)):
             return Silence("ahead", last.time, newest.time)
         if now_ns - witness.time > limit_ns:
-            return Silence("overdue", witness.time, newest.time, limit_ns)
+            return Silence("overdue", witness.time, newest.time, limit_ns, self._is_imported(witness))
         seen_ns = max(newest.time, online_ns)
         return (
             Silence("old", last.time, seen_ns)
@@ -128,6 +131,10 @@ class Liveness:
             if (reading := state.alarms.present_of(state.find_series(*names, is_text=is_text)))
         )
         return max(found, default=None)
+
+    def _is_imported(self, last: _Last) -> bool:
+        series = self._node.state.find_series(*last.names, is_text=last.is_text)
+        return series is not None and last.time <= self._node.state.alarms.import_end(series)
 
     async def _has_come_due(self, last: _Last, now_ns: int, within_ns: float) -> bool:
         """Return whether a reading that was written ahead, such as a price, has lately become the current one."""

@@ -55,11 +55,11 @@ from appliance.state.alarms.series import (
 )
 from appliance.state.descriptions.table import DescriptionTable
 from appliance.state.retention.zones import ZoneTable
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.batch_writes import RowReadings, append
-from appliance.tsdb.series.present_readings import PresentGroup, Reading
+from appliance.tsdb.series.present_readings import HISTORY_AFTER_NS, PresentGroup, Reading
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
@@ -147,10 +147,12 @@ class AlarmTable:
         """Return whether the present reading of a series is imported history, which fires no alarm."""
         return series is not None and is_history(self._series, series)
 
-    def history_end(self, names: Names) -> int:
-        """Return the time of the newest number or text of a name that was imported as history, or TIME_MIN."""
-        series = self._series.find(*names) or self._series.find(*names, is_text=True)
-        return self._present.history_ends.get(series.series_ref, TIME_MIN) if series else TIME_MIN
+    def import_end(self, series: Series) -> int:
+        """Return the time of a series' newest imported reading, or TIME_MIN."""
+        # Below features.V0_5 only history was recorded. A week and one interval of the same import may follow it.
+        history_end = self._present.history_ends.get(series.series_ref)
+        estimate = TIME_MIN if history_end is None else history_end + HISTORY_AFTER_NS + DAY_NS
+        return self._present.import_ends.get(series.series_ref, estimate)
 
     def _live_series_of(self, instance: AlarmInstance) -> Series | None:
         series = self.series_of(instance)

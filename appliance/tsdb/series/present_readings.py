@@ -28,7 +28,7 @@ from numpy.typing import NDArray
 
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import FLOAT_TYPE
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times, find, sort_keep_last
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
@@ -40,6 +40,9 @@ from appliance.tsdb.series.stats import KIND, LAST_BITS, LAST_TIME, READING_COUN
 
 FUTURE_AFTER_NS: Final = 300 * 1_000_000_000
 """The tolerance for a sensor's clock that runs ahead. `apply` depends on it, so a change needs a feature level."""
+
+HISTORY_AFTER_NS: Final = 7 * DAY_NS
+"""The age from which an imported reading is history, which alarms ignore. A live one may be old by a wrong clock."""
 
 _GROUP_BITS: Final = 10
 """The lower bits of a series' ref. The series of one record differ only in these."""
@@ -71,6 +74,7 @@ class _EntryType(IntEnum):
     FLOAT_WINDOW = 3
     INTEGER_WINDOW = 4
     HISTORY_END = 5
+    IMPORT_END = 6
 
 
 class PresentGroup(NamedTuple):
@@ -79,6 +83,7 @@ class PresentGroup(NamedTuple):
     kept: dict[int, Kept]
     windows: dict[int, Reading | None]
     history_ends: dict[int, int]
+    import_ends: dict[int, int]
 
 
 class PresentColumns(NamedTuple):
@@ -112,6 +117,9 @@ class PresentReadings:
 
         self.history_ends: dict[int, int] = {}
         """The time of the newest reading that was imported as history, by ref. From features.V0_4 on."""
+
+        self.import_ends: dict[int, int] = {}
+        """The same for imported readings of any age, outside the future. From features.V0_5 on."""
 
         self._dirty_groups: set[int] = set()
         self._horizon = TIME_MAX
@@ -378,19 +386,20 @@ class PresentReadings:
         else:
             self._keep(ref, present)
 
-    def note_history(self, rows: Rows, times: Times) -> None:
-        """Advance each series' end of imported history to the newest of these readings."""
+    def advance_ends(self, by_ref: dict[int, int], rows: Rows, times: Times) -> None:
+        """Advance each series' time in `history_ends` or `import_ends` to the newest of these readings."""
         distinct, indexes = distinct_rows(rows, self._stats.count)
         ends = np.full(len(distinct), TIME_MIN)
         np.maximum.at(ends, indexes, times)
         for ref, end in zip(self._stats.array[REF][distinct].tolist(), ends.tolist(), strict=True):
-            self.history_ends[ref] = max(end, self.history_ends.get(ref, end))
+            by_ref[ref] = max(end, by_ref.get(ref, end))
             self._dirty_groups.add(ref >> _GROUP_BITS)
 
     def forget_history(self, refs: Iterable[int]) -> None:
         """Remove the ends of imported history of these deleted series."""
-        for ref in [ref for ref in refs if ref in self.history_ends]:
-            del self.history_ends[ref]
+        for ref in [ref for ref in refs if ref in self.history_ends or ref in self.import_ends]:
+            self.history_ends.pop(ref, None)
+            self.import_ends.pop(ref, None)
             self._dirty_groups.add(ref >> _GROUP_BITS)
 
     def has_window(self, series: Series) -> bool:
@@ -435,7 +444,9 @@ class PresentReadings:
 
     def records(self) -> dict[int, bytes]:
         """Encode the whole table. Return one record for each group of 1,024 refs that has entries."""
-        groups = {ref >> _GROUP_BITS for ref in (*self._kept, *self._windows, *self.history_ends)}
+        groups = {
+            ref >> _GROUP_BITS for ref in (*self._kept, *self._windows, *self.history_ends, *self.import_ends)
+        }
         return {group: self._record(group) for group in groups}
 
     def take_changes(self) -> dict[int, bytes | None]:
@@ -449,6 +460,7 @@ class PresentReadings:
         self._kept.update(group.kept)
         self._windows.update(group.windows)
         self.history_ends.update(group.history_ends)
+        self.import_ends.update(group.import_ends)
         self._refs = None
 
     def _record(self, group: int) -> bytes:
@@ -467,8 +479,11 @@ class PresentReadings:
                 parts.append(_SERIES.pack(ref, entry_type, window.time, bits_of_value(window.value)))
             else:
                 parts.append(_SERIES.pack(ref, _EntryType.NO_WINDOW, 0, 0))
-        for ref in filter(self.history_ends.__contains__, refs) if self.history_ends else ():
-            parts.append(_SERIES.pack(ref, _EntryType.HISTORY_END, self.history_ends[ref], 0))
+        for mark, ends in (
+            (_EntryType.HISTORY_END, self.history_ends),
+            (_EntryType.IMPORT_END, self.import_ends),
+        ):
+            parts += [_SERIES.pack(ref, mark, ends[ref], 0) for ref in refs if ref in ends] if ends else []
         return b"".join(parts)
 
 
@@ -519,12 +534,14 @@ def decode_group(key: bytes, record: bytes) -> PresentGroup:
     def read(cursor: Cursor) -> PresentGroup:
         found = list(_SERIES.iter_unpack(cursor.rest()))
         check_countable(0, *(ref for ref, *_ in found))
-        group = PresentGroup({}, {}, {})
+        group = PresentGroup({}, {}, {}, {})
         for ref, entry_type, time, bits in found:
             if _EntryType(entry_type) < _EntryType.NO_WINDOW:
                 group.kept[ref] = (time, bits) if entry_type == _EntryType.READING else None
             elif entry_type == _EntryType.HISTORY_END:
                 group.history_ends[ref] = time
+            elif entry_type == _EntryType.IMPORT_END:
+                group.import_ends[ref] = time
             else:
                 value = _FLOAT.unpack(_BITS.pack(bits))[0] if entry_type == _EntryType.FLOAT_WINDOW else bits
                 group.windows[ref] = None if entry_type == _EntryType.NO_WINDOW else Reading(time, value)

@@ -5,15 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
+from unittest.mock import patch
 
 import numpy as np
 import pytest
 
 from appliance import features
 from appliance.node.alarms import silent_values
+from appliance.node.reads.liveness import Liveness
+from appliance.node.status.status import Problem
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
+from raftberry.internal.v1.command_pb2 import Operation
 from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, memory_node
 from tests.node.alarms.test_keeper import PHONE
 from tests.virtual_loop import in_virtual_time
@@ -27,6 +31,7 @@ RECORDED = Path(__file__).parents[2] / "data/real-sensors"
 @pytest.fixture(autouse=True)
 def short_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(silent_values, "STEP_S", 1)
+    monkeypatch.setattr(silent_values, "aligned_delay_s", float)
 
 
 async def watch_dead(node: MemoryNode, *sensors: str) -> None:
@@ -87,6 +92,40 @@ async def test_an_older_cluster_only_shows_the_problem_and_watches_a_bridge_as_a
         assert await notes([node]) == []
         assert blind_alarms(node) == ["thaw"]
         assert [key[2] for key in node.state.alarms.instances if key[0] == "dead"] == [""]
+
+
+@in_virtual_time
+async def test_an_outage_of_mqtt_excuses_only_its_own_sensors() -> None:
+    async with memory_node() as node:
+        node.other_problems.append(lambda: [Problem("source_not_reached", "refused")])
+        await node.commit(Operation(set_feeds={"feeds": [{"sensor": "plug", "metric": "t", "topics": "a"}]}))
+        await watch_dead(node, "freezer", "plug")
+        assert await notes([node]) == ["Alarm thaw cannot ring: freezer T has been silent for 1 h"]
+        await pass_minutes(node, 2)
+        node.other_problems.pop()
+        await pass_minutes(node, 4)
+        assert not any("plug" in note for note in await notes([node]))
+        await pass_minutes(node, 2)
+        assert "plug T has been silent" in (await notes([node]))[-1]
+
+
+async def pass_minutes(node: MemoryNode, count: int) -> None:
+    for _ in range(count):
+        await node.wait(MINUTE_NS)
+        await asyncio.sleep(silent_values.STEP_S)
+
+
+@in_virtual_time
+async def test_dead_series_are_examined_in_turns_but_a_reading_counts_at_once() -> None:
+    async with memory_node() as node:
+        await watch_dead(node, *map(str, range(60)))
+        await notes([node])
+        with patch.object(Liveness, "silence_of", autospec=True, side_effect=Liveness.silence_of) as asked:
+            await notes([node])
+        assert 0 < asked.call_count <= 60
+        await node.store("7", "t", {NOW_NS: -18.0})
+        await pass_minutes(node, 1)
+        assert (await notes([node]))[1:] == ["Alarm thaw can ring again: 7 T is back"]
 
 
 async def overdue_gaps(metric: str, times: list[int], values: list[float]) -> list[int]:

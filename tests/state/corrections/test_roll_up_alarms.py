@@ -169,9 +169,9 @@ def test_the_record_of_corrected_windows_keeps_its_bytes() -> None:
         "0000000000000002 03 0000000000000005 3ff8000000000000"
         "0000000000000003 04 0000000000000005 fffffffffffffff9"
     )
-    assert decode_group(b"n", record) == ({}, {1: None, 2: (5, 1.5), 3: (5, -7)}, {})
+    assert decode_group(b"n", record) == ({}, {1: None, 2: (5, 1.5), 3: (5, -7)}, {}, {})
     with pytest.raises(CorruptData):
-        decode_group(b"n", record[:9] + b"\6" + record[10:])
+        decode_group(b"n", record[:9] + b"\7" + record[10:])
 
 
 async def test_an_alarm_rings_on_through_the_change_of_a_device(api: Api) -> None:

@@ -16,6 +16,7 @@ from appliance.state.alarms.operations import delete_alarm, set_alarm
 from appliance.state.alarms.records import decode_record, present_key
 from appliance.state.alarms.texts import sentence
 from appliance.state.operations import delete_series, write_readings
+from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS, Reading
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.home import FREEZER, MINUTE, SECOND, SILENT, YEAR_2036, Home
@@ -186,10 +187,22 @@ def test_imported_history_begins_an_alarm_only_below_its_level(level: int, count
     assert len(events(home)) == count
 
 
-def test_the_end_of_imported_history_keeps_its_bytes_and_goes_with_its_series() -> None:
-    home = Home()
+@pytest.mark.parametrize(
+    ("level", "more", "end"),
+    [
+        (features.V0_4, "", 2 + 8 * DAY_NS),
+        (features.V0_5, "0000000000000001 06 0000000000000002 0000000000000000", 2),
+    ],
+)
+def test_the_end_of_an_import_keeps_its_bytes_and_goes_with_its_series(
+    level: int, more: str, end: int
+) -> None:
+    home = Home(level=level)
     import_old(home)
-    record = bytes.fromhex("01 0000000000000001 05 0000000000000002 0000000000000000")
+    record = bytes.fromhex("01 0000000000000001 05 0000000000000002 0000000000000000" + more)
+    series = home.state.find_series("freezer", "temperature")
+    assert series
+    assert home.state.alarms.import_end(series) == end
     assert (present_key(0), record) in home.state.alarms.records()
     home.commit(delete_series("freezer", "temperature"))
     assert present_key(0) not in dict(home.state.alarms.records())
