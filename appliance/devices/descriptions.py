@@ -50,6 +50,16 @@ class Descriptions:
         description = merged(self._state.descriptions, facts, without_owner=without_owner)
         return description if source == metric else of_roll_up(description, metric, roll_up_unit)
 
+    def number_of(self, sensor: str, metric: str, word: str, *, usual: float) -> float:
+        """Return the number that stands for the state `word` in a series, or `usual` if none does.
+
+        The owner's words come first, since they may be swapped. Then the automatic ones, since they may be translated.
+        """
+        both = (self.describe(sensor, metric, without_owner=flag).all_words for flag in (False, True))
+        return next(
+            (number for words in both for number, each in words.items() if each.casefold() == word), usual
+        )
+
     def layer(self, sensor: str, metric: str) -> Layer:
         """Return the merged layers of a series, without the name, room and hiding that are set for its whole device."""
         return series_layer(self._state.descriptions, self._facts(sensor, metric))

@@ -65,9 +65,7 @@ def offline_sources(
         if state.find_series(*names) or state.find_series(*names, is_text=True):
             other = describe(*names, without_owner=True)
             if other.device_class == "connectivity" and other.device == device:
-                # The owner's words come first, since they may be swapped.
-                words = (*describe(*names).all_words.items(), *other.all_words.items())
-                number = next((number for number, word in words if word.casefold() == "offline"), 0)
+                number = Descriptions(state).number_of(*names, "offline", usual=0)
                 found += [OfflineSource(names, False, (number,)), OfflineSource(names, True, _TEXT_IDS)]
     return [one for one in found if state.find_series(*one.names, is_text=one.is_text)]
 

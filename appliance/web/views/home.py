@@ -391,18 +391,5 @@ class _Page(Struct, frozen=True):
         if not description.all_words:
             return description.unit == "%" and value <= LOW_BATTERY_PERCENT
         # Some sensors of rtl_433 send a level between their 0 and 1.
-        low = self._number_of((description.sensor, description.metric), "low", usual=1)
+        low = Descriptions(self.state).number_of(description.sensor, description.metric, "low", usual=1)
         return abs(value - low) <= LOW_BATTERY_PERCENT / 100
-
-    def _number_of(self, name: Name, word: str, *, usual: float) -> float:
-        """Return the number that stands for the state `word` in a series, or `usual` if none does.
-
-        The owner's words are searched first, which may be swapped. Then the automatic ones, since the owner's may be
-        translated.
-        """
-        for without_owner in (False, True):
-            words = Descriptions(self.state).describe(*name, without_owner=without_owner).all_words
-            for number, each in words.items():
-                if each.casefold() == word:
-                    return number
-        return usual
