@@ -156,4 +156,11 @@ def time_format(epoch: str, zone: ZoneInfo | None) -> Callable[[Integers], list[
         offset = local[19:]
         return f"{local[:19]}{fraction}{'Z' if offset == '+00:00' else offset}"
 
-    return lambda times: list(map(as_text, times.tolist()))
+    def as_texts(times: Integers) -> list[str]:
+        # numpy is several times as fast, but knows no zones, and takes the earliest time for "not a time".
+        if zone is not None or TIME_MIN in times:
+            return list(map(as_text, times.tolist()))
+        texts = np.datetime_as_string(times.view("datetime64[ns]")).tolist()
+        return [text.rstrip("0").removesuffix(".") + "Z" for text in texts]
+
+    return as_texts

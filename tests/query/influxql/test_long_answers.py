@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+from zoneinfo import ZoneInfo
 
+import numpy as np
 import pytest
 
 from appliance.node.budget import Limit
 from appliance.query.influxql import answer_buffer, costs, results, stored
+from appliance.query.influxql.tables import time_format
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from tests.query.influxql.server import LINES
 from tests.query.influxql.test_budget import request, stay
 
@@ -75,3 +79,9 @@ async def test_a_chunked_answer_has_a_document_on_each_line(long, monkeypatch) -
     chunks = [json.loads(line)["results"][0] for line in answer.text.splitlines()]
     assert [one.get("partial") for one in chunks] == [True, True, None]
     assert [row[0] for one in chunks for row in one["series"][0]["values"]] == list(range(5_000))
+
+
+@pytest.mark.parametrize("time_ns", [TIME_MIN, TIME_MIN + 1, -1, 0, 10**10, 15 * 10**8, TIME_MAX])
+def test_times_without_a_zone_are_spelled_as_in_utc(time_ns: int) -> None:
+    times = np.array([time_ns, 1_767_225_600_000_120_000])
+    assert time_format("", None)(times) == time_format("", ZoneInfo("UTC"))(times)
