@@ -9,6 +9,8 @@ out=$(realpath "$3")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
+# Debian 13's packages have these only below /usr.
+for folder in bin lib; do [ -e "$kernel/$folder" ] || ln -s "usr/$folder" "$kernel/$folder"; done
 version=$(ls "$kernel/lib/modules")
 depmod -b "$kernel" "$version"
 mkdir -p initrd/{bin,proc,sys,dev,root,modules}
@@ -18,8 +20,9 @@ for module in virtio_mmio virtio_pci virtio_blk virtio_net crc32c_generic ext4; 
   modprobe -d "$kernel" -S "$version" --show-depends $module | sed -n 's/^insmod //p'
 done | awk '!seen[$1]++ { print $1 }' > modules
 while read -r file; do
-  cp "$file" initrd/modules/
-  basename "$file" >> initrd/modules/order
+  name=$(basename "$file" .xz)
+  xz --decompress --stdout --force "$file" > "initrd/modules/$name"
+  echo "$name" >> initrd/modules/order
 done < modules
 cp "$init" initrd/init
 chmod +x initrd/init
