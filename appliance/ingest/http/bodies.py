@@ -17,6 +17,7 @@ from starlette.requests import Request
 
 from appliance import limits
 from appliance.errors import NotApplied, Overloaded
+from appliance.host import memory
 from appliance.node.yielding import maybe_yield
 
 BODY_BYTES_MAX: Final = 25_000_000
@@ -24,6 +25,9 @@ BODY_BYTES_MAX: Final = 25_000_000
 
 ALL_BODIES_BYTES_MAX: Final = 32 * limits.MIB
 """The memory for all bodies together, which a Pi must be able to spare."""
+
+TRIM_EVERY_BYTES: Final = 5 * limits.MIB
+"""A large body is mapped by itself and cannot reuse the free heap. So that goes back to the system as it grows."""
 
 BODIES_MAX: Final = 64
 """The requests that are read and written at the same time. Others wait up to SLOT_WAIT_S with their bodies unread."""
@@ -147,6 +151,8 @@ class _Held:
         if self.size_bytes + size_bytes > BODY_BYTES_MAX:
             raise OversizedBody(_TOO_LARGE)
         self._bodies.take(size_bytes)
+        if self.size_bytes % TRIM_EVERY_BYTES + size_bytes >= TRIM_EVERY_BYTES:
+            asyncio.get_running_loop().run_in_executor(None, memory.give_back)
         self.size_bytes += size_bytes
 
     def give_back(self) -> None:

@@ -10,7 +10,7 @@ from appliance.errors import NoLeader, OutcomeUnknown, OutOfSpace, Overloaded, Q
 from appliance.ingest.influx import handler
 from appliance.ingest.left_out import LeftOut
 from tests.ingest.line_port import LinePort
-from tests.memory_node import NOW_NS
+from tests.memory_node import NOW_NS, until
 
 
 @pytest.mark.parametrize("body", ["", "\n", "# nothing"])
@@ -116,3 +116,11 @@ async def test_a_large_body_is_in_memory_once(port, lines):
     finally:
         tracemalloc.stop()
     assert await port.node.readings("a", "x") == {NOW_NS: 1}
+
+
+async def test_a_large_body_returns_the_free_heap_to_the_system(port):
+    with patch("appliance.host.memory.give_back") as give_back:
+        await port.write(b"#" * 1_000_000)
+        assert not give_back.called
+        await port.write(b"#" * 6_000_000)
+        await until(lambda: give_back.called)
