@@ -5,7 +5,7 @@
 idle    CPU and memory of an idle cluster
 house   CPU, wear and memory under the usual house
 writes  one client by gRPC, MQTT and line protocol, with and without pauses; bulk
-flushes gRPC on this disk, and with flushes of 3 to 10 ms as on a Pi: one client, also beside a sensor; 64 clients
+flushes gRPC on this disk, and with flushes of 3 to 10 ms: one client, also beside a sensor; 64 clients
 sensors the wear by 20 and by 100 sensors that each write once a second, on both kinds of disk
 delays  from a write to a watcher on each node, and through a broker that a follower serves
 start   CPU until a restarted follower tells systemd that it is ready
