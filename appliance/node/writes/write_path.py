@@ -130,6 +130,8 @@ class WritePath:
         now_ns = self._clock.monotonic_ns()
         self._note_leader()
         self._proposals.expire(now_ns, "no leader took the write before its deadline")
+        # Otherwise the pauses of expired writes would pile up while nothing can be sent.
+        del self._batching.pauses_ns[self._queued_count() :]
         if self._hold_until_ns is not None and now_ns >= self._hold_until_ns:
             self._hold_until_ns = None
             self._scheduler.emit(Event.LEADERSHIP)

@@ -176,3 +176,16 @@ def test_a_former_leader_forwards_without_a_pace() -> None:
             while not done:
                 made.run_for(1)
             assert made.clock.now_ns - begin_ns < 100 * MILLISECOND_NS
+
+
+def test_expired_writes_leave_no_pauses_behind() -> None:
+    """While a follower hears its leader but cannot forward, steady senders never let its queue run empty."""
+    with cluster() as made:
+        made.elect()
+        made.refuses = lambda _sender, _receiver, frame: frame.HasField("forward")
+        core = made.followers[0].core
+        expired: list[object] = []
+        for _ in range(50):
+            core.submit(put(), made.clock.now_ns + 250 * MILLISECOND_NS, expired.append)
+            made.run_for(100)
+        assert len(core.writes._batching.pauses_ns) == 50 - len(expired) == 2
