@@ -381,7 +381,7 @@ class Node:
     ) -> OperationResult:
         """Propose an operation and await its result. In a new cluster, first wait for the feature level it needs."""
         if self.state.feature_level == features.FIRST and operation.WhichOneof("kind") in features.REQUIRED:
-            await NewCluster().wait_for_level(self)
+            await NewCluster().wait_for_level(self, deadline_ns)
         return await self.write(operation, deadline_ns=deadline_ns)
 
     @property

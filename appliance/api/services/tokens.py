@@ -73,7 +73,7 @@ class AccessService(Service):
                 "this token is of another CA than this node's: nothing was made; make it from the secret that the "
                 "cluster was founded with (cluster.secret_file)"
             )
-        await NewCluster().wait_for_level(self._node)
+        await NewCluster().wait_for_level(self._node, deadline_ns(context))
         state = self._node.state
         check_level("a token from a file", features.V0_5, state.feature_level)
         held = state.access.by_hash.get(record.hash)

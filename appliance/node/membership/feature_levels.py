@@ -108,9 +108,14 @@ _LATER_OPTIONS: Final[Mapping[str, tuple[_Option, ...]]] = {
 def check_level(subject: str, needed: int, level: int) -> None:
     """Refuse a request that needs a higher level than the cluster has. Raises ConditionFailed."""
     if needed > level:
+        remedy = (
+            "it is new, so try again when every node runs"
+            if level == features.FIRST
+            else "upgrade every node"
+        )
         raise ConditionFailed(
-            f"{subject} needs feature level {needed}, the cluster has {level}: nothing was changed; upgrade every "
-            "node, the level then rises by itself"
+            f"{subject} needs feature level {needed}, the cluster has {level}: nothing was changed; {remedy}, the "
+            "level then rises by itself"
         )
 
 

@@ -1,7 +1,8 @@
 """Lets the first writes to a new cluster wait for its feature level, so that they can use every operation.
 
 A cluster is ready up to a second before its level rises. It stays at the first level while a founding member is away,
-so writes wait only until the node has served for WAIT_S. Loop thread only.
+so readings wait only until the node has served for WAIT_S. A call that would be refused at that level waits for most
+of its deadline. Loop thread only.
 """
 
 from __future__ import annotations
@@ -30,10 +31,11 @@ class NewCluster:
     def __init__(self) -> None:
         self._end_s = inf
 
-    async def wait_for_level(self, node: _Node) -> None:
-        """Wait until the cluster has left the first feature level, for WAIT_S at most."""
-        own_end_s = time.monotonic() + WAIT_S
+    async def wait_for_level(self, node: _Node, deadline_ns: int | None = None) -> None:
+        """Wait until the cluster has left the first level: for WAIT_S, or while a refusal still meets the deadline."""
+        wait_s = WAIT_S if deadline_ns is None else 0.75 * (deadline_ns / 1e9 - time.monotonic())
+        own_end_s = time.monotonic() + wait_s
         while node.state.feature_level == features.FIRST and time.monotonic() < min(own_end_s, self._end_s):
             if node.has_quorum():
-                self._end_s = min(self._end_s, time.monotonic() + WAIT_S)
+                self._end_s = min(self._end_s, time.monotonic() + wait_s)
             await asyncio.sleep(POLL_EVERY_S)
