@@ -48,8 +48,9 @@ class BackupKeeper:
         return joined_task(self._follow(), name="backup schedule")
 
     def restart(self) -> None:
-        """Restart the backup task with the current schedule now, which also retries a failed backup."""
-        self._restart.set()
+        """Apply a changed schedule now, or retry a failed backup. Otherwise a running backup goes on."""
+        if not (self._backups and self._backups.follows(self._schedule())):
+            self._restart.set()
 
     async def trouble(self, folder: str, *, deadline_ns: int) -> str:
         """Return why this node cannot write backups to a folder, or an empty string."""

@@ -78,6 +78,10 @@ class Backups:
         if await record_backup(self._node, newest_ns, written_by=self._node.name):
             self._recorded_ns = newest_ns
 
+    def follows(self, schedule: BackupSchedule | None) -> bool:
+        """Return whether this is its schedule, and its last poll has not failed."""
+        return schedule == self._schedule and not self._failure
+
     def problem(self) -> str:
         """Return the status text for an overdue, ahead, future or damaged backup, or for a full disk, or ""."""
         # The record knows manual backups, and this node's last one before its start. Another node's backups would

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import stat
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import grpc
 import pytest
@@ -88,6 +90,29 @@ async def test_backups_begin_at_once_move_to_another_node_and_end_from_any(
         await two.call(STOP_BACKUPS)
         await until(lambda: not has_backup_problem(first))
         assert len(list(disk.iterdir())) == 2
+
+
+async def test_a_repeated_schedule_retries_a_failed_backup_but_ends_no_running_one(
+    tmp_path: Path, disk: Path
+) -> None:
+    schedule = {"folder": str(disk), "every_nano": DAY_NS, "keep": 2}
+    may_go_on = asyncio.Event()
+    async with memory_node() as node, keeping(node, tmp_path) as api:
+        with patch.object(node, "backup", side_effect=OSError("unplugged")):
+            await api.call(START_BACKUPS, **schedule)
+            await until(lambda: has_backup_problem(node))
+
+        async def held_backup(*arguments, **options):
+            await may_go_on.wait()
+            return await MemoryNode.backup(node, *arguments, **options)
+
+        with patch.object(node, "backup", side_effect=held_backup) as backup:
+            await api.call(START_BACKUPS, **schedule)
+            await until(lambda: backup.called)
+            await api.call(START_BACKUPS, **schedule)
+            may_go_on.set()
+            await until(lambda: node.state.settings.last_backup.written_by)
+        assert backup.call_count == 1
 
 
 async def test_a_wrong_schedule_is_refused_and_changes_nothing(tmp_path: Path, disk: Path) -> None:
