@@ -21,11 +21,11 @@ WAITING = "waiting for the other founders"
 
 
 class Place(Struct, frozen=True):
-    """The member that has this node's name in an existing cluster, and the other members, one of which may lead."""
+    """The member that has this node's name in an existing cluster, and all members, one of which may lead."""
 
     cluster_id: ClusterId
     member_id: MemberId
-    others: tuple[Member, ...]
+    members: tuple[Member, ...]
 
 
 def next_step(
@@ -75,7 +75,6 @@ def _enter(own: Founder, members: list[FounderResponse]) -> Founding | Place | s
     if newest.known_member_id == own.member_id:
         return Founding(newest.cluster_id, newest.members, newest.version)
     if newest.known_member_id:
-        others = tuple(one for one in newest.members if one.name != own.name)
-        return Place(newest.cluster_id, newest.known_member_id, others)
+        return Place(newest.cluster_id, newest.known_member_id, newest.members)
     cause = "" if own.name in newest.founders else " (its cluster.initial_members differ, and lack that name)"
     return f"this node waits, because the cluster of {newest.name} has no member {own.name}{cause}; {NEEDS_INVITE}"

@@ -158,8 +158,8 @@ def test_a_twin_displaces_nobody_and_a_removed_device_needs_an_invite(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     cluster.start()
-    leader = cluster.leader()
-    node = cluster.others(leader)[0]
+    node = cluster.leader()
+    other = cluster.others(node)[0]
     member_id = node.wait_status().member_id
     with Node(
         node.name, tmp_path / "twin/data", node.initial_members, secured=True, settings=node.settings
@@ -170,7 +170,7 @@ def test_a_twin_displaces_nobody_and_a_removed_device_needs_an_invite(
         twin.wait_problem("the leader does not reach this device")
         node.start()
         assert node.wait_voters(3).member_id == member_id
-    leader.command("members", "remove", node.name)
+    other.command("members", "remove", node.name)
     node.wait_role(cluster_pb2.ROLE_REMOVED)
     assert "raftberry invite" in node.problems()
     wipe(node)

@@ -83,11 +83,11 @@ class _Rounds:
         )
         credentials = self._serving.trust.peer_credentials
         responses = await asyncio.gather(
-            *(ask_replacement(peer, credentials, request) for peer in addresses_of(place.others))
+            *(ask_replacement(peer, credentials, request) for peer in addresses_of(place.members))
         )
         reason = next(
             (one.refusal or "the cluster has accepted it" for one in responses if one.from_leader),
-            "that member still runs, or the others have no majority without it. Start them. If too many are lost, "
+            "the others have no majority without it. Start them. If too many are lost, "
             f"type `sudo raftberry recover` on one that has the data; then {NEEDS_INVITE}",
         )
         return f"this node is blank, and waits to take the place of the member {own.name}: {reason}"
