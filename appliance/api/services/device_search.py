@@ -55,9 +55,9 @@ class DeviceSearch:
                 if with_roll_ups or not is_roll_up(name[1]):
                     yield Descriptions(self._node.state).describe(*name)
 
-    async def device(self, wanted: str) -> Description | None:
+    async def device(self, wanted: str, *, by_original_name: bool = False) -> Description | None:
         """Find the device with the id `wanted`, or else with that name, and return the description of one of its
-        series.
+        series. `by_original_name` compares the names from before the owner's changes.
 
         Returns None if there is no such device. Raises InvalidArgument if several have the name.
         """
@@ -69,7 +69,8 @@ class DeviceSearch:
                 async for one in found:
                     if one.device == wanted:
                         return one
-                    if len(named) < AMBIGUOUS_NAMED_MAX and one.device_name.casefold() == name:
+                    device_name = self._original_name(one) if by_original_name else one.device_name
+                    if len(named) < AMBIGUOUS_NAMED_MAX and device_name.casefold() == name:
                         named.setdefault(one.device, one)
         if len(named) > 1:
             ids = ", ".join(map(repr, named))
@@ -77,6 +78,11 @@ class DeviceSearch:
                 "device", f"several devices are called {wanted!r}; give the id of one: {ids}"
             )
         return next(iter(named.values()), None)
+
+    def _original_name(self, one: Description) -> str:
+        original = Descriptions(self._node.state).describe(one.sensor, one.metric, without_owner=True)
+        # A series that the owner has moved would give the name of its former device.
+        return (original if original.device == one.device else one).device_name
 
 
 def has_words(description: Description, words: set[str]) -> bool:

@@ -308,7 +308,8 @@ class DeviceService(Service):
 
 async def _device_id(search: DeviceSearch, wanted: str) -> str:
     """Return the id of the device with an id or a name. Raises NotFound, InvalidArgument."""
-    found = await search.device(wanted)
+    # A script that renames a device gives the original name in each run.
+    found = await search.device(wanted) or await search.device(wanted, by_original_name=True)
     if found is None:
         raise NotFound(f"there is no device {wanted!r}; `raftberry device list` shows them all")
     return found.device
