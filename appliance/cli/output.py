@@ -104,6 +104,11 @@ def emit_change(settings: Row, result: Row, output: str) -> None:
     emit_one(dict(sorted(row.items(), key=lambda field: field[0] == "changed")), output)
 
 
+def set_result(response: Any) -> Row:
+    """Return the position in the log that a setting's response names, and whether the call has changed something."""
+    return {"index": response.index, "term": response.term} | changed_field(response)
+
+
 def changed_field(response: Any) -> Row:
     """Return the field that says whether a call has changed something. It is None if the node is too old to say."""
     return {"changed": response.changed if response.HasField("changed") else None}

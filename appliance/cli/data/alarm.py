@@ -16,7 +16,7 @@ from appliance.cli.data.alarm_history import emit_events, history
 from appliance.cli.data.alarm_quiet import own_zone_name, quiet_hours, quiet_text
 from appliance.cli.data.alarm_target import target, test
 from appliance.cli.narrow import emit_fitted, note_fitted
-from appliance.cli.output import Row, changed_field, emit, emit_change, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_one, set_result
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.tables import Text
@@ -203,11 +203,7 @@ def set_alarm(
         "series": f"{stored.sensor}/{stored.metric}",
         "condition": _format_condition(stored),
     }
-    result = (
-        row
-        | {"watched": state.watched_count, "index": response.index, "term": response.term}
-        | changed_field(response)
-    )
+    result = row | {"watched": state.watched_count} | set_result(response)
     emit_change(row | {"to": list(stored.to)} if stored.to else row, result, output)
     _warn_of_resets(earlier, stored)
     _note_remarks(remark, response.remark, is_state=is_on_text and not _is_on_text(stored))

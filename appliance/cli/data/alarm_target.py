@@ -13,7 +13,7 @@ import click
 from appliance.cli.common import DurationType, given, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_ERROR
-from appliance.cli.output import Row, changed_field, emit, emit_change, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_one, set_result
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.warnings import warn_of
 from appliance.errors import PermissionDenied
@@ -104,11 +104,7 @@ def set_target(
     )
     row: Row = {"target": name, "kind": stored.kind}
     settings = {key: value for key, value in _row(stored).items() if key in ("heartbeat", "node_problems")}
-    emit_change(
-        row | settings,
-        row | {"index": response.index, "term": response.term} | changed_field(response),
-        output,
-    )
+    emit_change(row | settings, row | set_result(response), output)
     earlier = next((one for one in listed.targets if one.name == name), alarm_pb2.AlarmTargetState())
     warn_of_resets(_options(earlier), _options(stored))
     if not earlier.name and (ringing := [one.alarm.name for one in listed.alarms if one.ringing]):

@@ -10,7 +10,7 @@ from appliance.cli.common import CONSISTENCIES, consistency_option, output_optio
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.data.descriptions import given_fields, reset_fields, reset_option, search_option
 from appliance.cli.data.device_changes import COMMANDS
-from appliance.cli.output import Row, changed_field, emit, emit_change
+from appliance.cli.output import Row, emit, emit_change, set_result
 from appliance.rpc.methods import LIST_DEVICES, SET_DEVICE
 from raftberry.v1 import device_pb2
 from raftberry_grpc.connection import Connection
@@ -93,10 +93,7 @@ def set_device(
     try:
         for request.device in wanted:
             response = connection.call(SET_DEVICE, request)
-            changed.append(
-                {"device": response.device, "index": response.index, "term": response.term}
-                | changed_field(response)
-            )
+            changed.append({"device": response.device} | set_result(response))
     finally:
         if changed and len(wanted) > 1:
             columns = ("device", "index", "term", *settings, "changed")

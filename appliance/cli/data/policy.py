@@ -16,7 +16,7 @@ from appliance.cli.data.policy_forecast import (
     warn_of_deleting,
     warn_of_setting,
 )
-from appliance.cli.output import Row, changed_field, emit, emit_one
+from appliance.cli.output import Row, emit, emit_one, set_result
 from appliance.cli.questions import confirm, confirm_at_terminal
 from appliance.cli.resets import Options, duration_option, warn_of_resets
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
@@ -143,9 +143,7 @@ def set_policy(
     if deletes:
         confirm_at_terminal("Set the policy, and delete the older readings?", yes=yes)
     response = connection.call(SET_POLICY, policy_pb2.SetPolicyRequest(policy=wanted), is_repeatable=True)
-    emit_one(
-        _row(wanted) | {"index": response.index, "term": response.term} | changed_field(response), output
-    )
+    emit_one(_row(wanted) | set_result(response), output)
     _note_matching(connection, series)
 
 

@@ -8,7 +8,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.output import Row, changed_field, emit, emit_change
+from appliance.cli.output import Row, emit, emit_change, set_result
 from appliance.errors import NotFound
 from appliance.names.globs import check_name
 from appliance.rpc.methods import LIST_PRICES, SET_PRICES
@@ -137,9 +137,7 @@ def _remove(meter: price_pb2.MeterPrices, from_date: str | None) -> bool:
 
 def _save(connection: Connection, meter: price_pb2.MeterPrices) -> Row:
     response = connection.call(SET_PRICES, price_pb2.SetPricesRequest(meter=meter))
-    return {"price_count": len(meter.prices), "index": response.index, "term": response.term} | changed_field(
-        response
-    )
+    return {"price_count": len(meter.prices)} | set_result(response)
 
 
 def _row(meter: price_pb2.MeterPrices, one: price_pb2.Price) -> Row:

@@ -10,7 +10,7 @@ import click
 from appliance.cli.common import CONSISTENCIES, consistency_option, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.data.descriptions import given_fields, reset_fields, reset_option, search_option
-from appliance.cli.output import Row, changed_field, emit, emit_change
+from appliance.cli.output import Row, emit, emit_change, set_result
 from appliance.cli.resets import Options, read_earlier, warn_of_resets
 from appliance.errors import ConditionFailed, InvalidArgument, NotFound
 from appliance.names.globs import is_pattern
@@ -219,7 +219,7 @@ def _store_with_series(connection: Connection, asked: device_pb2.SetDescriptionR
         if "--replace" in str(error):
             raise
         raise ConditionFailed(f"{error}; add --replace to change them") from error
-    return {"index": response.index, "term": response.term} | changed_field(response)
+    return set_result(response)
 
 
 def _describe(connection: Connection, request: device_pb2.SetDescriptionRequest, *, may_create: bool) -> Row:
@@ -232,12 +232,7 @@ def _describe(connection: Connection, request: device_pb2.SetDescriptionRequest,
         response = _set_description(connection, request)
         response.changed = True  # The series is new.
     devices: Row = {"device_count": response.device_count} if response.device_count else {}
-    return {
-        "series_count": response.series_count,
-        **devices,
-        "index": response.index,
-        "term": response.term,
-    } | changed_field(response)
+    return {"series_count": response.series_count, **devices} | set_result(response)
 
 
 def _set_description(

@@ -8,7 +8,7 @@ import click
 
 from appliance.cli.common import DurationType, output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.output import Row, changed_field, emit, emit_change, emit_one
+from appliance.cli.output import Row, emit, emit_change, emit_one, set_result
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.rpc.methods import DELETE_VIEW, LIST_VIEWS, SET_VIEW
 from appliance.times.nanoseconds import MILLISECOND_NS
@@ -94,11 +94,7 @@ def set_view(
     views = read_earlier(connection, LIST_VIEWS, view_pb2.ListViewsRequest()).views
     response = connection.call(SET_VIEW, view_pb2.SetViewRequest(view=saved, replace=True))
     settings = {"view" if key == "name" else key: value for key, value in _row(saved).items()}
-    emit_change(
-        settings,
-        {"view": name, "index": response.index, "term": response.term} | changed_field(response),
-        output,
-    )
+    emit_change(settings, {"view": name} | set_result(response), output)
     earlier = next((one for one in views if one.name == name), view_pb2.View())
     warn_of_resets(_options(earlier), _options(saved))
 
