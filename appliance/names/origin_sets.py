@@ -63,11 +63,12 @@ def origins_of(packed: bytes) -> list[Origin]:
     return [decode_origin(encoded) for encoded in unpack(packed).kept]
 
 
-def with_origin(packed: bytes, origin: bytes) -> tuple[bytes, bool]:
+def with_origin(packed: bytes, origin: bytes, *, is_earlier: bool = False) -> tuple[bytes, bool]:
     """Add an encoded origin to a series' packed origins. Return the new bytes, and whether it replaced one.
 
-    An origin of the same Home Assistant entity is replaced. A malformed origin changes nothing. One that is too large,
-    or one too many, is counted as left out.
+    An origin of the same Home Assistant entity is replaced. If the new one `is_earlier`, the tags that differ only
+    count as changed, once. A malformed origin changes nothing. One that is too large, or one too many, is counted as
+    left out.
     """
     texts = _checked_texts(origin)
     if texts is None:
@@ -84,9 +85,14 @@ def with_origin(packed: bytes, origin: bytes) -> tuple[bytes, bool]:
         for position, other in enumerate(origins.kept):
             other_texts = texts_of(other)
             if _entity(other_texts) == entity:
-                origins.kept[position] = origin
-                _note_changes(origins.changed_tags, _tags(other_texts), _tags(texts))
-                return _pack(origins), True
+                older, newer = _tags(other_texts), _tags(texts)
+                if is_earlier:
+                    known = dict.fromkeys(origins.changed_tags, "")
+                    older, newer = newer | known, older | known
+                else:
+                    origins.kept[position] = origin
+                _note_changes(origins.changed_tags, older, newer)
+                return _pack(origins), not is_earlier
     if fits and len(origins.kept) < limits.ORIGINS_MAX:
         origins.kept.append(origin)
         return _pack(origins), False

@@ -63,17 +63,11 @@ def write_origins(connection: Connection, collected: Collected) -> Iterator[str]
     size_bytes = REQUEST_BYTES
     too_long = ""
     for series in () if _has_own_prefix(collected) else collected.present():
-        # The origins of a series stay together if they fit, so that its newest tags replace the older ones.
-        if (
-            size_bytes > REQUEST_BYTES // 2
-            or len(requests[-1]) + len(series.origins) > ORIGINS_PER_REQUEST_MAX
-        ):
-            size_bytes = REQUEST_BYTES
         for encoded, time in sorted(series.origins.items(), key=lambda item: item[1]):
             if len(encoded) - len(texts_of(encoded)) > ORIGIN_BYTES_MAX:
                 too_long = series.name
                 continue
-            if size_bytes >= REQUEST_BYTES:
+            if size_bytes >= REQUEST_BYTES or len(requests[-1]) == ORIGINS_PER_REQUEST_MAX:
                 requests.append([])
                 size_bytes = 0
             measurement, tags, field, field_type = decode_origin(encoded)

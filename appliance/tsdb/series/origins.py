@@ -84,7 +84,7 @@ class OriginTable:
         wanted = self.replaced_count - count
         return list(islice(reversed(self._replaced), wanted)) if 0 <= wanted <= len(self._replaced) else None
 
-    def note(self, origins: Iterable[tuple[int, bytes]]) -> None:
+    def note(self, origins: Iterable[tuple[int, bytes]], *, is_earlier: bool = False) -> None:
         """Add a batch's origins to their series.
 
         origins: pairs of row and encoded origin, in order. It never raises.
@@ -94,7 +94,7 @@ class OriginTable:
             before = stats.origins[row]
             if before == origin or not self._suits(row, origin):
                 continue
-            packed, has_replaced = self._with(before, origin)
+            packed, has_replaced = self._with(before, origin, is_earlier=is_earlier)
             if packed == before:
                 continue
             stats.before_change(row)
@@ -112,17 +112,14 @@ class OriginTable:
     def note_imported(self, origins: Iterable[tuple[SeriesKey, bytes, int]]) -> None:
         """Add origins, each with the key of its names and the time of its last line, to the series that have readings.
 
-        One from before a series' last reading replaces none that the series had before this call. So history leaves the
-        tags of newer lines alone, and importing it twice does not count as a tag that keeps changing.
+        One from before a series' last reading replaces none. So history leaves the tags of newer lines alone, and
+        importing it twice does not count as a tag that keeps changing.
         """
         stats = self._series.stats
-        before: dict[int, bytes] = {}
         for key, origin, last_ns in origins:
             row = self._series.rows.get(text_key(key) if origin.startswith(_STRING) else key)
             if row is not None and stats.kind[row] > NO_KIND:
-                _, replaces = with_origin(before.setdefault(row, stats.origins[row]), origin)
-                if not replaces or last_ns >= stats.last_time[row]:
-                    self.note([(row, origin)])
+                self.note([(row, origin)], is_earlier=last_ns < stats.last_time[row])
 
     def name_of(self, ref: int) -> str:
         """Return the name of a series for a message, or "" if it was deleted."""
@@ -145,12 +142,12 @@ class OriginTable:
         """Return the series in which an event occurred last, or None if it was deleted."""
         return self._series.by_key(noticed.key)
 
-    def _with(self, before: bytes, origin: bytes) -> tuple[bytes, bool]:
+    def _with(self, before: bytes, origin: bytes, *, is_earlier: bool = False) -> tuple[bytes, bool]:
         """Return a series' packed origins with one more, and whether that replaced another.
 
         Unchanged if it does not fit.
         """
-        packed, has_replaced = with_origin(before, origin)
+        packed, has_replaced = with_origin(before, origin, is_earlier=is_earlier)
         fits = self.shared.fits((len(before), len(packed)))
         return (packed, has_replaced) if fits else (before, False)
 
