@@ -72,4 +72,5 @@ class Adviser(Struct, frozen=True):
                 ),
                 collected.conflicts.total + sum(bad.count for summary in summaries for bad in summary.bad),
                 options.zone is UTC_ZONE and any(plan.times.zone_source == "--timezone" for plan in tables),
+                tuple(one for plan in tables for one in plan.remedies),
             )

@@ -59,6 +59,9 @@ class Outcome(Struct, frozen=True):
     assumes_utc: bool
     """Whether times have no zone, and nothing names one."""
 
+    remedies: tuple[Remedy, ...] = ()
+    """Further options, in case the file has tables side by side."""
+
     @property
     def keeps_most(self) -> bool:
         """Whether more is imported than left out."""
@@ -93,9 +96,9 @@ def advise(
 
 def advise_keeping_all(remedies: Sequence[Remedy], options: ImportOptions, dry_run: DryRun) -> list[str]:
     """Search by dry runs for options with which an import drops no reading, and return the advice as lines."""
-    solutions = [
-        solution for solution in _Search(options, dry_run).solutions(remedies) if not solution[1].lost_count
-    ]
+    # An outcome's own remedies would leave columns out.
+    search = _Search(options, lambda tried: replace(dry_run(tried), remedies=()))
+    solutions = [solution for solution in search.solutions(remedies) if not solution[1].lost_count]
     return ["A dry run keeps all with:", *_describe(solutions)] if solutions else []
 
 
@@ -116,12 +119,8 @@ class _Search:
         """Return the combinations of remedies that make a dry run succeed, without those that contain a smaller one."""
         solutions = self._explore((), remedies)
         solutions = [solution for solution in solutions if solution[1].keeps_most] or solutions
-        words = [set(_flags(steps)) for steps, _ in solutions]
-        return [
-            solution
-            for solution, own in zip(solutions, words, strict=True)
-            if not any(other < own for other in words)
-        ]
+        sufficient = [set(_flags(steps)) for steps, outcome in solutions if not outcome.remedies]
+        return [one for one in solutions if not any(other < set(_flags(one[0])) for other in sufficient)]
 
     def _explore(self, steps: _Steps, remedies: Sequence[Remedy]) -> list[_Solution]:
         rivals = [found for one in remedies if not one.is_last_resort and (found := self._try((*steps, one)))]
@@ -158,7 +157,7 @@ class _Search:
         else:
             # A later remedy may have made the cells readable that an earlier --skip-bad was for.
             strict = () if outcome.lost_count else tuple(one for one in steps if one is not SKIP_BAD)
-            return self._try(strict) or [(steps, outcome)]
+            return self._try(strict) or [*self._explore(steps, outcome.remedies), (steps, outcome)]
         return self._explore(steps, remedies)
 
 
@@ -197,6 +196,8 @@ def _describe(solutions: Sequence[_Solution]) -> Iterator[str]:
                 isinstance(v, tuple) or final.get(k) == v for k, v in remedy.changes.items()
             ):
                 yield f"      {remedy.effect}"
+        if outcome.remedies:
+            yield "      reads all columns by these times, which is wrong for tables side by side"
         span = ", " + " to ".join(map(format_time, outcome.span_unix_nano)) if outcome.reading_count else ""
         lost = f"; {outcome.lost_count} left out" if outcome.lost_count else ""
         yield f"      gives {counted(outcome.reading_count)} in {outcome.series_count} series{span}{lost}"

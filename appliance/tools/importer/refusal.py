@@ -48,10 +48,6 @@ class Unreadable(FileRefused):
     """A cell or a line has no meaning. If the last line has no line end, a power cut may be the cause."""
 
 
-class TextBeyondHeader(Unreadable):
-    """A row has text to the right of the last column with a name."""
-
-
 class NoTable(FileRefused):
     """The text has no row that can be read."""
 

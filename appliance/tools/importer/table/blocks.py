@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from appliance.tools.importer.cells import Distinct, distinct_cells, repeated_cell
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, OpenText
-from appliance.tools.importer.refusal import FileRefused, TextBeyondHeader, Unreadable, another_table
+from appliance.tools.importer.refusal import FileRefused, Unreadable, another_table
 from appliance.tools.importer.table.cutting import cut_columns
 
 BLOCK_CHARACTERS: Final = 1 << 20
@@ -42,7 +42,7 @@ QUOTED_CHARACTERS_MAX: Final = 1 << 20
 """The greatest length of a cell in quotes. In a longer one the closing quote is missing."""
 
 _CLOCK_OR_EPOCH: Final = re.compile(r"\d:\d\d|\d{10}")
-_NUMBER: Final = re.compile(r"[-+]?\d[\d.,]*")
+_NUMBER: Final = re.compile(r"[-+]?[.,]?\d\S*")
 
 Row = tuple[int, list[str]]
 """The number of the line in which a row ends, and its cells."""
@@ -60,6 +60,9 @@ class Block(Struct, frozen=True):
 
     unfinished_line: int = 0
     """The last line of the file, if it is in this block and has no line end."""
+
+    remark: tuple[int, str] | None = None
+    """The line and the text of the first remark to the right of the named columns. All of them are left out."""
 
     @property
     def row_count(self) -> int:
@@ -85,16 +88,19 @@ class Block(Struct, frozen=True):
         return frozenset(column_index for column_index, cell in enumerate(self.row(index)) if cell.strip())
 
 
-def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: int) -> Iterator[Block]:
+def read_blocks(
+    text: OpenText, *, separator: str, width: int, skipped_lines: int, header_width: int = 0
+) -> Iterator[Block]:
     """Parse a table after `skipped_lines` into blocks of rows, each with `width` columns.
 
-    Short rows are padded with empty cells. Raises FileRefused if a row has more cells.
+    Short rows are padded with empty cells. Raises FileRefused if a row has more cells, other than remarks. These need
+    `header_width`: the number of cells in the header, with the empty ones at its end.
     """
     for _ in range(skipped_lines):
         text.read_line()
     line = text.line_count
     while content := text.read(block_characters(width)):
-        block = block_of_text(text, content, line, separator, width)
+        block = block_of_text(text, content, line, separator, width, header_width)
         yield block if content.endswith("\n") else replace(block, unfinished_line=text.line_count)
         line = text.line_count
 
@@ -105,11 +111,13 @@ def block_characters(width: int) -> int:
     return max(usual, min(width * WIDE_COLUMN_CHARACTERS, WIDE_BLOCK_CHARACTERS))
 
 
-def block_of_text(text: OpenText, content: str, line: int, separator: str, width: int) -> Block:
+def block_of_text(
+    text: OpenText, content: str, line: int, separator: str, width: int, header_width: int = 0
+) -> Block:
     """Parse `content`, the chunk last read from `text`, into a block. `line` is the number of lines before it."""
     if columns := cut_columns(content, separator, width):
         return Block(columns, range(line + 1, text.line_count + 1))
-    return block_of_rows(whole_rows(text, content, separator, line), width, separator)
+    return block_of_rows(whole_rows(text, content, separator, line), width, separator, header_width)
 
 
 def read_rows(content: str, separator: str) -> Iterator[Row]:
@@ -136,19 +144,23 @@ def whole_rows(text: OpenText, content: str, separator: str, line: int) -> Itera
         yield ended, row
 
 
-def block_of_rows(rows: Iterable[Row], width: int, separator: str = ",") -> Block:
+def block_of_rows(rows: Iterable[Row], width: int, separator: str = ",", header_width: int = 0) -> Block:
     """Transpose rows into a block of `width` columns, dropping empty lines and padding short rows."""
     lines: list[int] = []
     kept: list[list[str]] = []
+    remark = None
     for line, row in rows:
+        if len(row) > width and (beyond := " ".join(row[width:]).strip()) and not row[0].startswith("#"):
+            _check_is_remark(row, width, header_width, line, separator)
+            remark = remark or (line, beyond)
         if row:
-            kept.append(row if len(row) <= width else _shortened(row, width, line, separator))
+            kept.append(row if len(row) <= width else row[:width])
             lines.append(line)
     _check_missing_cells(kept, lines)
     columns = [distinct_cells(column) for column in zip_longest(*kept, fillvalue="")]
     empty = repeated_cell("", len(kept))
     short = {line: len(row) for line, row in zip(lines, kept, strict=True) if len(row) < width}
-    return Block(columns + [empty] * (width - len(columns)), lines, short)
+    return Block(columns + [empty] * (width - len(columns)), lines, short, remark=remark)
 
 
 def _parse(lines: Iterable[str], separator: str, line: int) -> Iterator[Row]:
@@ -178,21 +190,19 @@ def _check_missing_cells(rows: Sequence[list[str]], lines: Sequence[int]) -> Non
         )
 
 
-def _shortened(row: list[str], width: int, line: int, separator: str) -> list[str]:
-    """Cut a long row to `width` cells. Raises FileRefused if that drops content, unless the row is a comment."""
-    if any(cell.strip() for cell in row[width:]) and not row[0].startswith("#"):
-        if all(cell.strip()[:1].isalpha() for cell in row):
-            raise another_table(line)
-        # A number is no remark: it is a reading, or the decimals that a comma has split off.
-        is_text = not any(_NUMBER.fullmatch(cell.strip()) for cell in row[width:])
-        raise (TextBeyondHeader if is_text else Unreadable)(
-            f"line {line}: {len(row)} columns, the header has {width}; {_why_long(row, separator)}"
-        )
-    return row[:width]
+def _check_is_remark(row: list[str], width: int, header_width: int, line: int, separator: str) -> None:
+    """Raise FileRefused if the cells beyond `width` may be readings, or may have been pushed there by a split cell."""
+    if all(cell.strip()[:1].isalpha() for cell in row):
+        raise another_table(line)
+    cause = _why_long(row, separator)
+    has_number = any(_NUMBER.fullmatch(cell.strip()) for cell in row[width:])
+    if has_number or not header_width or (cause and len(row) > header_width):
+        advice = cause or "name each column in the header, or delete the line"
+        raise Unreadable(f"line {line}: {len(row)} columns, the header has {width}; {advice}")
 
 
 def _why_long(row: list[str], separator: str) -> str:
-    """Return the likely cause of a row with too many cells, and the remedy."""
+    """Return the likely cause of a row with too many cells, and the remedy. Empty if none shows."""
     if sum(bool(_CLOCK_OR_EPOCH.search(cell)) for cell in row) > 1:
         return "two rows in one line? Put a line end between them, or delete the line"
     if separator == "," and any(
@@ -202,4 +212,4 @@ def _why_long(row: list[str], separator: str) -> str:
             "a decimal comma? Save the numbers in quotes, or with ';' between the columns. Else name each column in "
             "the header"
         )
-    return "name each column in the header, or delete the line"
+    return ""

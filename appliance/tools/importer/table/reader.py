@@ -7,6 +7,7 @@ it is read a second time by that one. So no decision depends on the position of 
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -17,15 +18,7 @@ from msgspec.structs import replace
 
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
-from appliance.tools.importer.refusal import (
-    ON_OFF,
-    FileRefused,
-    NoTable,
-    Remedy,
-    TextBeyondHeader,
-    Unreadable,
-    quoted,
-)
+from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block, read_blocks
 from appliance.tools.importer.table.columns import check_named_columns
@@ -224,17 +217,9 @@ class _TableReader:
         with self._open() as text:
             self._encoding = text.encoding
             first = _first_layout(text, self._source.options, self._source.grid)
-        try:
-            return self._read(first)
-        except TextBeyondHeader:
-            if first.header_width <= len(first.names):
-                raise
-        # Separators at the end of a header mostly mean nothing. Here they stand for columns of remarks.
-        self._collected.undo_source()
-        self._surveys.clear()
-        return self._read(replace(first, names=first.names + ("",) * (first.header_width - len(first.names))))
-
-    def _read(self, first: Layout) -> TableReport:
+        if self._source.grid and first.header_width:
+            # No separator can split a sheet's cell, and its header has empty cells without end.
+            first = replace(first, header_width=sys.maxsize)
         conversion = _Conversion(self._source, self._collected)
         plans, failure = self._read_speculatively(first, conversion)
         is_guess_right = all(
@@ -331,6 +316,10 @@ def _tables(text: OpenText, first: Layout) -> Iterator[tuple[Layout, Block]]:
     if first.form is TableForm.INFLUX:
         return read_tables(text, first)
     blocks = read_blocks(
-        text, separator=first.separator, width=len(first.names), skipped_lines=first.skipped_lines
+        text,
+        separator=first.separator,
+        width=len(first.names),
+        skipped_lines=first.skipped_lines,
+        header_width=first.header_width,
     )
     return ((first, block) for block in blocks)

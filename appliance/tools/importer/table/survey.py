@@ -63,6 +63,8 @@ class TablePlan(Struct, frozen=True):
     """A doubt that the user should know of."""
 
     first_row: tuple[str, ...] = ()
+    remedies: tuple[Remedy, ...] = ()
+    """Options that leave out the columns that may belong to other times."""
 
     def reads_like(self, other: TablePlan) -> bool:
         """Return whether both plans make the same readings of a table, whatever they tell the user."""
@@ -128,6 +130,7 @@ class Survey:
         self._stats = self._empty_stats(frozenset())
         self._time_columns: tuple[int, ...] = ()
         self._first_row: tuple[str, ...] = ()
+        self._remark: tuple[int, str] | None = None
         self._untimed_count = 0
         self._first_untimed_line = 0
         self._undated_hour: tuple[int, str] | None = None
@@ -182,6 +185,7 @@ class Survey:
     def add(self, block: Block) -> None:
         """Update the column statistics and the evidence on the date order with the next block."""
         self._stats.add(block)
+        self._remark = self._remark or block.remark
         for index, differs in self._namesakes.items():
             self._namesakes[index] = differs or self._has_other_times(block, index - self._time_columns[0])
         self._first_row = self._first_row or tuple(cell.strip() for cell in block.row(0))
@@ -208,7 +212,13 @@ class Survey:
             columns = plan_columns(self._layout, self._stats, times, self._options)
         if self._layout.form is TableForm.OTHER:
             columns = replace(columns, values=tuple(self._with_unit(one, columns) for one in columns.values))
-        notes = [note, self._check_side_by_side(columns)]
+        doubt, remedies = self._check_side_by_side(columns)
+        notes = [note, doubt]
+        if self._remark:
+            notes.append(
+                f"text beyond the named columns is left out, such as {quoted(self._remark[1])} "
+                f"in line {self._remark[0]}"
+            )
         if self._untimed_count:
             notes.append(
                 f"warning: {self._untimed_count} rows have numbers and no time, the first in line "
@@ -225,7 +235,7 @@ class Survey:
                 "Each becomes a series, with its readings at 00:00. No option joins them: for one series, rearrange "
                 "the table to a row for each time"
             )
-        plan = TablePlan(self._layout, times, columns, first_row=self._first_row)
+        plan = TablePlan(self._layout, times, columns, first_row=self._first_row, remedies=remedies)
         if plan.may_have_periods:
             notes.append(
                 f"warning: {quoted(self._first_row[times.columns[-1]])} is read as a time and its offset from UTC; "
@@ -244,8 +254,8 @@ class Survey:
             )
         )
 
-    def _check_side_by_side(self, columns: ColumnPlan) -> str:
-        """Return a warning if readings follow a column with other times, which may be theirs.
+    def _check_side_by_side(self, columns: ColumnPlan) -> tuple[str, tuple[Remedy, ...]]:
+        """Return a warning and its remedy if readings follow a column with other times, which may be theirs.
 
         Raises FileRefused if that is named like the column of the times. Else it may be a note, such as `Time of max`.
         """
@@ -269,23 +279,25 @@ class Survey:
         others = [one for one in tables if own not in one and one[0] in starts and values.intersection(one)]
         foreign = [index for table in others for index in table if index in values]
         if not foreign or self._options.takes_plain_form(names):
-            return ""
+            return "", ()
         foreign_names = [names[index] for index in foreign]
         text = f"{listed(map(quoted, foreign_names))} may belong to the times in column {others[0][0] + 1}"
         rivals = [
             index for table in others for index in table if index in starts and index in self._namesakes
         ]
-        if not rivals:
-            return f"warning: {text}; if so, import each table by itself, with --time and --leave-out"
         shares_names = not {names[one] for one in values.difference(foreign)}.isdisjoint(foreign_names)
+        leaving_out = Remedy(
+            "give each table its own --sensor, because their columns have the same names"
+            if shares_names
+            else "",
+            left_out=tuple(f"column {index + 1}" for index in foreign),
+        )
+        if not rivals:
+            advice = "if so, import each table by itself, with --time and --leave-out"
+            return f"warning: {text}; {advice}", (leaving_out,)
         raise FileRefused(
             f"it has tables side by side: {text}. Import one after the other",
-            Remedy(
-                "give each table its own --sensor, because their columns have the same names"
-                if shares_names
-                else "",
-                left_out=tuple(f"column {index + 1}" for index in foreign),
-            ),
+            leaving_out,
             *(
                 Remedy(
                     time_column="+".join(f"column {index + rival - own + 1}" for index in self._time_columns)
