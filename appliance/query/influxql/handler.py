@@ -1,6 +1,6 @@
 """The endpoint `/query`: statements of InfluxQL from programs that were made for InfluxDB. Loop thread only.
 
-Invariant: only CREATE DATABASE and SHOW DATABASES are answered without a token. They show nothing that is stored, and
+Invariant: only CREATE DATABASE and SHOW DATABASES are answered without a token. They then show nothing stored, and
 take no slot. A query holds a slot while it computes, and not while its answer waits for the client. Only an
 answer that is too long to be held computes at its client's pace, and there is one such at a time.
 """
@@ -12,7 +12,7 @@ import logging
 import traceback
 from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent import futures
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -24,7 +24,7 @@ from appliance.errors import NotApplied, Overloaded, PermissionDenied, Unauthent
 from appliance.host.memory import give_back
 from appliance.host.streamed_response import StreamedResponse
 from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
-from appliance.node.interfaces import Authorizer
+from appliance.node.interfaces import Authorizer, IsVisible
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 from appliance.query.influxql import costs
@@ -161,7 +161,9 @@ class Queries:
             statements = parse_query(query, now_ns, parameters)
             is_public = all(isinstance(each, CreateDatabase | ShowDatabases) for each in statements)
             if is_public and len(fields.get("db", "")) <= DATABASE_CHARACTERS_MAX:
-                return await answer(self._node, None, budget, statements, fields, now_ns, buffer)
+                return await answer(
+                    self._node, self._scope_if_any(request), budget, statements, fields, now_ns, buffer
+                )
         is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
         # A node that stands by knows no series, and would answer that nothing is stored.
         self._node.check_in_service()
@@ -173,6 +175,13 @@ class Queries:
             self._slots.release()
             if self._streaming is budget:
                 self._streaming = None
+
+    def _scope_if_any(self, request: Request) -> IsVisible | None:
+        """Return what a request that needs no token may read. That only matters for the names of separate databases."""
+        with suppress(NotApplied):
+            if self._node.state.settings.separated:
+                return self._access.authorize(self._authorization_of(request)).check_read("*", "*")
+        return lambda _sensor, _metric: False
 
     async def _take_slot(self) -> None:
         try:

@@ -74,18 +74,16 @@ async def answer(
                     context, statement, now_ns, parameters.get("epoch", ""), partial(encode, number)
                 )
             else:
-                await budget.in_thread(partial(encode, number, await _shown(context, statement, parameters)))
+                await budget.in_thread(partial(encode, number, await _shown(context, statement)))
     buffer.add(END)
 
 
-async def _shown(
-    context: Context, statement: Show | CreateDatabase, parameters: Mapping[str, str]
-) -> Iterable[Table]:
+async def _shown(context: Context, statement: Show | CreateDatabase) -> Iterable[Table]:
     match statement:
         case CreateDatabase():
             return []
         case ShowDatabases():
-            return [databases(parameters.get("db", ""))]
+            return [databases(context)]
         case ShowRetentionPolicies():
             return [retention_policies(context, statement.bucket)]
         case _:

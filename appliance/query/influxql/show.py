@@ -27,9 +27,10 @@ PACKED_AT_ONCE: Final = 32
 """The rows of each sorted run that are Python objects while the runs are merged. Packed, a row takes a fifth."""
 
 
-def databases(wanted: str) -> Table:
-    """Return the table of SHOW DATABASES: "raftberry", and the name `wanted` that the client uses, if it differs."""
-    return Table("databases", ("name",), [(name,) for name in dict.fromkeys((DATABASE, wanted or DATABASE))])
+def databases(context: Context) -> Table:
+    """Return the table of SHOW DATABASES: "raftberry", the request's, and for a reader of all the separate ones."""
+    buckets = [Bucket(), context.bucket, *sorted(() if context.is_visible else context.separated)]
+    return Table("databases", ("name",), [*dict.fromkeys((one.database or DATABASE,) for one in buckets)])
 
 
 def retention_policies(context: Context, named: Bucket) -> Table:

@@ -412,7 +412,8 @@ class _Rows:
 def _row_key(source: FieldSource) -> tuple[str, bool]:
     """Return what the series of one row share. `a v=1` and `a,item=a v=1` have one sensor, but are two rows."""
     sensor, field = source.sensor, source.field
-    return sensor, sensor == source.measurement and source.metric not in (field, metric_name(field))
+    # A separate database's prefix may come before the measurement.
+    return sensor, sensor.endswith(source.measurement) and source.metric not in (field, metric_name(field))
 
 
 def tag_values(texts: list[str], workspace: Workspace) -> Values:
