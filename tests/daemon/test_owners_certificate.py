@@ -110,3 +110,11 @@ def test_root_passes_on_a_sound_pair_or_the_reason_and_no_other_content(tls, tmp
         assert load(tls, tmp_path / "hidden", runtime=str(tmp_path)) == problem
         assert "for root only" not in (tmp_path / PASSED_CERTIFICATE).read_text()
         assert (tmp_path / PASSED_CERTIFICATE).stat().st_mode & 0o777 == 0o600
+
+
+def test_root_writes_through_no_link_in_the_services_folder(tmp_path) -> None:
+    (other := tmp_path / "other").write_text("kept")
+    (tmp_path / PASSED_CERTIFICATE).symlink_to(other)
+    environment = {"RUNTIME_DIRECTORY": str(tmp_path), "RAFTBERRY_WEB__CERTIFICATE_FILE": f"{tmp_path}/none"}
+    assert CliRunner().invoke(pass_certificate, env=environment).exit_code == 0
+    assert (other.read_text(), (tmp_path / PASSED_CERTIFICATE).is_symlink()) == ("kept", False)

@@ -78,11 +78,10 @@ def pass_certificate() -> None:
 def _pass(file: Path, text: str) -> None:
     """Write a file that only the owner of its folder can read."""
     file.unlink(missing_ok=True)
-    _write_new(file, text)
-    os.chown(file, file.parent.stat().st_uid, -1, follow_symlinks=False)
+    _write_new(file, text, owner=file.parent.stat().st_uid)
 
 
-def _write_new(file: Path, text: str) -> None:
+def _write_new(file: Path, text: str, owner: int = -1) -> None:
     """Write a line to a new file with mode 600. A link counts as an existing file."""
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_SYNC, 0o600)
@@ -91,4 +90,6 @@ def _write_new(file: Path, text: str) -> None:
             f"{file} exists already, and a cluster may need it: nothing was changed"
         ) from None
     with open(descriptor, "w", encoding="utf-8") as out:
+        # Not by its name, under which the folder's owner may have put another file by now.
+        os.fchown(descriptor, owner, -1)
         out.write(f"{text}\n")
