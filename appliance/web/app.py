@@ -170,7 +170,13 @@ def make_web_server(
     gate = Gate(app, allows=allows, public_url=public_url, is_any_host_allowed=is_any_host_allowed)
     posts = PlainPosts(plain_endpoints(writing, request_counts), is_any_host_allowed=is_any_host_allowed)
     return WebServer(
-        gate, address, posts=posts, tls=tls, is_tls_optional=is_tls_optional, arrivals=node.arrivals
+        gate,
+        address,
+        posts=posts,
+        tls=tls,
+        is_tls_optional=is_tls_optional,
+        public_url=public_url,
+        arrivals=node.arrivals,
     )
 
 

@@ -118,3 +118,14 @@ def test_root_writes_through_no_link_in_the_services_folder(tmp_path) -> None:
     environment = {"RUNTIME_DIRECTORY": str(tmp_path), "RAFTBERRY_WEB__CERTIFICATE_FILE": f"{tmp_path}/none"}
     assert CliRunner().invoke(pass_certificate, env=environment).exit_code == 0
     assert (other.read_text(), (tmp_path / PASSED_CERTIFICATE).is_symlink()) == ("kept", False)
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [({"host": HOST}, 400), ({"x-forwarded-proto": "https"}, 400), ({"host": f"{HOST}:7442"}, 307)],
+)
+async def test_a_proxy_that_speaks_plain_http_is_not_redirected_to_itself(tls, headers, status) -> None:
+    web = WebServer(Response(), f"{ADDRESS}:0", tls=tls.context_for, public_url=f"https://{HOST}/sensors/")
+    async with web, httpx.AsyncClient(trust_env=False, timeout=None) as http:
+        answer = await http.get(f"http://{ADDRESS}:{web.port}", headers=headers)
+    assert (answer.status_code, "proxy" in answer.text) == (status, status == 400)

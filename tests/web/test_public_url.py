@@ -40,3 +40,9 @@ async def test_a_login_has_a_secure_cookie_and_changes_only_from_its_origin(node
             headers = {"origin": other, "referer": URL, "x-forwarded-host": other.partition("//")[2]}
             assert await status_of_change(http, "a", headers) == 403
         assert await status_of_change(http, "a", {"origin": ORIGIN}) == 200
+
+
+async def test_a_proxy_that_keeps_its_path_is_told_so(node, host) -> None:
+    async with client(node, public_url=URL) as http:
+        answer = await http.get("/sensors/", headers={"host": host})
+    assert (answer.status_code, "must remove its own path" in answer.text) == (404, True)

@@ -13,6 +13,7 @@ from typing import Final
 
 import h11
 
+from appliance.util.addresses import direct_host
 from appliance.web.server.gate import HEADERS_BYTES_MAX, SECURITY_HEADERS
 
 _TLS_HANDSHAKE: Final = b"\x16"
@@ -35,7 +36,7 @@ async def begins_with_tls(connection: socket.socket) -> bool:
     return connection.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE
 
 
-async def redirect_to_https(connection: socket.socket) -> bool:
+async def redirect_to_https(connection: socket.socket, public_url: str) -> bool:
     """Read a plain HTTP request from a TLS port, and redirect a browser to HTTPS, or refuse a program.
 
     Return whether a program was refused. Bytes that are not HTTP get no response. Raises OSError.
@@ -49,21 +50,33 @@ async def redirect_to_https(connection: socket.socket) -> bool:
         return False
     if not isinstance(request, h11.Request):
         return False
-    await loop.sock_sendall(connection, _answer(request))
-    return not _is_browser(request)
+    is_proxy = _is_proxy(request, public_url, connection.getsockname()[1])
+    await loop.sock_sendall(connection, _answer(request, is_proxy=is_proxy))
+    return is_proxy or not _is_browser(request)
+
+
+def _is_proxy(request: h11.Request, public_url: str, port: int) -> bool:
+    """Return whether a proxy has sent the request, to which a redirect would only lead back."""
+    is_for_url = public_url.encode().startswith(b"https://%b/" % dict(request.headers).get(b"host", b""))
+    return (is_for_url and not direct_host(public_url, port)) or (
+        b"x-forwarded-proto",
+        b"https",
+    ) in request.headers
 
 
 def _is_browser(request: h11.Request) -> bool:
     return request.method in (b"GET", b"HEAD") and b"authorization" not in dict(request.headers)
 
 
-def _answer(request: h11.Request) -> bytes:
+def _answer(request: h11.Request, *, is_proxy: bool) -> bytes:
     sent = dict(request.headers)
     host = sent.get(b"host", b"")
     status = b"400 Bad Request"
-    text = b"this port is encrypted: use https://\n"
+    text = b"this port is encrypted: use https://%b\n" % (
+        b" from the proxy to the node too" if is_proxy else b""
+    )
     headers = {**SECURITY_HEADERS, b"content-type": b"text/plain", b"content-length": b"%d" % len(text)}
-    if _is_browser(request) and _HOST.fullmatch(host) and request.target.startswith(b"/"):
+    if _is_browser(request) and not is_proxy and _HOST.fullmatch(host) and request.target.startswith(b"/"):
         # Not permanent: a new installation at this address begins without encryption. A query may hold a token.
         status = b"307 Temporary Redirect"
         headers[b"location"] = b"https://" + host + request.target.partition(b"?")[0]

@@ -66,6 +66,7 @@ class WebServer:
         posts: PlainPosts | None = None,
         tls: Callable[[str], ssl.SSLContext] | None = None,
         is_tls_optional: bool = False,
+        public_url: str = "",
         option: str = "web.address",
         connections_max: int = 0,
         arrivals: Arrivals | None = None,
@@ -82,6 +83,7 @@ class WebServer:
         self._address = address
         self._tls = tls
         self._is_tls_optional = is_tls_optional
+        self._public_url = public_url
         self._option = option
         self._arrivals = arrivals or Arrivals()
         self._name = option.partition(".")[0]
@@ -190,7 +192,7 @@ class WebServer:
                     if self._is_tls_optional:
                         await loop.connect_accepted_socket(make, connection)
                         return
-                    if await redirect_to_https(connection):
+                    if await redirect_to_https(connection, self._public_url):
                         self._arrivals.note_refusal(
                             sender, Reason.ENCRYPTION, "it sent plain text to a port with TLS: use https://"
                         )

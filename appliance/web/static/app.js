@@ -44,6 +44,8 @@ let route = "";
 let shown = "";
 let isStarting = false;
 
+document.getElementById("not-loaded")?.remove();
+
 const hasFrame = (/** @type {string} */ name) => name !== "wall" || isLocked();
 
 /** @param {string} name @param {import("./ui/preact.js").Children} page */

@@ -31,6 +31,10 @@ TYPES: Final = {
 }
 INDEX: Final = "index.html"
 ENTRY: Final = "app.js"
+_NO_FOLDER: Final = (
+    "not found: the dashboard is at /. A proxy must remove its own path; in nginx, end both `location` and "
+    "`proxy_pass` with a slash\n"
+)
 _IMPORT: Final = re.compile(r'^(?:import|export|}) .*?from "(\.[^"]+)";$', re.MULTILINE)
 
 
@@ -84,7 +88,7 @@ async def serve_static(request: Request) -> Response:
     """
     found: StaticFile | None = request.app.state.static.get(request.path_params.get("path") or INDEX)
     if found is None:
-        return PlainTextResponse("not found\n", 404)
+        return PlainTextResponse(_NO_FOLDER if request.scope["path"].endswith("/") else "not found\n", 404)
     # Browsers ask for each file every time, and get a few bytes if it is unchanged. So a page of an older
     # version never talks to a newer node.
     headers = {"etag": found.tag, "cache-control": "no-cache", "vary": "accept-encoding"}
