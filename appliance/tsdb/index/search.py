@@ -45,13 +45,20 @@ class Schema(NamedTuple):
 class Search:
     """The searches of one question, within the scope of one token.
 
-    match_of: compiles a pattern. check: called between steps; it raises to end the search.
+    match_of: compiles a pattern. check: called between steps; it raises to end the search. prefixes: those of the
+    separate databases.
     """
 
     def __init__(
-        self, view: IndexView, is_visible: IsVisible | None, match_of: MatchOf, check: Callable[[], None]
+        self,
+        view: IndexView,
+        is_visible: IsVisible | None,
+        match_of: MatchOf,
+        check: Callable[[], None],
+        prefixes: tuple[str, ...] = (),
     ) -> None:
         self.view = view
+        self.prefixes = prefixes
         self.match_of = cache(match_of)
         self.check = check
         self.shapes = Shapes(view, is_visible, check)
@@ -316,12 +323,14 @@ class Plan:
     def _is_hidden_in_written(self, measurement: str, key: str, value: str) -> bool:
         """Return whether an implied tag is suppressed for a series that line protocol wrote.
 
-        It is if a field has the same name, or only a wildcard has named it. If other lines really have the tag, it is
-        also suppressed unless the query compares it with this value.
+        It is if a field has the same name, or only a wildcard has named it. If other lines really have the tag, or
+        it would show a database's prefix as a host, it is also suppressed unless the query compares it with this value.
         """
         search = self._search
+        has_prefix = key != "sensor" and f"{value}/".startswith(search.prefixes)
         return self._is_hidden(measurement, key, value) or (
-            search.has_written_tag(self._selector.measurement, key) and not search.compared.has(key, value)
+            (has_prefix or search.has_written_tag(self._selector.measurement, key))
+            and not search.compared.has(key, value)
         )
 
     def _names_of(self, metric: str) -> tuple[str, str] | None:
