@@ -22,6 +22,7 @@ from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
 from appliance.cli.output import Row, reading_rows
 from appliance.cli.standard_streams import unescaped_output
 from appliance.cli.tables import human_size, readable, render_table
+from appliance.problems import Severity
 from appliance.rpc.methods import GET_LATEST
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
@@ -55,6 +56,12 @@ class View:
     def __init__(self, responses: Sequence[survey.Answer], values: Sequence[Row]) -> None:
         self.nodes = survey.rows(responses)
         self.alarms = [*survey.alarms(responses), *(one.problem for one in responses if one.problem)]
+        self.hints = tuple(
+            problem.text
+            for _, status in survey.statuses_of(responses)
+            for problem in status.problems
+            if problem.severity == Severity.HINT.value
+        )
         self.has_quorum = survey.has_quorum(responses)
         self.values = values
         leader = survey.leader_of(responses)
@@ -78,7 +85,13 @@ class View:
         cluster = Group(
             Text(self.headline, style="bold"),
             _node_table(self.nodes),
-            *(Text(f"alarm: {readable('alarm', alarm)}", style="bold red") for alarm in self.alarms),
+            *(
+                Text(
+                    f"alarm: {readable('alarm', alarm)}",
+                    style="" if alarm.endswith(self.hints) else "bold red",
+                )
+                for alarm in self.alarms
+            ),
         )
         # Beside the values stand an empty line, their table's header and the last line.
         fitting = max(0, console.height - len(console.render_lines(cluster)) - 3)

@@ -20,3 +20,12 @@ def test_the_values_take_only_the_lines_that_are_left(height, hidden):
     assert len(lines) == height
     assert lines[-1].startswith(f"{hidden} more: raftberry latest")
     assert screen.get().count("21.5") == 40 - hidden
+
+
+def test_only_a_hint_is_not_red() -> None:
+    status = cluster_pb2.GetStatusResponse(name="a")
+    status.problems.add(text="cluster of one", severity="hint")
+    status.problems.add(text="disk is full", severity="critical")
+    console = Console()
+    segments = console.render(View([Answer("a:7440", status, "")], []).as_renderable(console))
+    assert [one.text for one in segments if "alarm" in one.text and one.style] == ["alarm: a: disk is full"]
