@@ -111,8 +111,10 @@ def test_a_migrated_influxdb_gives_the_same_answers(start_cluster, influxdb: str
             cluster.command(*shlex.split(line.replace("old-pi:8086", influxdb))).stderr
             for line in re.findall(r"^ +sudo raftberry (.+)", section, re.MULTILINE)
         )
-        assert re.findall(r"the counts match the server's: all (\d+)", said) == ["100", "30", "20"], said
-        assert "warning" not in said
+        assert re.findall(r"the counts match the server's: (\d+)", said) == ["100", "30", "20"], said
+        assert [one.rpartition("those tags: ")[2] for one in re.findall("warning.*", said)] == [
+            "sensor.hall °C"
+        ]
         compare()
         for server in servers:
             write(server, 19)

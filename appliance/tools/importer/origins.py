@@ -11,6 +11,7 @@ from appliance.names.buckets import Bucket, Separated, separating_command
 from appliance.names.origins import decode_origin, texts_of
 from appliance.rpc.methods import ADD_ORIGINS, LIST_DATABASES
 from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.refusal import listed
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.survey import TablePlan
 from appliance.util.shell import shell_command
@@ -33,12 +34,19 @@ def read_separated(connection: Connection) -> Separated:
 
 
 def describe_buckets(collected: Collected, tables: Sequence[TablePlan]) -> Iterator[str]:
-    """Yield warnings about buckets that InfluxQL will not tell apart."""
+    """Yield warnings about buckets and tags that InfluxQL will not tell apart."""
     shared = {tuple(one.buckets)[:2]: one.name for one in collected.present() if len(one.buckets) > 1}
     for (first, second), name in shared.items():
         yield (
             f"  warning: the databases {first} and {second} share series, such as {name}. Unless one only continues "
             f"the other, first type: {separating_command(first, second)}"
+        )
+    if merged := [
+        one.name for one in collected.present() if len({decode_origin(each).tags for each in one.origins}) > 1
+    ]:
+        yield (
+            f"  warning: lines with different tags share a series, so InfluxQL cannot tell their readings apart by "
+            f"those tags: {listed(merged)}"
         )
     if _has_own_prefix(collected, tables):
         command = shell_command(

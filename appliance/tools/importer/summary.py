@@ -99,7 +99,8 @@ def describe_counts(
     if lost_count:
         yield f"{what}: warning: {counted(lost_count, 'value is', 'values are')} missing, for the reasons above"
     if not (report.missing or report.uncounted or lost_count):
-        yield f"{what}: the counts match the server's: all {report.reading_count + report.text_count} values are stored"
+        stored = counted(report.reading_count + report.text_count, "value is", "values are")
+        yield f"{what}: the counts match the server's: {stored} stored"
     others = [f"policy {one}" for one in report.other_policies] + [
         f"database {one}" for one in report.other_databases
     ]
@@ -126,12 +127,13 @@ def describe_lines(name: str, report: LinesReport) -> Iterator[str]:
 
 
 def _counted(number_count: int, text_count: int) -> str:
-    return f"{number_count} numbers and {text_count} texts" if text_count else f"{number_count} numbers"
+    texts = f" and {counted(text_count, 'text', 'texts')}" if text_count else ""
+    return counted(number_count, "number", "numbers") + texts
 
 
 def describe_typed_export(name: str, report: TypedReport) -> Iterator[str]:
     """Yield lines that say what was read of an export with types."""
-    yield f"{name}: {report.row_count} rows with the types of their values"
+    yield f"{name}: {counted(report.row_count, 'row', 'rows')} with the types of their values"
     yield from _describe_bad(report.bad)
 
 
@@ -152,7 +154,7 @@ def describe_file(name: str, report: TableReport, *, is_sheet: bool = False) -> 
     separator = _SEPARATORS.get(first.layout.separator, repr(first.layout.separator))
     decimal = ", decimal comma" if first.columns.decimal == COMMA else ""
     text = f", {encoding_name(report.encoding)}, {separator} between columns{decimal}"
-    yield f"{name}: {report.row_count} rows{'' if is_sheet else text}"
+    yield f"{name}: {counted(report.row_count, 'row', 'rows')}{'' if is_sheet else text}"
     yield from dict.fromkeys(line for plan in report.plans for line in _describe_plan(plan))
     yield from (f"  {note}" for note in report.notes)
     if report.rows_left_out:

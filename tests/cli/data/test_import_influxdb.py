@@ -149,9 +149,9 @@ def test_every_number_is_there_once(raftberry: Raftberry, influxdb: FakeInfluxdb
     result = raftberry("import", influxdb.url, "--yes")
     assert (result.status, result.out) == (0, f"{name}: 5 rows in 4 series, 5 written now\n")
     assert node.series == SERIES
-    assert "4 numbers and 1 texts of the retention policy autogen" in result.err
+    assert "4 numbers and 1 text of the retention policy autogen" in result.err
     assert [(name[1], *texts.values()) for name, texts in node.texts.items()] == [("cpu.note", "warm")]
-    assert "the counts match the server's: all 5 values" in result.err
+    assert "the counts match the server's: 5 values" in result.err
     assert 'also has: policy ye"ar, database garden' in result.err
     assert 'not read: ye"ar' in result.err
     assert raftberry("import", influxdb.url, "--yes").out.endswith(" 0 written now\n")
