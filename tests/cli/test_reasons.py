@@ -9,15 +9,21 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import grpc
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.cli import connecting
+from appliance.errors import NoLeader
 from appliance.model import ClusterId, MemberId
+from appliance.rpc.methods import LIST_TOKENS
 from appliance.security.keyring import Authority
 from appliance.security.profile import pem_of, pem_of_key
+from raftberry.v1.access_pb2 import ListTokensRequest
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NodeAbsent
 from raftberry_grpc.reasons import reason_of
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
@@ -197,3 +203,12 @@ def test_doctor_does_not_advise_to_start_a_node_that_may_run(without_node: Raftb
     (node,) = [row for row in json.loads(result.out) if row["what"] == "node"]
     assert "a secured node: use sudo" in node["found"]
     assert node["advice"] == "if it does not run: systemctl start raftberry"
+
+
+def test_a_call_waits_for_a_node_that_has_answered_it_and_reopens_its_socket() -> None:
+    answers = [NoLeader("founding"), NodeAbsent("no such socket"), "answer"]
+    with (
+        Connection(["unix:/none"], timeout_s=600) as connection,
+        patch.object(connection, "call_at", side_effect=answers),
+    ):
+        assert connection.call(LIST_TOKENS, ListTokensRequest()) == "answer"

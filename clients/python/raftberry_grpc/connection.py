@@ -271,6 +271,7 @@ class Connection:
         """Call `attempt(endpoint, timeout_s)` on each endpoint, in rounds, until one succeeds or time runs out."""
         deadline = time.monotonic() + self.timeout_s
         ambiguous: errors.RaftberryError | None = None
+        waits_for_node = self.waits_for_node
         while True:
             refusals: list[errors.RaftberryError] = []
             for endpoint in self.in_order():
@@ -293,7 +294,9 @@ class Connection:
                     self.prefer(endpoint)
                     return result
             is_late = time.monotonic() + ROUND_PAUSE_S + min(ROUND_S_MIN, self.timeout_s / 2) >= deadline
-            may_start = self.waits_for_node and any(isinstance(one, failures.NodeAbsent) for one in refusals)
+            # A node that has refused this call while it founds or joins closes its ports once before it serves.
+            waits_for_node |= ambiguous is None and not _are_all_unreachable(refusals)
+            may_start = waits_for_node and any(isinstance(one, failures.NodeAbsent) for one in refusals)
             if is_late or (_are_all_unreachable(refusals) and not may_start):
                 raise _final_error(refusals, ambiguous)
             time.sleep(ROUND_PAUSE_S)
