@@ -231,6 +231,7 @@ def restore_command(
         service = OwnService(config)
         finish_restore(config.data)
         authority = _authority_to_keep(config.data, reader) if keep_ca else secret_authority(config)
+        keeps_ca = not _had_other_authority(config.data, reader, authority)
         status = service.status()
         if is_at_terminal():
             _confirm_restore(config, service, status, reader, replace=replace)
@@ -244,7 +245,7 @@ def restore_command(
             restored = restore(reader, config.data, node, set_aside=aside if replace else None)
             # The report comes before the start, which may fail.
             _print_restored(restored, config, config.data / aside, output)
-            _note_access(restored, authority)
+            _note_access(restored, authority if keeps_ca else None)
             _note_spooled(reader)
     if service.is_managed:
         _print_login(service)
@@ -275,16 +276,28 @@ def _print_restored(restored: Restored, config: Config, aside: Path, output: str
         note(f"the new cluster sends messages about alarms to {target.name} ({shown(target.url)})")
 
 
-def _note_access(restored: Restored, authority: Authority | None) -> None:
+def _had_other_authority(data: Path, backup: BackupReader, authority: Authority | None) -> bool:
+    """Return whether the directory shows that the backup's cluster had another CA. The backup itself has none."""
+    own, earlier = stored_identity(data), readable_authority(data)
+    return bool(
+        own
+        and earlier
+        and authority
+        and own.cluster_id == backup.header.cluster_id
+        and earlier.pem != authority.pem
+    )
+
+
+def _note_access(restored: Restored, kept: Authority | None) -> None:
     """Say who can use the restored cluster. The backup cannot know what was revoked after it."""
     if restored.is_opened:
-        note("the node listens for other machines, encrypted, as the old cluster did")
-    if is_from_secret(authority):
+        note("the node listens for other machines, encrypted")
+    if is_from_secret(kept):
         note(
-            "the CA stays that of the cluster's secret, so programs go on with their tokens from it. A theft needs a "
+            "the CA stays if the old cluster had this secret, and programs go on with their tokens. A theft needs a "
             "new secret: make one with `raftberry secret create`, give it to all devices, and restore with that"
         )
-    elif authority:
+    elif kept:
         note("the CA is kept: programs go on with their certificate and their tokens")
     elif restored.is_opened:
         note(

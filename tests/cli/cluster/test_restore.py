@@ -204,3 +204,18 @@ def test_only_a_node_without_readings_and_keys_is_set_aside_as_unused(
     (kept,) = tmp_path.glob("data/*/identity")
     assert kept.parent.stem == ("discarded" if counts else "unused")
     assert bool(discarded_folders(tmp_path / "data")) == bool(counts)
+
+
+@pytest.mark.parametrize(("second_secret", "said"), [("first", "the CA stays"), ("other", "its CA is new")])
+def test_restore_says_whether_a_secret_changes_the_ca(
+    without_node: Raftberry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, second_secret: str, said: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RAFTBERRY_CLUSTER__INITIAL_MEMBERS", "new=127.0.0.1:7441")
+    Path("0.backup").write_bytes(a_backup(an_alarmed_state()))
+    for number, secret in enumerate(("first", second_secret)):
+        without_node("secret", "create", secret)
+        monkeypatch.setenv("RAFTBERRY_CLUSTER__SECRET_FILE", secret)
+        done = without_node("restore", f"{number}.backup", "--data", "data", "--name", "new", "--replace")
+        assert without_node("backup", f"{number + 1}.backup", "--data", "data").status == 0
+    assert said in done.err
