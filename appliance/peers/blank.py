@@ -42,16 +42,18 @@ def next_step(
     responses = {name: one for name, one in results.items() if isinstance(one, FounderResponse)}
     if members := [one for one in responses.values() if one.cluster_id]:
         return _enter(own, members)
+    missing = [
+        f"{name} at {own.addresses[name]} {results[name]}"
+        for name in sorted(results)
+        if name not in responses
+    ]
     try:
         founding = decide_founding(own, responses)
     except (ConfigurationError, DataDirectoryRefused) as error:
         # The other node's files may be the wrong ones, so this one goes on asking.
-        return f"{WAITING}: {error}"
+        return f"{WAITING}: {'; '.join([*missing, str(error)])}"
     if founding is None:
-        missing = (name for name in sorted(results) if name not in responses)
-        return f"{WAITING}: " + "; ".join(
-            f"{name} at {own.addresses[name]} {results[name]}" for name in missing
-        )
+        return f"{WAITING}: {'; '.join(missing)}"
     differing = [name for name, one in sorted(responses.items()) if one.proposed_id != founding.cluster_id]
     if desk.proposed_id != founding.cluster_id:
         store_proposal(founding)

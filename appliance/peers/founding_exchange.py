@@ -36,6 +36,13 @@ RESPONSE_TIMEOUT_S = 2.0
 ROUND_PAUSE_S = 0.25
 """The pause between two rounds. Founders are started by hand, or boot within seconds of each other."""
 
+# gRPC has the cause of a failed handshake only in its text.
+_CAUSES = {
+    "CERTIFICATE_VERIFY_FAILED": "has another secret than this node, or a cluster with a CA of its own",
+    "WRONG_VERSION_NUMBER": "has no secret in use (see `raftberry status` there), or that is not its peer port",
+    "UNIMPLEMENTED": "answers, but that is not its peer port, which is 7441 by default",
+}
+
 
 async def found_cluster(
     own: Founder,
@@ -91,7 +98,4 @@ async def ask_founder(
         return "has a host name that does not resolve"
     except (grpc.aio.AioRpcError, OSError, DecodeError) as error:
         log.debug("no founding answer: address=%s reason=%s", address, error)
-        # gRPC has the cause of a failed handshake only in its text.
-        if "CERTIFICATE_VERIFY_FAILED" in str(error):
-            return "has another secret than this node, or a cluster with a CA of its own"
-        return "has no secret in use" if "WRONG_VERSION_NUMBER" in str(error) else "does not answer"
+        return next((cause for sign, cause in _CAUSES.items() if sign in str(error)), "does not answer")

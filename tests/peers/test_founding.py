@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import logging
+from unittest.mock import patch
 
+import grpc.aio
 import pytest
 from google.protobuf.message import DecodeError
 from msgspec.structs import replace
 
 from appliance.errors import ConfigurationError, DataDirectoryRefused
 from appliance.model import ClusterId, Member, MemberId
+from appliance.peers import founding_exchange
+from appliance.peers.blank import next_step
 from appliance.peers.founding import (
     Founder,
     FounderResponse,
@@ -163,3 +167,26 @@ def test_the_desk_reports_a_wiped_node_once(caplog: pytest.LogCaptureFixture) ->
 def test_an_impossible_answer_is_rejected(wrong: peer_pb2.FoundResponse) -> None:
     with pytest.raises(DecodeError):
         decode_founder_response(wrong)
+
+
+def test_a_differing_list_hides_no_other_reason_to_wait() -> None:
+    results = {
+        "node-2": replace(answer("node-2"), founders=("node-1", "node-2")),
+        "node-3": "has another secret",
+    }
+    desk = FoundingDesk("node-1", IDS["node-1"], sorted(ADDRESSES))
+    reason = next_step(founder("node-1"), desk, results, pytest.fail)
+    assert "node-2 founds with other initial members" in reason
+    assert "node-3 at pi-3.local:7441 has another secret" in reason
+
+
+async def test_another_grpc_port_is_told_from_a_silent_one() -> None:
+    server = grpc.aio.server()
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    try:
+        with patch.object(founding_exchange, "RESPONSE_TIMEOUT_S", 600):
+            reason = await founding_exchange.ask_founder(f"127.0.0.1:{port}", peer_pb2.FoundRequest(), None)
+    finally:
+        await server.stop(None)
+    assert "not its peer port" in reason

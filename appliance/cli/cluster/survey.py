@@ -152,7 +152,10 @@ def no_quorum_line(responses: Sequence[Answer]) -> str:
     """Return the message for a missing quorum. It differs if no node that answered participates in a cluster."""
     asked = [one.status for one in responses if one.status]
     if any(status.role not in NON_PARTICIPATING_ROLES for status in asked):
-        return "no quorum: the cluster takes no writes until a majority of its nodes can talk to each other"
+        return (
+            "no quorum: the cluster takes no writes until a majority of its nodes can talk to each other. If too many "
+            "are lost for good, see `raftberry recover --help`"
+        )
     names = sorted({status.name for status in asked})
     verb = "takes" if len(names) == 1 else "take"
     return f"{' and '.join(names)} {verb} no part in a cluster now; only a node that does can say whether it works"

@@ -57,7 +57,9 @@ def take_secret(config: Config, identity: Identity) -> list[Problem]:
     except ConfigurationError as error:
         if not identity.cluster_id:
             raise
-        return [_problem(f"{error}; then restart this node. It goes on with the CA that it has")]
+        return [
+            _problem(f"{error}. This node goes on with the CA that it has. Mend that file, and restart it")
+        ]
     if authority is None:
         return []
     keyring = Keyring(config.data)
