@@ -21,6 +21,16 @@ _TEXT_IDS: Final = tuple(
     for spell in (str.lower, str.title, str.upper)
 )
 
+_GATEWAYS: Final = (("/bridge/state", "state"), ("/bridge", "state"))
+"""Zigbee2MQTT's own last will, after its base topic. Nobody is left then to call its devices offline."""
+
+_SLEEPERS: Final = (
+    *(("/sensor", metric) for metric in ("battery", "flood", "smoke")),
+    ("/status/devicepower:0", "battery.percent"),
+    ("/events/rpc", "params.devicepower:0.battery.percent"),
+)
+"""The series that only a Shelly on batteries has. Its last will `online` comes whenever it goes to sleep."""
+
 _CONNECTIONS: Final = (
     *(
         ("", metric)
@@ -29,6 +39,7 @@ _CONNECTIONS: Final = (
     ("/availability", "state"),
     ("/status", "reachable"),
     ("/status", "value"),
+    *_GATEWAYS,
 )
 """The usual series of a last will: the rest of its sensor after the device's topic, and its metric."""
 
@@ -42,6 +53,7 @@ class OfflineSource(NamedTuple):
     names: Names
     is_text: bool
     values: tuple[float, ...]
+    is_gateway: bool = False
 
 
 def offline_sources(
@@ -59,14 +71,20 @@ def offline_sources(
     device = (own or describe(sensor, metric, without_owner=True)).device.partition(f"/{RELAYED}.")[0]
     found = [OfflineSource((sensor, metric), True, _TEXT_IDS)]
     topics = dict.fromkeys([*accumulate(sensor.rsplit("/", _DEPTH_MAX), "{}/{}".format), device])
+    gateways = {(topic + rest, name) for topic, (rest, name) in product(topics, _GATEWAYS)}
+    sleeps = any(state.find_series(device + rest, name) for rest, name in _SLEEPERS)
     for names in chain(
         ((topic + rest, name) for topic, (rest, name) in product(topics, _CONNECTIONS)), declared
     ):
         if state.find_series(*names) or state.find_series(*names, is_text=True):
             other = describe(*names, without_owner=True)
-            if other.device_class == "connectivity" and other.device == device:
+            is_own = other.device == device and not (sleeps and names[1] == "online")
+            if other.device_class == "connectivity" and (is_own or names in gateways):
                 number = Descriptions(state).number_of(*names, "offline", usual=0)
-                found += [OfflineSource(names, False, (number,)), OfflineSource(names, True, _TEXT_IDS)]
+                found += [
+                    OfflineSource(names, False, (number,), not is_own),
+                    OfflineSource(names, True, _TEXT_IDS, not is_own),
+                ]
     return [one for one in found if state.find_series(*one.names, is_text=one.is_text)]
 
 

@@ -13,11 +13,12 @@ pytestmark = pytest.mark.slow
 
 PRELUDE = """
   import { areTariffs, partsAt, stacksOf } from "./chart/bars.js";
+  import { caption, localTime } from "./chart/caption.js";
   import { billOf, billText, money } from "./chart/costs.js";
   import { alignedBars, earlierOf } from "./chart/earlier.js";
   import { earlierPart } from "./chart/load.js";
   import { periodAt } from "./chart/spans.js";
-  import { localTime, spreadsheetOf } from "./chart/spreadsheet.js";
+  import { spreadsheetOf } from "./chart/spreadsheet.js";
   import { sharesOf } from "./chart/timeline.js";
   import { totalsOf } from "./chart/totals.js";
   import { inCommonUnits } from "./chart/units.js";
@@ -269,3 +270,44 @@ def test_what_is_sold_has_its_own_total_and_hangs_below_a_negative_bar(tmp_path:
     totals, parts = computed(tmp_path, script)
     assert totals == [["Bought", 11], ["Sold", 9]]
     assert parts == [[0, 12], [0, -1], [-1, -5], [-5, -10]]
+
+
+def test_charges_do_not_depend_on_the_order_of_meters(tmp_path: Path) -> None:
+    script = """{
+      const [dead, alive] = ["2026-11-16", "2026-12-01"].map((end) => charged(["2026-11-01", end], 1));
+      return [[dead, alive], [alive, dead]].map((meters) => billOf(meters, Infinity).costs[0].amount);
+    }"""
+    assert computed(tmp_path, script) == [30, 30]
+
+
+def test_an_earlier_cost_that_is_partial_or_a_guess_says_so_and_gives_no_share(tmp_path: Path) -> None:
+    script = """{
+      const edges = ["2026-11-01", "2026-12-01"];
+      const range = edges.map(at);
+      const caveats = [{ reason: "spread", start: at("2026-11-20"), end: range[1] }];
+      return [{ covered_share: 0.5 }, { caveats, covered_ms: range }].map((more) => {
+        const drawn = [{ answer: charged(edges, 1), earlier: { same: charged(edges, 1, more) } }];
+        return totalsOf({ drawn, range, now: Infinity }).at(-1).notes[1];
+      });
+    }"""
+    assert computed(tmp_path, script) == ["Earlier: €30.00, with readings missing", "Earlier: €30.00 ⚠"]
+
+
+def test_a_spreadsheet_notes_the_month_in_which_readings_begin(tmp_path: Path) -> None:
+    script = """{
+      const edges = ["2026-08-01", "2026-09-01", "2026-10-01", "2026-11-01"];
+      const answer = meter(edges, [null, 4, 31], { covered_ms: ["2026-09-27", edges[3]].map(at) });
+      return spreadsheetOf({ drawn: [{ answer, look: "bars" }], now: Infinity });
+    }"""
+    rows = computed(tmp_path, script).splitlines()[1:]
+    assert ["M: covers Sep 27" in row for row in rows] == [False, True, False]
+
+
+def test_empty_lines_have_no_range_and_name_their_common_alarm_once(tmp_path: Path) -> None:
+    script = """{
+      const limits = [{ name: "warm", above: 30 }];
+      const answer = { title: "T", unit: "", base_unit: "", times_ms: [], values: [], rolled_ms: [], limits };
+      const chart = { drawn: [answer, answer].map((answer) => ({ answer, look: "line" })), range: [0, 1], now: 1 };
+      return [totalsOf(chart, true)[0].notes.filter(Boolean), caption(chart, false).match(/warm/g)];
+    }"""
+    assert computed(tmp_path, script) == [[], ["warm"]]

@@ -100,7 +100,11 @@ def test_a_meter_adds_only_a_small_rise_to_what_the_node_counted_today(tmp_path:
 
 
 def test_the_curve_of_a_state_holds(tmp_path: Path) -> None:
-    assert said(tmp_path, "activity([null, 1, 0.5, null, 0, null], 0)") == [None, 0, 1, 0, 1, 1]
+    assert said(tmp_path, "activity([null, 1, 0.5, null, 0, null], 0)") == [None, 0, 0.5, 0, 1, 1]
+
+
+def test_the_curve_of_a_state_is_as_high_as_its_share(tmp_path: Path) -> None:
+    assert said(tmp_path, "pathOf(activity([0.25, 0.001], 1), true, [0, 1])") == "M0.0 17.0H48.0V18.0H96.0"
 
 
 def test_curve_has_gaps_dashes_and_a_flat_line_in_the_middle(tmp_path: Path) -> None:

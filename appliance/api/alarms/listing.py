@@ -10,8 +10,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Final, NamedTuple
 
 from appliance.api.alarms.messages import alarm_message
-from appliance.node.alarms.blind_spots import BlindSpots
+from appliance.node.alarms.blind_spots import BlindSpots, is_written_ahead
 from appliance.node.alarms.wording import Wordings
+from appliance.node.status.device_problems import outdated_alarms
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.alarms.episodes import Episode, episodes_of, is_beginning
@@ -108,7 +109,11 @@ class AlarmListing:
             if self._is_readable(sensor, metric):
                 instances[name].append(instance)
         # A warning reveals that series exist, so only a reader of all series gets it.
-        warnings = self._alarms.pattern_warnings() if self._may_read is None else {}
+        warnings = (
+            {one.subject: one.text for one in outdated_alarms(self._state)} | self._alarms.pattern_warnings()
+            if self._may_read is None
+            else {}
+        )
         async for name, found in yielding(instances.items()):
             rule = states[name].rule
             if found or self._is_readable(rule.sensor, rule.metric):
@@ -131,11 +136,20 @@ class AlarmListing:
             )
             return f"{said}; imported history does not count" if self._state.alarms.has_history else said
         spots = BlindSpots(self._state, rule, self._elapsed_ns)
+        ahead = ""
         async for instance in yielding(instances):
-            spots.examine(instance.key[1:])
-        if self._silent and not spots.warning:
-            return await self._silent(instances)
-        return spots.warning and f"alarm {rule.name} {spots.warning}"
+            spots.examine(names := instance.key[1:])
+            if not ahead and is_written_ahead(self._state, names):
+                ahead = (
+                    f"alarm {rule.name} ignores the readings of {'/'.join(names)} that are dated ahead, "
+                    "also when their time comes"
+                )
+        blind = (
+            f"alarm {rule.name} {spots.warning}"
+            if spots.warning
+            else self._silent and await self._silent(instances)
+        )
+        return "; ".join(filter(None, (ahead, blind)))
 
     async def _common_wording(self, rule: Rule, instances: list[AlarmInstance]) -> Wording:
         """Return the display words that fit all sampled instances, or neutral ones if they differ."""

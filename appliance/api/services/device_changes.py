@@ -91,6 +91,10 @@ class DeviceChangeService(Service):
                     f"{hint.text}, which no correction mends: nothing was changed; `raftberry device dismiss "
                     f"{record.id}` ends the hint"
                 )
+            elif hint.is_waiting:
+                raise ConditionFailed(
+                    f"{hint.text}, which has no reading yet: nothing was changed; make the device send"
+                )
             elif hint.old_device:
                 self._check_is_first(hint)
                 wanted = messages.Replacement(old_device=hint.old_device, new_device=hint.device)

@@ -164,7 +164,7 @@ COMMANDS: Final = (replace, changes, apply, dismiss, undo)
 def _preview_rename(connection: Connection, change_id: int) -> messages.ReplacementPlan:
     """Fetch the plan for joining two devices, if the change is a pending rename. Otherwise return an empty plan."""
     for one in connection.call(LIST_DEVICE_CHANGES, messages.ListDeviceChangesRequest()).changes:
-        if one.id == change_id and one.state == "hint" and one.old_device:
+        if one.id == change_id and one.state == "hint" and one.old_device and one.can_apply:
             wanted = messages.Replacement(old_device=one.old_device, new_device=one.device)
             return connection.call(
                 PREVIEW_REPLACEMENT, messages.PreviewReplacementRequest(replacement=wanted)

@@ -41,7 +41,8 @@ class ShownChange(Struct, frozen=True):
     """A device change or a hint, with its sentence for the owner.
 
     device: the new device, or the one whose unit has changed. series: those with a new unit, and the time of the
-    change. is_mixed: renames have led back to an earlier name, which no correction can mend.
+    change. is_mixed: renames have led back to an earlier name, which no correction can mend. is_waiting: the
+    device has sent nothing under its new name, so there is nothing to join yet.
     """
 
     record: DeviceChangeRecord
@@ -50,6 +51,7 @@ class ShownChange(Struct, frozen=True):
     old_device: str = ""
     series: Mapping[Names, int] = field(default_factory=dict)
     is_mixed: bool = False
+    is_waiting: bool = False
 
     @property
     def kind(self) -> str:
@@ -68,7 +70,7 @@ class ShownChange(Struct, frozen=True):
 
     @property
     def can_apply(self) -> bool:
-        return self.conversion is not None
+        return self.conversion is not None and not self.is_waiting
 
 
 def shown_changes(state: StateMachine, *, with_done: bool) -> Iterator[ShownChange]:
@@ -148,23 +150,27 @@ def _rename(
 ) -> ShownChange | None:
     """Describe a rename hint for the owner, or return None if the data does not support it.
 
-    The old series must have ended, the new one begun later, and the old device must be a leftover.
+    The old series must have ended, the new one begun later or not yet, and the old device must be a leftover.
     """
-    old_series = state.find_series(one.sensor, one.metric)
-    new_series = state.find_series(one.new_sensor, one.metric)
-    if old_series is None or new_series is None or not new_series.reading_count:
+    both = (one.sensor, one.metric), (one.new_sensor, one.metric)
+    old_series, new_series = (state.find_series(*names) for names in both)
+    is_waiting = not any(state.find_series(each.new_sensor, each.metric) for each in hint.series)
+    if old_series is None or old_series.last_time > one.at_unix_nano + LATE_NS:
         return None
-    if old_series.last_time > one.at_unix_nano + LATE_NS or new_series.first_time <= old_series.first_time:
+    has_followed = new_series and new_series.reading_count and new_series.first_time > old_series.first_time
+    if not (is_waiting or has_followed) or state.corrections.present.of_series(both[1]).continuation:
         return None
-    if state.corrections.present.of_series(new_series.names).continuation:
-        return None
-    old, new = (Descriptions(state).describe(*each.names) for each in (old_series, new_series))
+    old, new = (Descriptions(state).describe(*names) for names in both)
     discovery = state.descriptions.discovery
     # ESPHome leaves the messages of its old name.
-    is_left_over = all(
-        discovery.of_series(each.names).hardware == hint.hardware for each in (old_series, new_series)
-    )
+    is_left_over = all(discovery.of_series(names).hardware == hint.hardware for names in both)
     is_announced = not is_left_over and not all(map(is_former, discovery.topics_of_device(old.device)))
     if old.device == new.device or is_announced:
         return None
-    return ShownChange(hint, new.device, f"{old.device_name} was renamed to {new.device_name}", old.device)
+    return ShownChange(
+        hint,
+        new.device,
+        f"{old.device_name} was renamed to {new.device_name}",
+        old.device,
+        is_waiting=is_waiting,
+    )

@@ -16,6 +16,7 @@ from appliance.state.alarms.texts import duration_text
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
 from appliance.tsdb.corrections import SeriesCorrections, stretch_at
 from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
 from appliance.util.quoting import quoted
 
 STALE_AFTER_NS: Final = 24 * 3_600 * SECOND_NS
@@ -32,6 +33,19 @@ _PLACEHOLDERS: Final = frozenset(("", "unavailable", "unknown", "none", "null"))
 def is_placeholder(text: str) -> bool:
     """Return whether a text stands for a missing value, like Home Assistant's `unavailable`."""
     return text.strip().casefold() in _PLACEHOLDERS
+
+
+def is_written_ahead(state: StateMachine, names: Names) -> bool:
+    """Return whether the last reading of a series is dated too far ahead for alarms."""
+    series = state.find_series(*names)
+    return bool(series and series.reading_count and series.last_time > state.times.last_ns + FUTURE_AFTER_NS)
+
+
+def ahead_warning(names: Names) -> str:
+    return (
+        f"ignores the readings of {'/'.join(names)}: they are dated more than "
+        f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes"
+    )
 
 
 def range_warning(alarms: AlarmTable, series: SeriesCorrections) -> str:
@@ -93,13 +107,18 @@ class BlindAlarms:
 def _certain_cause(state: StateMachine, name: str, names: Names) -> str:
     """Return why the numeric alarm `name` cannot fire for the series `names`, or "".
 
-    Either a text has replaced the numbers, or a range correction hides them. The result may be sent to a phone, so
-    this is stricter than `BlindSpots`: a placeholder, an older text and a text of the same time do not count.
+    A text has replaced the numbers, they are dated ahead, or a range correction hides them. The result may be sent to
+    a phone, so this is stricter than `BlindSpots`: a placeholder, an older text, a text of the same time and a stray
+    date among current readings do not count.
     """
     alarms = state.alarms
     instance = alarms.instances.get((name, *names))
     if instance is None or instance.rule.is_silence or instance.rule.is_on_text:
         return ""
+    if name not in alarms.ahead and is_written_ahead(state, names):
+        number = alarms.present_of(state.find_series(*names))
+        if number is None or state.times.last_ns - number.time > STALE_AFTER_NS:
+            return ahead_warning(names)
     texts = state.find_series(*names, is_text=True)
     if texts is not None and not is_placeholder(texts.last_text):
         text, number = alarms.present_of(texts), alarms.present_of(state.find_series(*names))

@@ -14,7 +14,7 @@ from appliance import features, limits
 from appliance.devices.descriptions import TEXTS_READ_EVERY_NS, Descriptions
 from appliance.model import MeterKind
 from appliance.names.roll_ups import rolled_from
-from appliance.node.alarms.blind_spots import BlindAlarms
+from appliance.node.alarms.blind_spots import BlindAlarms, ahead_warning
 from appliance.node.alarms.silent_devices import SilentDevices
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import SLACK_NS, Event
@@ -24,7 +24,6 @@ from appliance.state.alarms.instances import AlarmInstance, InstanceKey
 from appliance.state.alarms.late_readings import LATE_FOR_NS
 from appliance.state.alarms.operations import end_silences, set_known_kinds, turn_alarms
 from appliance.state.alarms.texts import duration_text
-from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
 from raftberry.internal.v1 import command_pb2
 
 TRANSITIONS_MAX: Final = 1_000
@@ -212,12 +211,7 @@ class AlarmKeeper:
         for name, warning in alarms.pattern_warnings().items():
             yield Problem("alarm_matches_nothing", warning, subject=name)
         for name, series in sorted(alarms.ahead.items()):
-            yield Problem(
-                "alarm_ignores_readings",
-                f"alarm {name} ignores the readings of {'/'.join(series)}: they are dated more than "
-                f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes",
-                subject=name,
-            )
+            yield Problem("alarm_ignores_readings", f"alarm {name} {ahead_warning(series)}", subject=name)
         for series in islice(alarms.late.names(), LATE_SERIES_MAX):
             for name in sorted(name for name in alarms.rules if (name, *series) in alarms.instances):
                 yield Problem(

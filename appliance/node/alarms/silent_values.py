@@ -260,16 +260,24 @@ class SilentValues:
         return f"{key[0]} cannot ring: {title} has been {word} for {duration_text(minutes * 60 * SECOND_NS)}"
 
     async def warning(self, instances: list[AlarmInstance]) -> str:
-        """Return a warning if one of an alarm's series is silent now. It needs no pass, so a restart keeps it."""
+        """Return a warning that names an alarm's silent series. It needs no pass, so a restart keeps it."""
         known = [one for one in instances if one.silence_told or one.key in self.found.get(one.key[0], ())]
         candidates = chain(
             *(nsmallest(LISTED_SERIES_MAX, each, attrgetter("key")) for each in (instances, known))
         )
+        silent: dict[InstanceKey, Silence] = {}
         with suppress(NotApplied):
-            async for one in yielding(candidates):
+            async for one in yielding(dict.fromkeys(candidates)):
                 if not one.rule.is_silence and (silence := await self._blinding_now(one)):
-                    return f"alarm {self._text(one.key, silence)}"
-        return ""
+                    silent[one.key] = silence
+        if not silent:
+            return ""
+        first, *others = silent
+        titles = [Descriptions(self._core.state).describe(*key[1:]).title for key in others]
+        titles += ["and more"] * (len(known) > LISTED_SERIES_MAX)
+        return f"alarm {self._text(first, silent[first])}" + f"; also silent: {', '.join(titles)}" * bool(
+            others
+        )
 
     def problems(self) -> Iterator[Problem]:
         for name, own in sorted(self.found.items()):

@@ -105,7 +105,14 @@ class Liveness:
         witness, limit_ns = last, await self._limit_ns(last, now_ns, may_rest=False)
         if offline_ns is None and now_ns - last.time <= limit_ns < math.inf:
             return None
-        newest = max([last, *(one for one in map(self.last_of, device.series) if one and not one.is_text)])
+        siblings = [one for one in map(self.last_of, device.series) if one and not one.is_text]
+        newest = max([last, *siblings])
+        if limit_ns < math.inf and any(
+            one.value == 0 and Descriptions(state).describe(*one.names).device_class == "power"
+            for one in siblings
+        ):
+            # A plug may send its voltage only along with a change of its power.
+            limit_ns = await self._limit_ns(last, now_ns, may_rest=True)
         if math.isinf(limit_ns) and newest.time > last.time + TOGETHER_NS:
             # A leak sensor sends nothing for years, but its battery may report every hour.
             witness, limit_ns = newest, await self._limit_ns(newest, now_ns, may_rest=True)
@@ -152,7 +159,7 @@ class Liveness:
         )
 
     def _connection(self, last: _Last, sources: tuple[OfflineSource, ...]) -> tuple[int | None, int]:
-        """Return since when a series or all connections of its device say `offline`, and their last `online`."""
+        """Return since when a series, its gateway or all its connections say `offline`, and their last `online`."""
         said = {
             one.names: (reading.time, reading.value in one.values)
             for one in sources
@@ -161,7 +168,14 @@ class Liveness:
         if said.pop(last.names, (0, False))[1]:
             return last.time, TIME_MIN
         online = [time for time, is_offline in said.values() if not is_offline]
-        return max(said.values())[0] if said and not online else None, max(online, default=TIME_MIN)
+        # A gateway that is online says nothing about one of its devices.
+        gateways = [said.pop(one.names) for one in sources if one.is_gateway and one.names in said]
+        offline = [
+            max(group)[0]
+            for group in (gateways, said.values())
+            if group and all(is_offline for _, is_offline in group)
+        ]
+        return max(offline, default=None), max(online, default=TIME_MIN)
 
     async def _device_of(self, names: Names) -> _Device:
         """Find where the device of a series shows its life: in its sensor, and in what discovery gives it."""

@@ -29,7 +29,7 @@ OUTLASTING_NS: Final = 3_600 * SECOND_NS
 
 def device_problems(state: StateMachine) -> Iterator[Problem]:
     yield from map(_of_change, islice(shown_changes(state, with_done=False), NAMED_MAX))
-    yield from islice(_outdated_alarms(state), NAMED_MAX)
+    yield from islice(outdated_alarms(state), NAMED_MAX)
     yield from islice(_still_sending(state), NAMED_MAX)
 
 
@@ -51,7 +51,8 @@ def _of_change(change: ShownChange) -> Problem:
             f"{dismiss} ends this hint",
         )
     if change.old_device:
-        return Problem("device_renamed", f"{change.text}: {apply} joins their history, or {dismiss}")
+        when = " once the new name has a reading" * change.is_waiting
+        return Problem("device_renamed", f"{change.text}: {apply} joins their history{when}, or {dismiss}")
     name = "/".join(next(iter(change.series)))
     remedy = f"{apply} converts them" if change.conversion else "`raftberry correction convert` mends that"
     return Problem(
@@ -60,7 +61,7 @@ def _of_change(change: ShownChange) -> Problem:
     )
 
 
-def _outdated_alarms(state: StateMachine) -> Iterator[Problem]:
+def outdated_alarms(state: StateMachine) -> Iterator[Problem]:
     """Yield a problem for each alarm whose series has a new unit, or a new name that the rule does not match."""
     hints = list(filter(is_hint, state.descriptions.changes.by_id.values()))
     watched = watched_by_rule(state) if hints else {}

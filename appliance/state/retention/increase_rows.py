@@ -193,7 +193,7 @@ class _FlaggedRows(Caveats):
         starts, ends = starts[is_within], ends[is_within]
         if reason is Reason.FALL:
             np.add.at(self.fallen, self.numbers(ends - 1), np.asarray(doubts.amounts)[is_within])
-        elif len(starts) and reason is not Reason.SILENCE:
+        elif len(starts) and reason not in (Reason.SILENCE, Reason.SPREAD):
             # The format has no bit left for a jump, which counts from 0 as a restart does.
             flag = next(
                 (flag for flag, flagged in FLAGGED_REASONS.items() if flagged is reason), Flag.RESTART

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.columns import Times, Values
 
 DETAIL_SHARE: Final = 0.02
@@ -33,6 +33,7 @@ class Reason(IntEnum):
     SKIPPED = 6
     FALL = 7
     JUMP = 8
+    SPREAD = 9
 
 
 _TEXTS: Final = {
@@ -44,6 +45,7 @@ _TEXTS: Final = {
     Reason.SKIPPED: "Readings that do not fit the meter were skipped{times}.",
     Reason.FALL: "The meter fell{times}, which counts as no use.",
     Reason.JUMP: "The meter rose{times} by far more than it usually counts, which was taken for use.",
+    Reason.SPREAD: "The meter was silent for {hours}, over which its rise is spread evenly.",
 }
 
 
@@ -78,9 +80,12 @@ class Caveat(NamedTuple):
         """The sentence that explains the caveat to the user."""
         if self.is_rolled and self.reason is Reason.RESTART:
             return "The meter restarted, fell or jumped. Its roll-ups do not tell which."
-        hours = f"{self.hours:,.1f}".removesuffix(".0")
+        number, unit = (
+            (self.hours, "hour") if self.hours >= 0.1 else (math.ceil(self.duration_ns / SECOND_NS), "second")
+        )
+        length = f"{number:,.1f}".removesuffix(".0")
         return _TEXTS[self.reason].format(
-            hours="1 hour" if hours == "1" else f"{hours} hours",
+            hours=f"1 {unit}" if length == "1" else f"{length} {unit}s",
             times=f" {self.span_count:,} times" if self.span_count > 1 else "",
         )
 

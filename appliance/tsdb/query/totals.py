@@ -42,7 +42,7 @@ RETURN_FACTOR: Final = 2
 """A step is credible up to so many times the largest other one, as two tips of a rain gauge are after single ones."""
 
 OUTAGE_NS_MIN: Final = 36 * HOUR_NS
-"""The shortest gap that is an outage of a counter or of amounts. An inverter sleeps for less, also in winter."""
+"""The shortest gap that is an outage of a meter. An inverter sleeps for less, also in winter."""
 
 
 class Totals:
@@ -157,6 +157,8 @@ class Totals:
                     caveats.add_within(reason, begins, ends, first, last, doubts)
                 if self._kind is MeterKind.RESTARTING:
                     self._note_outages(counted.steps.begins, counted.steps.ends, first, last, caveats)
+                else:
+                    self._note_spread(meter, counted.steps, first, last, caveats)
                 amounts = spread(counted.steps, is_spread=meter.is_spread)
                 yield from _with_zeros(
                     amounts,
@@ -196,13 +198,33 @@ class Totals:
 
         Amounts and counters that restart lose what a gap counted. But a rain gauge that reports only changes was dry.
         """
+        for at, usual_interval_ns in self._outages(begins, ends, first, last):
+            caveats.add_span(
+                Reason.SILENCE, max(begins.item(at) + usual_interval_ns, first), min(ends.item(at), last + 1)
+            )
+
+    def _note_spread(self, meter: Meter, steps: Steps, first: int, last: int, caveats: Caveats) -> None:
+        """Add a SPREAD for each outage over which a total rose. The amount is right, but its time is a guess."""
+        if outages := [
+            at for at, _ in self._outages(steps.begins, steps.ends, first, last) if steps.amounts[at]
+        ]:
+            gaps = steps.where(np.array(outages))
+            begins, ends, amounts = gaps.where(meter.is_spread(gaps))
+            caveats.add_within(Reason.SPREAD, begins, ends, first, last, Doubts(0, amounts))
+
+    def _outages(self, begins: Times, ends: Times, first: int, last: int) -> Iterator[tuple[int, int]]:
+        """Yield the index of each long gap that follows regular readings, and their interval."""
         is_long = ((ends - begins).view(np.uint64) > OUTAGE_NS_MIN) & (ends > first) & (begins <= last)
-        for begin, end in zip(begins[is_long].tolist(), ends[is_long].tolist(), strict=True):
+        for at in np.flatnonzero(is_long).tolist():
             self._readings.check()
-            usual = np.diff(self._readings.last_before(begin + 1, 4).times).tolist()
+            usual = np.diff(self._readings.last_before(begins.item(at) + 1, 4).times).tolist()
             # Months differ in length by a ninth.
-            if len(usual) == 3 and max(usual) < 1.2 * min(usual) and end - begin > 1.5 * max(usual):
-                caveats.add_span(Reason.SILENCE, max(begin + usual[-1], first), min(end, last + 1))
+            if (
+                len(usual) == 3
+                and max(usual) < 1.2 * min(usual)
+                and ends.item(at) - begins.item(at) > 1.5 * max(usual)
+            ):
+                yield at, usual[-1]
 
     def _estimated(
         self, part: Part, first: int, last: int, spreader: Spreader, caveats: Caveats

@@ -30,7 +30,7 @@ export function firstOf(keys) {
 /** @type {(row: SeriesRow, now: number) => number} */
 const ageOf = ({ time_ms, future_ms }, now) => now - (time_ms ?? future_ms ?? now);
 
-/** Return the words for a series that the node calls silent, or "". @param {SeriesRow} row @param {number} now */
+/** Return the words for a series that the node calls silent, or "". @param {Pick<SeriesRow, "silence" | "silence_since_ms">} row @param {number} now */
 export function silenceOf({ silence, silence_since_ms }, now) {
   const since = silence_since_ms ?? now;
   if (silence === "offline") return `offline since ${format.since(since, now)}`;

@@ -27,7 +27,7 @@ from appliance.state.alarms.series import Value
 from appliance.state.alarms.texts import Wording
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.views.names import Name
-from appliance.web.views.values import as_json_number, message_json
+from appliance.web.views.values import as_json_number, certain_silence, message_json
 from raftberry.v1 import alarm_pb2
 
 SHOWN_MAX: Final = 100
@@ -69,6 +69,8 @@ class RingingSeries(Struct):
     """was_bad: the value is NaN, or between the limit and `until`. never_heard: the silent sensor has no readings."""
 
     muted: bool
+    silence: Literal["offline", "silent"] | None
+    silence_since_ms: float | None
 
 
 class ShownAlarm(Struct):
@@ -165,7 +167,7 @@ async def ringing_alarms(request: Request) -> RingingAlarms:
     return RingingAlarms(
         ringing_count=len(index.ringing),
         ringing=[
-            (message_json(alarm_message(one.rule)), _ringing(node, one))
+            (message_json(alarm_message(one.rule)), await _ringing(node, one))
             async for one in yielding(index.ringing[:SHOWN_MAX])
         ],
         targets=[message_json(one) for one in AlarmListing(node.state, node.elapsed_ns()).targets()],
@@ -194,13 +196,14 @@ async def _shown(node: AnyNode, listing: AlarmListing, listed: ListedAlarm) -> S
         muted_ms=listed.muted_ns / MILLISECOND_NS,
         warning=listed.warning,
         ringing_count=len(listed.ringing),
-        ringing=[_ringing(node, one) async for one in listing.still_firing(listed.ringing[:SHOWN_MAX])],
+        ringing=[await _ringing(node, one) async for one in listing.still_firing(listed.ringing[:SHOWN_MAX])],
     )
 
 
-def _ringing(node: AnyNode, instance: AlarmInstance) -> RingingSeries:
+async def _ringing(node: AnyNode, instance: AlarmInstance) -> RingingSeries:
     wording = Wordings(node.state).of_instance(instance)
     value = node.state.alarms.value_of(instance, node.elapsed_ns())
+    silence = None if instance.rule.is_silence else await certain_silence(node, *instance.key[1:])
     return RingingSeries(
         *instance.key[1:],
         wording=_wording(instance.rule, wording),
@@ -209,6 +212,8 @@ def _ringing(node: AnyNode, instance: AlarmInstance) -> RingingSeries:
         since_ms=instance.shown_since_unix_ns / MILLISECOND_NS,
         phase=_phase(instance, value),
         muted=instance.is_muted(node.elapsed_ns()),
+        silence=("offline" if silence.cause == "offline" else "silent") if silence else None,
+        silence_since_ms=silence.since_ns / MILLISECOND_NS if silence else None,
     )
 
 

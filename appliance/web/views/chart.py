@@ -35,7 +35,7 @@ from appliance.web.views.alarms import AlarmIndex, AlarmJson
 from appliance.web.views.parameters import series_part, time_span, time_zone, whole
 from appliance.web.views.store_reads import Columns, ReadSlots, corrections_of, read_columns, read_reported
 from appliance.web.views.timeline import Timeline, timeline
-from appliance.web.views.values import SAFE_INTEGER_MAX, DescribedSeries, described
+from appliance.web.views.values import SAFE_INTEGER_MAX, DescribedSeries, certain_silence, described
 
 POINTS_MAX: Final = 2_000
 """The most points of a chart: about one for each pixel of a wide screen."""
@@ -91,7 +91,7 @@ def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> Calend
 class ChartCaveat(Struct):
     """A span in which a total is incomplete or uncertain. The times are milliseconds."""
 
-    reason: Literal["dropped", "estimated", "silence", "held", "restart", "skipped", "fall", "jump"]
+    reason: Literal["dropped", "estimated", "silence", "held", "restart", "skipped", "fall", "jump", "spread"]
     start: float
     end: float
     text: str
@@ -230,7 +230,7 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     """A power has it. None if no value held."""
 
     caveats: Sequence[ChartCaveat] = ()
-    """The warnings about the increase or the energy."""
+    """The warnings about the increase, the energy, or the durations of states."""
 
     details: Sequence[ChartCaveat] = ()
     """The caveats that can change it only a little."""
@@ -306,6 +306,11 @@ async def get_chart(request: Request) -> ChartAnswer:
             # Nothing is known of the future.
             held_until = min(asked.end, node.cluster_clock.wall_ns())
             answer.timeline = await timeline(node, name, asked.start, held_until, is_state=is_state)
+            silence = await certain_silence(node, *name) if is_state else None
+            if silence and (since := max(silence.since_ns, asked.start)) < held_until:
+                answer.caveats = [
+                    ChartCaveat.of(Caveat(Reason.HELD, since, held_until, 1, held_until - since))
+                ]
     answer.left_out_count = (answer.mean or answer.values or []).count(None)
     answer.exact = _exact(answer)
     return answer

@@ -6,6 +6,7 @@ from collections import defaultdict
 from functools import cache, partial
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from appliance.devices.changes.alarms import watched_by_rule, with_new_unit
 from appliance.devices.changes.shown import Progress, shown_changes
@@ -31,11 +32,14 @@ class DeviceChangeRow(Struct):
     limits: list[ConvertedLimit]
     """The alarms that a hint offers to convert."""
 
+    is_left_behind: bool = False
+    """It is the hint of a rename, as the old device shows it."""
+
 
 def changes_by_device(state: StateMachine, *, with_done: bool) -> dict[str, list[DeviceChangeRow]]:
     """Return the rows for replacements, renames and unit changes by device id, oldest first.
 
-    A change that has begun is also listed under its old device. `with_done` includes finished ones.
+    A change is also listed under its old device. `with_done` includes finished ones.
     """
     found = defaultdict(list)
     watched = cache(partial(watched_by_rule, state))
@@ -56,6 +60,6 @@ def changes_by_device(state: StateMachine, *, with_done: bool) -> dict[str, list
             limits=[ConvertedLimit(rule.name, rule.limit, new.limit) for rule, new, _ in rules if new],
         )
         found[change.device].append(row)
-        if change.old_device and not is_hint:
-            found[change.old_device].append(row)
+        if change.old_device:
+            found[change.old_device].append(replace(row, is_left_behind=is_hint))
     return found

@@ -14,6 +14,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 from appliance.devices.description import Description, Kind
 from appliance.errors import NotApplied
 from appliance.model import MeterKind
+from appliance.node.reads.liveness import Silence
 from appliance.node.reads.newest import is_corrected, newest
 from appliance.node.standby import AnyNode
 from appliance.state.results import SeriesLatest
@@ -140,6 +141,14 @@ class SeriesRow(DescribedSeries, kw_only=True):
             self.value = UNSET
             self.text = texts.last_text
             self.time_ms = time_ms
+
+
+async def certain_silence(node: AnyNode, sensor: str, metric: str) -> Silence | None:
+    """Return the silence of a series whose device is offline, or has missed its regular interval."""
+    with suppress(NotApplied):
+        if (found := await node.silence_of(sensor, metric)) and found.cause in ("offline", "overdue"):
+            return found
+    return None
 
 
 def described(description: Description) -> dict[str, Any]:

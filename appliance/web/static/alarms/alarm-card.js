@@ -12,7 +12,7 @@ import { warningsOf } from "../ui/warnings.js";
 import { editAlarm, watchedText } from "./alarm-form.js";
 import { isPattern, TimeField, timeOf, timeValues } from "./fields.js";
 import { isSet, limitOf, numberText, timeText, unbroken } from "./numbers.js";
-import { badText, linkTo, MuteButton, sinceText, useFirstRinging } from "./ringing.js";
+import { badText, linkTo, MuteButton, silenceMark, sinceText, useFirstRinging } from "./ringing.js";
 import { testTarget } from "./target-form.js";
 
 /** @import { AlarmsAnswer, RingingSeries, ShownAlarm } from "#api" */
@@ -140,5 +140,5 @@ function detailSentences({ alarm, wording, watched_count: count, muted_ms }, tar
 function ringingText(series) {
   const silent = series.metric ? "" : "silent ";
   const state = series.phase === "recovering" ? "recovering " : silent;
-  return `${state}${sinceText(series, live.now())}${series.muted ? ", muted" : ""}`;
+  return `${state}${sinceText(series, live.now())}${series.muted ? ", muted" : ""}${silenceMark(series, live.now())}`;
 }

@@ -2,7 +2,7 @@
 
 import { call, get } from "../call.js";
 import * as format from "../format.js";
-import { chartLink, keyOf } from "../series.js";
+import { chartLink, keyOf, silenceOf } from "../series.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
@@ -24,6 +24,9 @@ export const linkTo = (series) =>
   /^(ZbReceived\.[^.]+)?$/.test(series.metric)
     ? `#/sensors?${new URLSearchParams({ q: `${series.sensor} ${series.metric}`.trim() })}`
     : chartLink(keyOf(series));
+
+/** Return the mark of a firing value whose sensor has since died, or "". @param {RingingSeries} series @param {number} now */
+export const silenceMark = (series, now) => (series.silence ? ` ⚠\u00a0${silenceOf(series, now)}` : "");
 
 /** @param {RingingSeries} series @param {number} now */
 export const sinceText = ({ since_ms }, now) =>

@@ -31,7 +31,7 @@ export function caption({ drawn }, isEmpty) {
     return [...remarks, isStored ? "Choose All to see where there are some." : ""].join(" ").trim();
   }
   const lines = drawn.filter(({ look }) => look === "line").map(({ answer }) => answer);
-  return [...remarks, ...lines.flatMap(limitsOf), struckCaption(drawn)].filter(Boolean).join(" ");
+  return [...remarks, ...new Set(lines.flatMap(limitsOf)), struckCaption(drawn)].filter(Boolean).join(" ");
 }
 
 const limitsOf = (/** @type {ChartAnswer} */ answer) =>
@@ -39,3 +39,7 @@ const limitsOf = (/** @type {ChartAnswer} */ answer) =>
     ({ name, above, below }) =>
       `The alarm “${name}” fires ${above === undefined ? "below" : "above"} ${format.described(above ?? below, { unit: answer.unit }, 15)} (dashed where in sight).`,
   );
+
+/** Return a time as the browser's clock shows it, such as "2026-01-31 18:30:00.000". @param {number} time */
+export const localTime = (time) =>
+  new Date(time - new Date(time).getTimezoneOffset() * 60e3).toISOString().replace("T", " ").slice(0, -1);

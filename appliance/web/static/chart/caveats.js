@@ -14,6 +14,7 @@ const VERDICTS = {
   silence: "incomplete",
   estimated: "estimated",
   held: "estimated",
+  spread: "estimated",
   restart: "uncertain",
   skipped: "uncertain",
   fall: "uncertain",

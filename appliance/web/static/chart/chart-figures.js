@@ -51,11 +51,13 @@ export function figuresToShow(drawn, per) {
   const { answer } = drawn;
   const [low, mean, high, last, increase] = figuresOf(answer).found;
   const durations = hasTimeline(drawn) ? durationsOf(drawn) : [];
-  if (answer.kind === "state" || last === null) return durations;
-  const { edges_ms: edges = [], counted = [], mean: usual = null, highest = null } = answer.bars ?? {};
+  if (answer.kind === "state")
+    return durations.map((each) => ({ ...each, note: `${each.note} ${warningOf([answer])}`.trim() }));
+  if (last === null) return durations;
+  const { edges_ms: edges = [], counted = [], mean: barMean = null, highest = null } = answer.bars ?? {};
   const amount = (/** @type {number | null} */ value) => format.described(value, ofBars(answer));
-  const bars = [
-    ...(usual === null ? [] : [{ name: `Mean per ${per}`, value: amount(usual) }]),
+  const barFigures = [
+    ...(barMean === null ? [] : [{ name: `Mean per ${per}`, value: amount(barMean) }]),
     ...(highest === null
       ? []
       : [{ name: `Highest ${per}`, value: amount(counted[highest]), note: barName(per, edges[highest]) }]),
@@ -68,13 +70,13 @@ export function figuresToShow(drawn, per) {
     return [
       ...figures.map(([name, value]) => ({ name, value: format.scaled(value, answer, DIGITS) })),
       ...(typeof answer.energy_kwh === "number" ? [energy] : []),
-      ...bars,
+      ...barFigures,
       ...durations,
     ];
   }
   return [
     { name: "Total", value: format.described(increase, answer), note: warningOf([answer]) },
-    ...bars,
+    ...barFigures,
     {
       name: answer.meter_kind === "amount" ? "Last" : "Meter reading",
       value: format.scaled(last, answer, METER_DIGITS),

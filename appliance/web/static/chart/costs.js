@@ -66,7 +66,10 @@ export function billOf(answers, now, place) {
   const currencyOf = (/** @type {ChartAnswer} */ { costs }) =>
     costs?.currency || (named.size === 1 ? [...named][0] : "");
   const costs = grouped(priced, currencyOf).map((some) => {
-    const edges = some[0].bars?.edges_ms ?? [];
+    // In an earlier period, the bars of a meter that has since died end before the others.
+    const edges = some
+      .map(({ bars }) => bars?.edges_ms ?? [])
+      .reduce((a, b) => (b[b.length - 1] > a[a.length - 1] ? b : a));
     const [begin, end] = place === undefined ? [edges[0], edges[edges.length - 1]] : edges.slice(place);
     const { amount: charges, isShared } = chargesOf(some, begin, Math.min(end, now));
     const amount = sumOf([...some.map(({ costs }) => sumIn(costs?.priced)), charges || null]);

@@ -86,15 +86,15 @@ export async function load(names, view, withStruck = []) {
   }
   const earlier = compare ? earlierOf(compare, period, hasBars ? per : "", range) : null;
   if (earlier) {
-    const whole = await askEach(earlier.range);
+    const fullPeriods = await askEach(earlier.range);
     // Each series is compared as far as its readings go, so that a meter which has died is no saving.
     const ends = answers.map(({ covered_ms }) => earlier.sameEnd(Math.min(covered_ms?.[1] ?? now, now)));
-    const same = await Promise.all(
+    const matchingParts = await Promise.all(
       ends.map((end, place) =>
-        end < earlier.range[1] ? ask(names[place], [earlier.range[0], end], per, wantsBars) : whole[place],
+        end < earlier.range[1] ? ask(names[place], [earlier.range[0], end], per, wantsBars) : fullPeriods[place],
       ),
     );
-    const [wholes, parts] = [whole, same].map(inCommonUnits);
+    const [wholes, parts] = [fullPeriods, matchingParts].map(inCommonUnits);
     for (const [place, each] of drawn.entries())
       each.earlier = earlierPart(each.answer, wholes[place], parts[place], earlier.later, now);
   }

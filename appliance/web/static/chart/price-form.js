@@ -8,7 +8,7 @@ import { FormDialog, openDialog } from "../ui/dialogs.js";
 import { Field, FieldError, Row, Select, useForm } from "../ui/forms.js";
 import { Button } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
-import { localTime } from "./spreadsheet.js";
+import { localTime } from "./caption.js";
 import { isPower } from "./units.js";
 
 /** @import { ChartAnswer, Proto } from "#api" */

@@ -1,5 +1,6 @@
 // The controls of a chart that choose its span, and how it shows meters and states.
 
+import { localTime } from "./caption.js";
 import { isPower } from "./units.js";
 import { FormDialog, openDialog } from "../ui/dialogs.js";
 import { Field, FieldError, useForm } from "../ui/forms.js";
@@ -16,12 +17,7 @@ import { PERIODS, SPAN_OF_BARS, SPANS } from "./spans.js";
 const option = ([label, value]) => html`<option value=${value}>${label}</option>`;
 
 /** Return the day of a time as a date field has it. @param {number} time */
-function dayOf(time) {
-  const date = new Date(time);
-  return [date.getFullYear(), date.getMonth() + 1, date.getDate()]
-    .map((each) => String(each).padStart(2, "0"))
-    .join("-");
-}
+const dayOf = (time) => localTime(time).slice(0, 10);
 
 /** @param {ViewProps} props */
 function DaysForm({ view, change }) {

@@ -2,7 +2,7 @@
 
 import { download } from "../ui/parts.js";
 import { earlierAt, stacksOf, sumAt, sumName } from "./bars.js";
-import { spanText, ZONE } from "./caption.js";
+import { localTime, spanText, ZONE } from "./caption.js";
 import { caveatsIn, verdictOf } from "./caveats.js";
 import { billOf, sumOf } from "./costs.js";
 import { hasTimeline, statesOf } from "./timeline.js";
@@ -33,9 +33,14 @@ function cellText(cell) {
   return cell && `"${FORMULA.test(cell) ? "'" : ""}${cell.replaceAll('"', '""')}"`;
 }
 
-/** Return a time as the browser's clock shows it, such as "2026-01-31 18:30:00.000". @param {number} time */
-export const localTime = (time) =>
-  new Date(time - new Date(time).getTimezoneOffset() * 60e3).toISOString().replace("T", " ").slice(0, -1);
+/**
+ * Return the words for a bar within which the readings begin or end, or "".
+ * @param {Drawn["answer"]} answer @param {number} begin @param {number} end @param {number} now
+ */
+function coveredPart({ covered_ms }, begin, end, now) {
+  const [since, until] = (covered_ms ?? []).map((time) => Math.min(Math.max(time, begin), end));
+  return since < until && (since > begin || (until < end && end <= now)) ? `covers ${spanText([since, until])}` : "";
+}
 
 /** @param {Chart} chart @returns {Generator<Column>} */
 function* barColumns({ drawn, isStacked, earlier, now }) {
@@ -74,7 +79,9 @@ function* barColumns({ drawn, isStacked, earlier, now }) {
     if (amount) yield column("Unpriced", unit, (place) => bills[place].unpriced[at].amount);
   const notes = times.map((begin, place) => {
     const caveats = answers.flatMap((answer) => {
-      const verdict = answer.bars && verdictOf(caveatsIn(answer, begin, edges[place + 1]));
+      const verdict =
+        answer.bars &&
+        (verdictOf(caveatsIn(answer, begin, edges[place + 1])) || coveredPart(answer, begin, edges[place + 1], now));
       return verdict ? `${answer.title}: ${verdict}` : [];
     });
     return [...caveats, ...(now < edges[place + 1] ? ["so far"] : [])].join("; ");

@@ -33,14 +33,30 @@ const isWhole = ({ covered_share, covered_ms, caveats }) =>
   covered_share >= COVERED_SHARE_MIN &&
   !caveats.some(({ reason, end }) => reason === "silence" && end > (covered_ms?.[1] ?? 0));
 
+/** Tell whether an end of the span lies in an outage, so that the total is a guess. @param {ChartAnswer} answer */
+const isInterpolated = ({ covered_ms, caveats }) =>
+  caveats.some(
+    ({ reason, start, end }) => reason === "spread" && covered_ms?.some((edge) => start <= edge && edge <= end),
+  );
+
 /** The earlier period ends where the chart's readings do. @param {Drawn} drawn */
 const isComparable = ({ answer, earlier }) =>
-  answer.covered_share >= COVERED_SHARE_MIN && earlier && isWhole(earlier.same);
+  answer.covered_share >= COVERED_SHARE_MIN &&
+  earlier &&
+  isWhole(earlier.same) &&
+  ![answer, earlier.same].some(isInterpolated);
 
-/** Return the words for the time that some totals cover, unless that is all of the chart. @param {Drawn[]} drawn @param {number[]} range */
-function coverageOf(drawn, [begin, end]) {
+/** Return the words that follow an earlier amount or cost which is partial or in doubt. @param {Drawn[]} drawn @param {Chart} chart */
+function earlierQualifier(drawn, chart) {
+  const answers = drawn.flatMap(({ earlier }) => earlier?.same ?? []);
+  const isCut = coverageOf(drawn, chart).length > 0 && drawn.some(({ earlier }) => earlier?.isCut);
+  return (!answers.every(isWhole) ? ", with readings missing" : isCut ? " by then" : "") + (warningOf(answers) && " ⚠");
+}
+
+/** Return the words for the time that some totals cover, unless that is all of the chart. @param {Drawn[]} drawn @param {Chart} chart */
+function coverageOf(drawn, { range: [begin, end], now }) {
   const parts = drawn.flatMap(({ answer: { covered_ms, title } }) =>
-    covered_ms && covered_ms[1] - covered_ms[0] < COVERED_SHARE_MIN * (end - begin)
+    covered_ms && covered_ms[1] - covered_ms[0] < COVERED_SHARE_MIN * (Math.min(end, now) - begin)
       ? { title, span: spanText(covered_ms) }
       : [],
   );
@@ -52,27 +68,30 @@ function coverageOf(drawn, [begin, end]) {
  * @param {string} name @param {Drawn[]} drawn @param {(answer: ChartAnswer) => number | null} figureOf
  * @param {format.Description} description @param {Chart} chart @returns {Total}
  */
-function totalOf(name, drawn, figureOf, description, { range, now }) {
+function totalOf(name, drawn, figureOf, description, chart) {
   const amount = sumOf(drawn.map(({ answer }) => figureOf(answer)));
   const before = sumOf(drawn.map(({ earlier }) => earlier && figureOf(earlier.same)));
   const text = format.described(before, description);
   // A share says nothing about a temperature.
   const isAmount = figureOf === amountOf;
-  const coverage = coverageOf(drawn, [range[0], Math.min(range[1], now)]);
-  const isMissing = drawn.some(({ earlier }) => earlier && !isWhole(earlier.same));
-  const share = against(isAmount && drawn.every(isComparable) ? amount : null, before, text);
-  const isCut = coverage.length > 0 && drawn.some(({ earlier }) => earlier?.isCut);
-  const note = share + (isMissing ? ", with readings missing" : isCut ? " by then" : "");
-  const doubt = warningOf(drawn.flatMap(({ earlier }) => earlier?.same ?? [])) && " ⚠";
-  const notes = [...coverage, drawn[0].earlier && (before === null ? "No earlier readings" : note + doubt)];
+  const comparison = against(
+    isAmount && drawn.every(isComparable) ? amount : null,
+    before,
+    text + earlierQualifier(drawn, chart),
+  );
+  const notes = [
+    ...coverageOf(drawn, chart),
+    drawn[0].earlier && (before === null ? "No earlier readings" : comparison),
+  ];
   const warning = warningOf(drawn.map(({ answer }) => answer));
   return { name, value: format.described(amount, description), warning, notes };
 }
 
 /** @param {Chart} chart @returns {Total[]} */
-function costsOf({ drawn: all, now, isStacked }) {
+function costsOf(chart) {
+  const { now, isStacked } = chart;
   // Meters that are not added are no unpriced part of the bill either.
-  const drawn = all.filter(({ answer }) => isStacked || answer.costs);
+  const drawn = chart.drawn.filter(({ answer }) => isStacked || answer.costs);
   const bill = billOf(
     drawn.map(({ answer }) => answer),
     now,
@@ -91,7 +110,12 @@ function costsOf({ drawn: all, now, isStacked }) {
   const once = charges.some(({ isShared }) => isShared) ? ", paid once" : "";
   const notes = [
     unpricedText(bill) && `${costText(bill) && "+ "}${unpricedText(bill)}`,
-    billText(before) && against(hasShare ? bill.costs[0].amount : null, before.costs[0].amount, billText(before)),
+    billText(before) &&
+      against(
+        hasShare ? bill.costs[0].amount : null,
+        before.costs[0].amount,
+        billText(before) + earlierQualifier(drawn, chart),
+      ),
     charges.length > 0 &&
       `Includes ${charges.map((each) => money(each.charges, each.currency)).join(" + ")} of daily charges${once}`,
   ];
@@ -109,16 +133,16 @@ function nameOf(stack, drawn) {
   return hasSales && stack.every((each) => each.answer.costs) ? "Bought" : `Sum of ${stack.length} meters`;
 }
 
-// A sensor's clock may be so far ahead.
-const AHEAD_MS = 300_000;
+// As FUTURE_AFTER_NS: a sensor's clock may be so far ahead.
+const FUTURE_AFTER_MS = 300_000;
 
 /** Return the current value of a line that goes on into the future, as prices do, or "". @param {ChartAnswer} answer @param {number} now */
-function dueOf(answer, now) {
+function currentValueText(answer, now) {
   const column = answer.values ?? answer.last ?? [];
   const points = answer.times_ms.flatMap((time, index) =>
     column[index] === null ? [] : { time, value: column[index] },
   );
-  if (!points.some(({ time }) => time > now + AHEAD_MS)) return "";
+  if (!points.some(({ time }) => time > now + FUTURE_AFTER_MS)) return "";
   return format.described(points.filter(({ time }) => time <= now).at(-1)?.value ?? null, answer);
 }
 
@@ -137,11 +161,11 @@ export function totalsOf(chart, hasLines = false) {
       return totalOf(named("Total"), [each], amountOf, ofBars(answer), chart);
     if (each.earlier) return totalOf(named("Mean"), [each], ({ time_mean }) => time_mean, answer, chart);
     const [low, , high, last] = figuresOf(answer).found.map((value) => format.described(value, answer));
-    const due = dueOf(answer, chart.now);
+    const current = currentValueText(answer, chart.now);
     return {
-      name: drawn.length > 1 ? answer.title : due ? "Now" : "Last",
-      value: due || last,
-      notes: [`${low} to ${high}`],
+      name: drawn.length > 1 ? answer.title : current ? "Now" : "Last",
+      value: current || last,
+      notes: [low !== high && `${low} to ${high}`],
       isLast: true,
       key: keyOf(answer),
     };
@@ -157,11 +181,11 @@ export function Totals({ chart, hasLines, silences = [] }) {
   const { isRunning } = chart;
   /** @type {Total[]} */
   const figures = totalsOf(chart, hasLines);
-  const others = [];
+  const silenceLines = [];
   for (const { key, title, text } of silences) {
     const own = figures.find((each) => each.key === key);
     if (own) own.warning = `⚠\u00a0${text}`;
-    else others.push(html`<p class="silences">⚠\u00a0<bdi>${title}</bdi>: ${text}</p>`);
+    else silenceLines.push(html`<p class="silences">⚠\u00a0<bdi>${title}</bdi>: ${text}</p>`);
   }
   const totals = figures.map(
     ({ name, value, warning, notes, isLast }) => html`<div class=${isLast && warning ? "stale" : null}>
@@ -172,5 +196,5 @@ export function Totals({ chart, hasLines, silences = [] }) {
       </dd>
     </div>`,
   );
-  return html`${others}${totals.length > 0 && html`<dl class="totals">${totals}</dl>`}`;
+  return html`${silenceLines}${totals.length > 0 && html`<dl class="totals">${totals}</dl>`}`;
 }

@@ -16,7 +16,7 @@ const keepScreenOn = () => (document.hidden ? undefined : navigator.wakeLock?.re
 
 function WallAlarms() {
   const { answer, reload } = useRinging();
-  return html`<${AlarmBox} home=${answer && { alarms: { ...answer, may_mute: false }, now_ms: live.now() }} onChange=${reload} />`;
+  return html`<${AlarmBox} answer=${answer && { ...answer, may_mute: false }} now=${live.now()} onChange=${reload} />`;
 }
 
 /** @param {{ parameters: URLSearchParams }} props */

@@ -1,12 +1,20 @@
 // The alarms that ring, on top of Home: what, since when, and a button that mutes.
 
 import { limitOf } from "../alarms/numbers.js";
-import { badText, linkTo, MuteButton, RINGING_SHOWN, sinceText, useFirstRinging } from "../alarms/ringing.js";
+import {
+  badText,
+  linkTo,
+  MuteButton,
+  RINGING_SHOWN,
+  silenceMark,
+  sinceText,
+  useFirstRinging,
+} from "../alarms/ringing.js";
 import * as format from "../format.js";
 import { classes, ErrorLine } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 
-/** @import { HomeAnswer, Proto, RingingAlarms, RingingSeries } from "#api" */
+/** @import { Proto, RingingAlarms, RingingSeries } from "#api" */
 
 const LIMIT_DIGITS = 6;
 
@@ -29,9 +37,8 @@ function ringingSentence(alarm, series, now) {
   return phase === "was_bad" ? `not good ${since}, after being ${bad}` : `${bad} ${since}`;
 }
 
-/** @param {{ home?: Pick<HomeAnswer, "alarms" | "now_ms">, onChange: () => unknown }} props `onChange` is called after an alarm was muted */
-export function AlarmBox({ home, onChange }) {
-  const answer = home?.alarms;
+/** @param {{ answer?: RingingAlarms, now: number, onChange: () => unknown }} props `onChange` is called after an alarm was muted */
+export function AlarmBox({ answer, now, onChange }) {
   const [error, setError] = useState("");
   const { shown, more } = useFirstRinging(answer?.ringing ?? [], answer?.ringing_count ?? 0);
   const failing = answer?.targets.filter(({ failure }) => failure).map(({ name }) => `“${name}”`) ?? [];
@@ -45,7 +52,7 @@ export function AlarmBox({ home, onChange }) {
       <span class="grow">
         <a href=${linkTo(series)}>${wording.title}</a>${"counts_above" in alarm ? " counted " : " "}
         <strong>${value === null ? series.display_value : format.described(value, wording)}</strong>${" "}
-        <span>${home && ringingSentence(alarm, series, home.now_ms)}</span>
+        <span>${ringingSentence(alarm, series, now)}${silenceMark(series, now)}</span>
       </span>
       ${muted && html`<span class="pill">muted</span>`}
       ${answer?.may_mute && mute}

@@ -114,11 +114,11 @@ export function DeviceCard({ card, now_ms, onOpen, onChange }) {
   const [first, ...others] = rows;
   // One warning on top is enough for a device that is silent as a whole.
   const judged = [first, ...others.filter((row) => row.text === undefined)];
-  const isQuiet = judged.every((row) => row.silence);
+  const isSilent = judged.every((row) => row.silence);
   const heading = html`<h3 id=${id}>${breakable(name)}</h3>`;
   const more = more_count ? { title: `${format.count(more_count)} more` } : {};
   const values = others.map((row) => html`<${ValueRow} key=${keyOf(row)} row=${row} />`);
-  return html`<section class=${classes("card group", isQuiet && "silent")} aria-labelledby=${id}>
+  return html`<section class=${classes("card group", isSilent && "silent")} aria-labelledby=${id}>
     <${MainValue} row=${first} heading=${heading} label=${first.title === name ? "" : first.name}>
       <${MoreButton} aria-label=${`All of ${name}`} data-key=${device} onClick=${onOpen} ...${more} />
     <//>

@@ -13,11 +13,13 @@ import { html } from "../ui/preact.js";
 const WIDTH = 96;
 const HEIGHT = 24;
 const EDGE = 2;
+// A door that was open for a moment must still show.
+const ACTIVE_SHARE_MIN = 0.2;
 
 const known = (/** @type {Means} */ means) => means.filter((each) => each !== null);
 
 /**
- * Return 1 for each window in which a state had its active value, else 0. Without a reading, an unmixed window's state
+ * Return the share of each window in which a state had its active value. Without a reading, an unmixed window's state
  * holds.
  * @param {Means} means @param {number} active
  */
@@ -26,14 +28,14 @@ export function activity(means, active) {
   return means.map((mean) => {
     if (mean === null) return held;
     held = Number(mean === active);
-    return Number(mean !== 1 - active);
+    return mean === 1 - active ? 0 : Math.max(active ? mean : 1 - mean, ACTIVE_SHARE_MIN);
   });
 }
 
-/** Return the path of an SVG through the means. @param {Means} means */
-export function pathOf(means, hasSteps = false) {
-  const low = Math.min(...known(means));
-  const span = Math.max(...known(means)) - low;
+/** Return the path of an SVG through the means. @param {Means} means @param {number[]} scale values that must fit */
+export function pathOf(means, hasSteps = false, scale = known(means)) {
+  const low = Math.min(...scale);
+  const span = Math.max(...scale) - low;
   const x = (/** @type {number} */ place) => ((place + 0.5) * WIDTH) / means.length;
   const y = (/** @type {number} */ mean) =>
     span > 0 ? HEIGHT - EDGE - ((mean - low) / span) * (HEIGHT - 2 * EDGE) : HEIGHT / 2;
@@ -56,7 +58,7 @@ function drawing({ words }, { mean, rises, is_switch }) {
   // A total only rises, so its curve shows by how much.
   if (rises) return pathOf(rises, true);
   if (!is_switch) return pathOf(mean);
-  return pathOf(words ? activity(mean, isActive(words[0]) ? 0 : 1) : mean, true);
+  return words ? pathOf(activity(mean, isActive(words[0]) ? 0 : 1), true, [0, 1]) : pathOf(mean, true);
 }
 
 /** Return the curve in words, for a screen reader. @param {SeriesRow} row @param {SeriesCurve} curve */

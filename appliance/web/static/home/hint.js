@@ -8,7 +8,12 @@ import { Button, toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 
 /** @param {{ change: import("#api").DeviceChangeRow, onChange: () => unknown }} props */
-export function Hint({ change: { id, kind, state, device, old_device, text, can_apply, limits }, onChange }) {
+export function Hint({
+  change: { id, kind, state, device, old_device, text, can_apply, limits, is_left_behind },
+  onChange,
+}) {
+  if (is_left_behind)
+    return html`<div class="change-hint"><p><strong>${text}.</strong> These values are no longer updated.</p></div>`;
   const isHint = state === "hint";
   async function apply(convert_alarms = false) {
     const { notes } = await call("DeviceChangeService/ApplyDeviceChange", { id: `${id}`, convert_alarms });

@@ -94,7 +94,7 @@ export default function HomePage({ parameters }) {
     : html`<h1 class="sr">Home</h1>`;
   return html`<${GreyWhenCutOff}>
     ${!showsConnect && title}
-    <${AlarmBox} home=${cards} onChange=${reload} />
+    <${AlarmBox} answer=${cards?.alarms} now=${cards?.now_ms} onChange=${reload} />
     <${SearchBar} hidden=${showsConnect}>
       ${!showsConnect && html`<${ClusterLine} />`}
       <span class="newest-reading">${shown && newestReading(shown)}</span>
