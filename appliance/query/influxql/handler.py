@@ -107,6 +107,9 @@ class Queries:
         fields = dict(parse_qsl(request.scope["query_string"].decode("latin-1"), keep_blank_values=True))
         if request.method == "POST":
             fields |= await _form(request)
+        # Programs may rely on one document. Only InfluxDB's own clients offer MessagePack, and they read several.
+        if "chunked" in fields and "application/x-msgpack" not in request.headers.get("accept", ""):
+            del fields["chunked"]
         query = fields.get("q", "")
         if not query.strip():
             return self._refusal(400, 'missing required parameter "q"')

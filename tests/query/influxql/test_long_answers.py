@@ -73,9 +73,12 @@ async def test_an_error_leaves_a_long_answer_without_its_end(long, monkeypatch, 
     assert "broke off: too much" in caplog.text
 
 
-async def test_a_chunked_answer_has_a_document_on_each_line(long, monkeypatch) -> None:
+async def test_a_chunked_answer_has_several_documents_only_for_influxdbs_clients(long, monkeypatch) -> None:
     monkeypatch.setattr(results, "CHUNK_ROWS", 2_000)
-    answer = await long._http.get("/query", params={"q": ALL, "epoch": "s", "chunked": "true"})
+    params = {"q": ALL, "epoch": "s", "chunked": "true"}
+    whole = (await long._http.get("/query", params=params)).json()
+    assert len(whole["results"][0]["series"][0]["values"]) == 5_000
+    answer = await long._http.get("/query", params=params, headers={"accept": "application/x-msgpack"})
     chunks = [json.loads(line)["results"][0] for line in answer.text.splitlines()]
     assert [one.get("partial") for one in chunks] == [True, True, None]
     assert [row[0] for one in chunks for row in one["series"][0]["values"]] == list(range(5_000))
