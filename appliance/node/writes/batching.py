@@ -53,7 +53,7 @@ class Batching:
         self._round_ns = 0
         self._window_ns = self._flood_pause_ns = WINDOW_NS_MIN
         self._sent_ns = self._committed_ns = -TIME_MAX
-        self._is_in_flight = self._was_full = False
+        self._is_in_flight = self._was_full = self._was_alone = False
         self._answered_ns: list[int] = []
         self._carried_ns: list[int] = []
         """The sorted pauses of the last batch's writes, and of those that arrived during it."""
@@ -84,6 +84,9 @@ class Batching:
         """Return when to commit the queued writes, if no more arrive. pace_ns: the least time between two batches."""
         due_ns = self._delayed_until_ns
         if self.is_urgent:
+            due_ns = 0
+        elif self.pauses_ns and self._was_alone:
+            # It may be the same program, by another connection, which cannot write again before this is answered.
             due_ns = 0
         elif self.pauses_ns or queued_count > self._delayed_count:
             pauses, answered = self.pauses_ns, self._answered_ns
@@ -125,9 +128,11 @@ class Batching:
         self._committed_ns = now_ns
         # After a full batch, the next could not hold its senders and those that came meanwhile.
         self._carried_ns = [] if self._was_full else self.pauses_ns.copy()
+        writer_count = len(self._answered_ns) + len(self._carried_ns)
+        self._was_alone = writer_count <= 1
         took_ns = min(now_ns - self._sent_ns, ROUND_NS_MAX)
         self._round_ns += (took_ns - self._round_ns) // (ROUNDS_AVERAGED if self._round_ns else 1)
         self._window_ns = min(max(ROUNDS_PER_WINDOW * self._round_ns, WINDOW_NS_MIN), WINDOW_NS_MAX)
-        flood_pause_ns = self._round_ns * (len(self._answered_ns) + len(self._carried_ns)) // WRITES_PER_ROUND
+        flood_pause_ns = self._round_ns * writer_count // WRITES_PER_ROUND
         # Below the cap of pauses, so that no flood is so large that every sensor counts as a part of it.
         self._flood_pause_ns = min(max(flood_pause_ns, WINDOW_NS_MIN), self._window_ns, WINDOW_NS_MAX - 1)

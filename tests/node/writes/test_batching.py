@@ -189,3 +189,9 @@ def test_expired_writes_leave_no_pauses_behind() -> None:
             core.submit(put(), made.clock.now_ns + 250 * MILLISECOND_NS, expired.append)
             made.run_for(100)
         assert len(core.writes._batching.pauses_ns) == 50 - len(expired) == 2
+
+
+def test_a_single_caller_does_not_wait_for_itself_on_another_connection():
+    batching = after_commit(1)
+    batching.add(SECOND_NS)
+    assert batching.due_ns(1) == 0
