@@ -16,6 +16,7 @@ from typing import Final
 from appliance.config.load import Config
 from appliance.daemon.web_tls import WebTls
 from appliance.errors import ConfigurationError, StorageFailed
+from appliance.host import container
 from appliance.host.machine_id import MDNS_DOMAIN, host_name, primary_address
 from appliance.model import Member, MemberId, member_host
 from appliance.node.access.tokens import NO_FINGERPRINT
@@ -251,10 +252,8 @@ class Trust:
 
     def _problems(self) -> Iterator[Problem]:
         if problem := self._owners_problem():
-            yield Problem(
-                "web_certificate",
-                f"web certificate: {problem}; `sudo systemctl reload raftberry` reads the files again",
-            )
+            reload = container.advice(installed="`sudo systemctl reload raftberry`", in_container="a restart")
+            yield Problem("web_certificate", f"web certificate: {problem}; {reload} reads the files again")
         if self._config.is_reachable and not self.is_secured:
             yield Problem(
                 "insecure",
