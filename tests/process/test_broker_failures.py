@@ -182,6 +182,7 @@ def test_a_source_takes_effect_without_a_restart_and_hides_its_password(
         wait_until_read(configured, 1)
         url = f"mqtt://anna:hush-hush@127.0.0.1:{chosen.port}"
         shown = node.row("mqtt", "source", "set", url, "--topic", "in/#")
+        assert shown.pop("changed")
         assert shown == {"url": f"mqtt://127.0.0.1:{chosen.port}", "user": "anna", "topics": ["in/#"]}
         wait_until_read(chosen, 1)
         chosen.publish_all([("out/count", "1"), ("in/count", "2")])

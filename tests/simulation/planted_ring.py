@@ -68,7 +68,7 @@ def ring_vote_in_page(patch: Patch) -> None:
 
 def ring_trim_in_page(patch: Patch) -> None:
     """Write a trim or a truncation as a page, which has no field for them."""
-    mutate(patch, ring_journal, "_as_page", "case _:", "case Append() | SetHardState():")
+    mutate(patch, ring_journal, "_as_page", "else:", "elif isinstance(operation, Append | SetHardState):")
 
 
 def ring_unnoticed_loss(patch: Patch) -> None:
@@ -77,8 +77,9 @@ def ring_unnoticed_loss(patch: Patch) -> None:
         patch,
         ring_journal,
         "_as_page",
-        "added[-1][1] > high_index:\n                entries += added\n                high_index = added[-1][1]",
-        "True:\n                entries += added",
+        "operation.entries[-1][1] > high_index:\n            entries += operation.entries\n"
+        "            high_index = entries[-1][1]",
+        "True:\n            entries += operation.entries",
     )
 
 
