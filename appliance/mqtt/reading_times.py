@@ -145,6 +145,10 @@ class OwnTimes:
         if not is_same_time:
             history.named_at_ns = arrival_ns
         if own.time_ns in history.overtaken:
+            # A backlog that goes on after a revised value repeats what is stored.
+            is_later = last is not None and last.time_ns < own.time_ns
+            if is_later and (yield from self._number_at(series, own.time_ns)) == number:
+                return None
             return self._at_arrival(series, history, arrival_ns)
         if is_same_time:
             return (yield from self._after_same_time(series, history, arrival_ns))
