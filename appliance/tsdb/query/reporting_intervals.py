@@ -16,6 +16,7 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.encoding.columns import Times
@@ -140,9 +141,10 @@ class ReportingIntervals:
         has_heartbeat = filled[repeats].sum() > filled.sum() / 4
         if is_state and not has_heartbeat:
             return np.inf
-        if is_timed.mean() >= TIMER_SHARE:
+        needs_proof = is_state or may_rest or (is_idle and not has_heartbeat)
+        # Where the value may stand still, a long pause may have been a rest, and does speak against a timer.
+        if is_timed.mean() >= TIMER_SHARE or (not needs_proof and _is_interrupted_timer(lengths, is_timed)):
             is_tireless = filled[is_timed].sum() >= max(DAY_NS, TIMER_SHARE * filled.sum())
-            needs_proof = is_state or may_rest or (is_idle and not has_heartbeat)
             return _silence_max_ns(lengths) if is_tireless or not needs_proof else np.inf
         # The longest pause may have been an outage, or else a weekend at rest.
         pauses = np.sort(filled)[: None if may_rest else -1]
@@ -168,6 +170,19 @@ class ReportingIntervals:
         self._begins, self._lengths, self._magnitudes, self._repeats = map(
             np.concatenate, zip(*found, strict=True)
         )
+
+
+def _is_interrupted_timer(lengths: Floats, is_timed: NDArray[np.bool_]) -> bool:
+    """Return whether a sensor had shown a timer before an outage, and keeps it between its outages.
+
+    A dying battery causes many outages with few readings between them. is_timed: the intervals near the median.
+    """
+    if not is_timed.any():
+        return False
+    counts = np.arange(1, len(lengths) + 1)
+    shows_timer = (counts >= TIMER_INTERVALS_MIN) & (is_timed.cumsum() / counts >= TIMER_SHARE)
+    is_outage = np.logical_or.accumulate(shows_timer) & (lengths > _silence_max_ns(lengths[is_timed]))
+    return bool(is_timed[~is_outage].mean() >= TIMER_SHARE)
 
 
 def _limits_of(lengths: Floats, magnitudes: Floats) -> SilenceLimits:

@@ -145,6 +145,22 @@ async def overdue_gaps(metric: str, times: list[int], values: list[float]) -> li
 
 
 @pytest.mark.parametrize(
+    ("metric", "minutes", "outages"),
+    [
+        pytest.param("temperature", [1] * 6 + [9, 1, 45, 1, 20, 1, 90], [9, 45, 20, 90], id="dying battery"),
+        pytest.param("temperature", [60] * 6 + [600, 900, 700], [600, 900, 700], id="single readings"),
+        pytest.param("temperature", [1] * 9 + [30] * 8, [30] * 3, id="a longer interval is learned"),
+        pytest.param("temperature", ([1] * 6 + [54]) * 6, [54] * 3, id="a schedule is learned"),
+        pytest.param("temperature", [1, 1, 1, 20, 1, 1, 1, 50, 1, 1, 300], [], id="never a timer"),
+        pytest.param("energy", [1] * 6 + [9, 1, 45, 1, 300], [], id="a meter rests"),
+    ],
+)
+async def test_outages_do_not_disprove_a_timer(metric: str, minutes: list[int], outages: list[int]) -> None:
+    times = np.cumsum([0, *minutes]) * MINUTE_NS
+    assert await overdue_gaps(metric, times.tolist(), np.linspace(20, 21, len(times)).tolist()) == outages
+
+
+@pytest.mark.parametrize(
     ("name", "outages"),
     [
         ("ambient_temperature_system_failure", [1920, 2880, 9600, 5760, 4260, 1800, 900, 10440]),
