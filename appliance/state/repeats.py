@@ -57,4 +57,4 @@ _COMPARISONS: Final[Mapping[str, Callable[[StateReads, Any], bool]]] = {
     "set_prices": _has_prices,
     "set_series": _has_attributes,
 }
-"""By kind of operation. A key's `put` has none: an equal value raises its revision, renews its ttl and is watched."""
+"""The test for each kind of operation. A `put` has none: an equal value gets a new revision, ttl and watch event."""

@@ -54,7 +54,7 @@ ALARM_URGENCY: Final = {AlarmChange.UNKNOWN: Urgency.FREQUENT, AlarmChange.YES: 
 
 
 class Timing(Struct):
-    """What batching.py needs to know of a write."""
+    """The facts about a write from which batching.py times its batch."""
 
     pause_ns: int
     delay_ns: int

@@ -59,7 +59,7 @@ RISES_PER_FALL: Final = 10
 """A meter falls only when it restarts or is misread."""
 
 PAUSES_SEEN_MIN: Final = 20
-"""Without a timer, the readings must span so many of their longest pause. A day with a quiet night does not."""
+"""The least span of readings without a timer, in multiples of their longest pause. One quiet night is too few."""
 
 
 class SilenceLimits(NamedTuple):
