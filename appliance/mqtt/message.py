@@ -41,6 +41,9 @@ class Publication(Struct, gc=False, eq=False):
     sender: Sender | None = None
     """Its publisher, unless the broker made it."""
 
+    earliest_ns: int = 0
+    """The monotonic time of the CONNACK that its publisher waited for, or 0. It was not sent before."""
+
     arrived_ns: int = 0
     guess: Guess | None = None
     """The provisional time by which the converter dated it, if this node did not know the cluster's."""

@@ -137,7 +137,7 @@ class CommitQueue:
                 changes, on_durable, ITEM_BYTES + sum([each.ByteSize() for each in changes]), None, kind
             )
         else:
-            message.arrived_ns = max(self._hangs.arrival_ns(), message.arrived_ns)
+            message.arrived_ns = max(self._hangs.arrival_ns(), message.earliest_ns)
             size_bytes = ITEM_BYTES + message.size_bytes * (1 + len(changes))
             item = _Item(changes, on_durable, size_bytes, self._convert(message), message=message)
             if any(change.HasField("delete_will") for change in changes):

@@ -283,7 +283,8 @@ class MqttConnection:
         session.client = connections.connected[session.key] = self
         self._conversation = Conversation(parts, session, connect, self._output, self._answer)
         if not self._input.decoder.buffered_bytes:
-            self._conversation.receiver.earliest_ns = parts.clock.monotonic_ns()
+            self._conversation.receiver.earliest_ns = now_ns = parts.clock.monotonic_ns()
+            parts.wills.note_earliest(session.key, now_ns)
         self.phase = LinkPhase.CONNECTED
         self._input.note_seen()
         self._answer(admission.connack(connect, assigned_id, is_resumed=is_resumed))

@@ -58,6 +58,8 @@ class _Entry(Struct, eq=False):
     left_ns: int | None = None
     """The time at which the client was lost, until it is stored."""
 
+    earliest_ns: int = 0
+
     @property
     def client_id(self) -> str:
         return _client_id(self.key)
@@ -152,6 +154,11 @@ class Wills:
             if old is None or old.will != will:
                 self._commits.flush()
 
+    def note_earliest(self, key: str, earliest_ns: int) -> None:
+        """Note the earliest time that a client's messages can get, so that its will is not dated before them."""
+        if entry := self._entries.get(key):
+            entry.earliest_ns = earliest_ns
+
     def restore(self, stored: MqttWill) -> None:
         message = stored.message
         expiry_s = stored.expiry_seconds if stored.HasField("expiry_seconds") else None
@@ -228,6 +235,7 @@ class Wills:
         self._forget(entry)
         expires_ns = expiry_time(will.expiry_s, self._clock)
         message = Publication(will.topic, will.payload, will.qos, will.retain, will.properties, expires_ns)
+        message.earliest_ns = entry.earliest_ns
         if rights is None or rights.publish is not None:
             message.limited_user = entry.user
         self._router.route(message, changes=[BrokerChange(delete_will=entry.key)])

@@ -6,6 +6,7 @@ from itertools import product
 
 import pytest
 
+from appliance.mqtt.broker.codec.packets import Will
 from appliance.times.nanoseconds import SECOND_NS
 from tests.mqtt.broker.sessions.rig import NEVER, Client, Rig, connect_packet
 
@@ -121,10 +122,14 @@ def test_only_a_message_that_may_have_waited_through_a_hang_is_dated_at_its_star
 
     monkeypatch.setattr(Rig, "_convert", noting)
     rig = Rig()
-    old, hung_ns = rig.connect("old"), rig.now_ns
+    old, hung_ns = rig.connect("old", will=Will("old/will", b"", 0, False)), rig.now_ns
     rig.now_ns += 5 * SECOND_NS
     old.publish("old")
     hasty = Client(rig)
     hasty.send(connect_packet("hasty"), hasty.publish_packet("hasty"))
-    rig.connect("new").publish("new")
+    new = rig.connect("new", will=Will("new/will", b"", 0, False))
+    new.publish("new")
     assert arrivals == {"old": hung_ns, "hasty": hung_ns, "new": rig.now_ns}
+    old.vanish()
+    new.vanish()
+    assert (arrivals["old/will"], arrivals["new/will"]) == (hung_ns, rig.now_ns)
