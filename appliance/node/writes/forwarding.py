@@ -7,12 +7,16 @@ relies on both (see proposals.py). A sender's numbers only rise, in all terms. L
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from appliance.limits import PROPOSALS_PENDING_BYTES_MAX, PROPOSALS_PENDING_MAX
 from appliance.model import MemberId
 from appliance.node.space.quota import needs_space
+from appliance.node.writes.next_entry import NextEntry
 from raftberry.internal.v1 import command_pb2, peer_pb2
+
+_REPORT_TAG: Final = command_pb2.Operation(close_notices={}).SerializeToString()[:-1]
+"""The first bytes of a report of sent notifications. They spare the leader the decoding of each operation."""
 
 
 class Refuse(Protocol):
@@ -31,6 +35,9 @@ class ForwardQueue:
         self._refuse = refuse
         self._queue: deque[_Forwarded] = deque()
         self._bytes = 0
+        self._reports: dict[MemberId, bytes] = {}
+        """One report of each sender passes the queue and its limits. If it is late, the leader notifies again."""
+
         self._taken: dict[MemberId, tuple[int, int]] = {}
         """The boot count and number of the last operation taken from each sender, in whatever term."""
 
@@ -38,7 +45,7 @@ class ForwardQueue:
 
     @property
     def count(self) -> int:
-        return len(self._queue)
+        return len(self._queue) + len(self._reports)
 
     def put(self, member: MemberId, frame: peer_pb2.Frame, *, no_room: str) -> None:
         """Queue a follower's forwarded operations. Skip duplicates, and refuse those beyond the queue's limits.
@@ -52,6 +59,9 @@ class ForwardQueue:
             if self.has_taken(member, frame.boot_count, request):
                 continue
             self._taken[member] = (frame.boot_count, request)
+            if operation.startswith(_REPORT_TAG) and member not in self._reports:
+                self._reports[member] = operation
+                continue
             if no_room and needs_space(command_pb2.Operation.FromString(operation)):
                 without_space.append(request)
                 continue
@@ -69,6 +79,12 @@ class ForwardQueue:
         """Return whether a follower's request number was received before, so that it may have been proposed."""
         return (boot_count, request) <= self._taken.get(member, (0, 0))
 
+    def fill_reports(self, entry: NextEntry, term: int) -> None:
+        """Move this term's reports of sent notifications into `entry`, as far as they fit."""
+        for member, report in list(self._reports.items()):
+            if term == self._term and entry.has_capacity(len(report)):
+                entry.add(self._reports.pop(member))
+
     def peek_size(self, term: int) -> int | None:
         """Return the size of the operation that `take` returns next. None: there is none of this term."""
         if self._queue and self._queue[0].term == term:
@@ -85,4 +101,5 @@ class ForwardQueue:
         if term != self._term:
             self._term = term
             self._queue.clear()
+            self._reports.clear()
             self._bytes = 0

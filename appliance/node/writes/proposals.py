@@ -93,7 +93,11 @@ class Proposals:
         """Queue an operation; done is called once. Raises Overloaded at the bounds."""
         body = operation.SerializeToString()
         count = len(self._queue) + len(self._sent)
-        if count >= PROPOSALS_PENDING_MAX or self._bytes + len(body) > PROPOSALS_PENDING_BYTES_MAX:
+        is_full = count >= PROPOSALS_PENDING_MAX or self._bytes + len(body) > PROPOSALS_PENDING_BYTES_MAX
+        if is_full and operation.HasField("close_notices"):
+            # One report may exceed the bounds. Without it, the next leader would send its notifications again.
+            is_full = count > PROPOSALS_PENDING_MAX or self._bytes > PROPOSALS_PENDING_BYTES_MAX
+        if is_full:
             raise Overloaded(
                 f"{count} writes of {self._bytes} bytes wait for their outcome on this node "
                 f"(limits {PROPOSALS_PENDING_MAX}, {PROPOSALS_PENDING_BYTES_MAX} bytes): this one was refused; "

@@ -309,6 +309,7 @@ class WritePath:
     def _next_entry(self) -> NextEntry:
         entry = NextEntry()
         term = self._engine.term
+        self._forwarded.fill_reports(entry, term)
         self._proposals.fill(entry, term, is_forwarded=False)
         while (size := self._forwarded.peek_size(term)) is not None and entry.has_capacity(size):
             entry.add(self._forwarded.take())

@@ -2,8 +2,12 @@
 
 import pytest
 
+from appliance.errors import Overloaded
 from appliance.model import DEFLATED, REGULAR
+from appliance.node.writes import forwarding, next_entry, proposals
 from appliance.node.writes.next_entry import BULK_BYTES
+from appliance.state import OperationResult
+from appliance.state.alarms.operations import close_notices
 from appliance.state.operations import put_key
 from tests.node.harness import MILLISECOND_NS, cluster
 
@@ -28,3 +32,24 @@ def test_of_large_writes_in_a_flood_only_some_are_deflated():
         large, small = 2 * BULK_BYTES, BULK_BYTES // 2
         found = [entry_type(large, 0), entry_type(large, 0), entry_type(small, 0), entry_type(large, 100)]
         assert found == [DEFLATED, REGULAR, DEFLATED, DEFLATED]
+
+
+def test_the_report_of_a_sent_notification_passes_full_queues(monkeypatch):
+    monkeypatch.setattr(proposals, "PROPOSALS_PENDING_MAX", 8)
+    monkeypatch.setattr(forwarding, "PROPOSALS_PENDING_MAX", 4)
+    monkeypatch.setattr(next_entry, "ENTRY_OPERATIONS_MAX", 1)
+    with cluster() as made:
+        leader = made.elect()
+        made.run_for(1_000)
+        follower = made.followers[0]
+        deadline_ns = made.clock.now_ns + 5_000 * MILLISECOND_NS
+        report, writes, reports = close_notices([(1, "phone")]), [], []
+        for node in (leader, follower) * 8:
+            node.core.submit(put_key("k", b""), deadline_ns, writes.append)
+        follower.core.submit(report, deadline_ns, reports.append)
+        with pytest.raises(Overloaded):
+            follower.core.submit(report, deadline_ns, reports.append)
+        made.run_for(1_000)
+        indexes = [each.index for each in writes if isinstance(each, OperationResult)]
+        assert len(indexes) < len(writes)
+        assert sum(index > reports[0].index for index in indexes) > 4
