@@ -28,7 +28,7 @@ class Event(IntEnum):
     """A change that may give several parts work."""
 
     LEADERSHIP = auto()
-    """The term or the leader has changed, a new leader has committed its first entry, or a transfer has ended."""
+    """The term or the leader has changed, a new leader has committed its first entry, or a transfer begins or ends."""
 
     LINKS = auto()
     """A link to a peer has come up or gone down."""

@@ -179,7 +179,7 @@ class WritePath:
         A duration of 0 ends the pause.
         """
         self._hold_until_ns = self._clock.monotonic_ns() + duration_ns
-        self._job.wake()
+        self._scheduler.emit(Event.LEADERSHIP)
 
     @property
     def is_held(self) -> bool:

@@ -224,5 +224,5 @@ def test_one_drop_is_pending_at_a_time_and_a_hand_over_forgets_the_others(made, 
         search(made)
     assert (core.log.last_index, core.retention.is_dropping) == (index + 1, True)
     core.writes.hold(HOUR)
-    search(made)
+    made.run_for(1)
     assert not core.retention.is_dropping
