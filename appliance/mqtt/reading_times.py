@@ -51,11 +51,15 @@ class ArrivalTimes:
         self._monotonic_ns = monotonic_ns
         self._known: OrderedDict[int, tuple[int, int]] = OrderedDict()
         self._last_ns = 0
+        self._last_arrived_ns = 0
+        self._before_gap_ns = 0
+        """The last time before the latest gap between arrivals. Messages that waited through a hang follow it."""
 
     def time_of(self, message: Publication, now_ns: int) -> int:
         """Return a message's arrival time on the wall clock `now_ns`, or its first one if it is a redelivery.
 
         Call it in the order of arrival. The times of new messages rise strictly, unless the clock is set back.
+        Those that waited through a hang may alternate with later ones, and rise among themselves.
         """
         content = hash((message.topic, message.payload))
         known = self._known.pop(message.packet_id, None)
@@ -63,14 +67,24 @@ class ArrivalTimes:
             time_ns = known[1]
         else:
             time_ns = now_ns - (self._monotonic_ns() - message.arrived_ns)
-            if self._last_ns - time_ns <= SET_BACK_NS:
-                time_ns = max(time_ns, self._last_ns + SPACING_NS)
-            self._last_ns = time_ns
+            gap_ns = message.arrived_ns - self._last_arrived_ns
+            if gap_ns < -SET_BACK_NS:
+                time_ns = self._before_gap_ns = _after(self._before_gap_ns, time_ns)
+            else:
+                if gap_ns > SET_BACK_NS:
+                    self._before_gap_ns = self._last_ns
+                self._last_arrived_ns = message.arrived_ns
+                time_ns = self._last_ns = _after(self._last_ns, time_ns)
         if message.packet_id:
             self._known[message.packet_id] = content, time_ns
             if len(self._known) > REMEMBERED_MAX:
                 self._known.popitem(last=False)
         return time_ns
+
+
+def _after(last_ns: int, time_ns: int) -> int:
+    """Return `time_ns`, raised to lie after `last_ns` unless the clock was set back."""
+    return max(time_ns, last_ns + SPACING_NS) if last_ns - time_ns <= SET_BACK_NS else time_ns
 
 
 class TimedNumber(NamedTuple):

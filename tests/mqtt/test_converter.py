@@ -260,6 +260,14 @@ def test_messages_of_one_batch_have_the_times_of_their_arrival() -> None:
     assert found == [NOW_NS - 7 * SECOND_NS, NOW_NS - SECOND_NS]
 
 
+def test_messages_from_a_hang_and_from_after_it_each_keep_their_order_when_they_alternate() -> None:
+    times = ArrivalTimes(lambda: 10 * SECOND_NS)
+    found = [times.time_of(arrival_at(second * SECOND_NS), NOW_NS) for second in (5, 10) * 3]
+    waited, fresh = found[::2], found[1::2]
+    assert waited + fresh == sorted(set(found))
+    assert waited[-1] < NOW_NS - 4 * SECOND_NS
+
+
 def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:
     times = ArrivalTimes(lambda: 0)
     first = [times.time_of(arrival_at(0, mid), NOW_NS) for mid in range(1, 51)]
