@@ -62,6 +62,11 @@ class Publication(Struct, gc=False, eq=False):
     def __post_init__(self) -> None:
         self.size_bytes = message_bytes(self.topic, self.payload, self.properties)
 
+    @property
+    def age_ns_max(self) -> int | None:
+        """The longest that it can have been under way when it arrived. None: unknown."""
+        return self.arrived_ns - self.earliest_ns if self.earliest_ns else None
+
     def is_expired(self, clock: Clock) -> bool:
         return self.expires_ns is not None and self.expires_ns <= clock.monotonic_ns()
 

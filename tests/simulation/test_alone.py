@@ -625,3 +625,21 @@ def test_a_node_whose_naming_is_its_last_entry_stands_in_after_a_power_cut() -> 
             machine.crash()
         it.world.restart(successor)
         assert it.period().process.core.state.settings.serving.member_id == it.first.member_id
+
+
+def test_a_reading_does_not_move_to_before_its_connection() -> None:
+    """The door comes back from a stand-in while `first` has its majority. That is replaced before its next commit."""
+    with house() as it:
+        it.connect(it.stand_in())
+        it.send()
+        it.wait(500)
+        it.connect(it.named([it.first]), wait_ms=0)
+        it.mend()
+        isolate(it.world, it.first)
+        last = it.send()
+        it.wait(50)
+        it.named(it.others)
+        it.wait(2_000)
+        it.door.closed()
+        it.mend()
+        assert it.stored()[0] == last

@@ -83,6 +83,7 @@ class BacklogItem(Struct, eq=False):
     changes: dict[Change, None]
     guess: Guess | None
     size_bytes: int = ITEM_OVERHEAD_BYTES
+    age_ns_max: int | None = None
 
 
 class Backlog:
@@ -119,6 +120,7 @@ class Backlog:
         is_awaited: bool,
         kind: ItemKind,
         guess: Guess | None,
+        age_ns_max: int | None = None,
     ) -> None:
         """Append changes and readings as one item, or as several if they are too large for one.
 
@@ -133,6 +135,7 @@ class Backlog:
             if begin or item.size_bytes > ITEM_BYTES_MAX:
                 item = self._begin_item(is_awaited, kind, guess)
             item.rows = rows[begin : begin + ITEM_ROWS_MAX]
+            item.age_ns_max = age_ns_max
             text_bytes = sum([len(value) for _, _, value in item.rows if isinstance(value, bytes)])
             self._grow(item, ROW_BYTES * len(item.rows) + text_bytes)
         self._forget_if_empty(item)

@@ -211,6 +211,7 @@ class Committer:
         urgency: Urgency = Urgency.URGENT,
         *,
         guess: Guess | None = None,
+        age_ns_max: int | None = None,
         pause_ns: int = 0,
     ) -> int:
         """Queue changes and readings for one log entry, and return their item number. See `confirmed`.
@@ -218,6 +219,7 @@ class Committer:
         is_awaited: an acknowledgement waits for the item. It is then delayed only as long as `urgency` allows, and is
         neither replaced nor dropped. It is committed even if it is empty, which proves that this node still serves.
         guess: the provisional clock reading by which the readings were dated.
+        age_ns_max: the longest that their message can have been under way, if that is known.
         pause_ns: the time since its publisher's last acknowledgement.
         """
         due_before_ns = self.due_ns
@@ -229,7 +231,7 @@ class Committer:
             readings = ()
         if not backlog.items:
             self._timing.begin_batching(self._clock.monotonic_ns())
-        backlog.add(changes, readings, is_awaited=is_awaited, kind=kind, guess=guess)
+        backlog.add(changes, readings, is_awaited=is_awaited, kind=kind, guess=guess, age_ns_max=age_ns_max)
         if is_awaited:
             self._schedule_awaited(readings, urgency, pause_ns)
         elif self.is_idle:

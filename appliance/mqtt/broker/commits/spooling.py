@@ -135,6 +135,9 @@ class SpoolingCommitter(Committer):
         self._others_latest_ns = self._wall_ns()
         """The fallback for series that `_own_latest_ns` lacks: their later readings must be a successor's."""
 
+        self._last_client_ns = 0
+        """The time at which the last client connected. No connection began later, even if the clock has jumped."""
+
         self._is_guessing = False
         """Whether the node's clock was provisional at the last check."""
 
@@ -193,6 +196,7 @@ class SpoolingCommitter(Committer):
         The client may come from a successor. Its messages are then newer than the successor's, and the merge must not
         move them back as late ones.
         """
+        self._last_client_ns = self._wall_ns()
         contact_ns = self._core.engine.confirmed_ns()
         options = self._core.consensus_options
         # A follower learns of each confirmation only with the next Raft heartbeat.
@@ -209,6 +213,7 @@ class SpoolingCommitter(Committer):
         urgency: Urgency = Urgency.URGENT,
         *,
         guess: Guess | None = None,
+        age_ns_max: int | None = None,
         pause_ns: int = 0,
     ) -> int:
         """Queue an item as `Committer.add` does. Without a majority, also spool its readings and retained values."""
@@ -218,12 +223,21 @@ class SpoolingCommitter(Committer):
             readings, guess = self._corrected(readings, guess), None
         # With a full spool, the base class drops and counts the readings that no client awaits.
         if self.majority is Majority.PRESENT or (self._spool.is_full and not is_awaited):
-            return super().add(changes, readings, is_awaited, kind, urgency, guess=guess, pause_ns=pause_ns)
+            return super().add(
+                changes,
+                readings,
+                is_awaited,
+                kind,
+                urgency,
+                guess=guess,
+                age_ns_max=age_ns_max,
+                pause_ns=pause_ns,
+            )
         if not self._is_for_spool(kind):
             self._remember(readings)
-            return super().add(changes, readings, is_awaited, kind, guess=guess)
+            return super().add(changes, readings, is_awaited, kind, guess=guess, age_ns_max=age_ns_max)
         changes = [change for change in changes if not self._deletes_nothing(change)]
-        self._add_records(changes, readings, self._stamp, guess, BATCH_DELAY_NS_MAX)
+        self._add_records(changes, readings, self._stamp, guess, None, BATCH_DELAY_NS_MAX)
         # The acknowledgement needs a commit, so the backlog keeps the readings too.
         if is_awaited and not self.acknowledges_alone:
             return super().add(changes, readings, is_awaited, ItemKind.SPOOLED, guess=guess)
@@ -369,7 +383,7 @@ class SpoolingCommitter(Committer):
                     continue
                 if is_wanted(item):
                     changes = [BrokerChange.FromString(change.body) for change in item.changes]
-                    self._add_records(changes, item.rows, stamp, item.guess, write_within_ns)
+                    self._add_records(changes, item.rows, stamp, item.guess, item.age_ns_max, write_within_ns)
                     item.kind = ItemKind.SPOOLED
                 elif self.majority is not Majority.PRESENT:
                     self._remember(item.rows)
@@ -380,6 +394,7 @@ class SpoolingCommitter(Committer):
         rows: Sequence[Row],
         stamp: Stamp,
         guess: Guess | None,
+        age_ns_max: int | None,
         write_within_ns: int,
     ) -> None:
         """Add readings and the retained changes among `changes` to the spool, in as many records as they need."""
@@ -396,24 +411,27 @@ class SpoolingCommitter(Committer):
                 time_unix_nano=guess.time_ns if guess else self._wall_ns(),
                 guessed_offset_nano=guess.offset_ns if guess else None,
                 changes=() if start else retained,
-                readings=map(self._spooled, part),
+                readings=[self._spooled(row, age_ns_max) for row in part],
             )
             self._spool.add(record, write_within_ns=write_within_ns)
         if retained:
             self._retained_record_number = self._spool.last_number
 
-    def _spooled(self, row: Row) -> SpooledReading:
+    def _spooled(self, row: Row, age_ns_max: int | None) -> SpooledReading:
         """Convert a row for the spool, with the time of the previous reading of its series that this node knew.
 
-        A successor's readings do not count as known, so the merge can see that this one arrived late.
+        A successor's readings do not count as known, so the merge can see that this one arrived late. All before
+        the start of its connection do: they are older, whichever node took them.
         """
-        series, _, value = row
+        series, time_ns, value = row
         is_text = isinstance(value, bytes)
         stored = self._core.state.find_series(*series, is_text=is_text)
         stored_ns = stored.last_time if stored is not None and stored.reading_count else 0
         own_ns = self._own_latest_ns.get((series, is_text), 0)
         if self.is_superseded:
             stored_ns = min(stored_ns, own_ns or self._others_latest_ns)
+        if age_ns_max is not None and isinstance(time_ns, ArrivalTime):
+            stored_ns = max(stored_ns, min(time_ns - age_ns_max, self._last_client_ns))
         self._remember([row])
         return spooled_reading(row, max(stored_ns, own_ns))
 

@@ -194,14 +194,22 @@ class CommitQueue:
         items.popleft()
         self._size_bytes -= item.size_bytes
         guess = item.message.guess if item.message else None
+        age_ns_max = item.message.age_ns_max if item.message else None
         if item.on_durable is not None:
             item_number = self._committer.add(
-                item.changes, readings, True, item.kind, item.urgency, guess=guess, pause_ns=item.pause_ns
+                item.changes,
+                readings,
+                True,
+                item.kind,
+                item.urgency,
+                guess=guess,
+                age_ns_max=age_ns_max,
+                pause_ns=item.pause_ns,
             )
             awaited = self._awaited_ids if item.kind is ItemKind.PACKET_ID else self._awaited
             awaited.append((item_number, item.on_durable))
         elif item.changes or readings:
-            self._committer.add(item.changes, readings, False, item.kind, guess=guess)
+            self._committer.add(item.changes, readings, False, item.kind, guess=guess, age_ns_max=age_ns_max)
         # Resuming at half the limit keeps clients from being paused again by the next message.
         if self._waiters and self._size_bytes <= BEHIND_BYTES // 2:
             waiters, self._waiters = self._waiters, {}
