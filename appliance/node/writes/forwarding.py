@@ -85,16 +85,13 @@ class ForwardQueue:
             if term == self._term and entry.has_capacity(len(report)):
                 entry.add(self._reports.pop(member))
 
-    def peek_size(self, term: int) -> int | None:
-        """Return the size of the operation that `take` returns next. None: there is none of this term."""
-        if self._queue and self._queue[0].term == term:
-            return len(self._queue[0].operation)
-        return None
-
-    def take(self) -> bytes:
-        operation = self._queue.popleft().operation
-        self._bytes -= len(operation)
-        return operation
+    def fill(self, entry: NextEntry, term: int) -> None:
+        """Move this term's operations into `entry`, in their order, while they fit."""
+        queue = self._queue
+        while queue and queue[0].term == term and entry.has_capacity(len(queue[0].operation)):
+            operation = queue.popleft().operation
+            self._bytes -= len(operation)
+            entry.add(operation)
 
     def entered_term(self, term: int) -> None:
         """Discard the queued operations if the term has changed. Their senders will forward them again."""

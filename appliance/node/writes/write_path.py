@@ -77,6 +77,7 @@ class WritePath:
         self._job = scheduler.add(self._step, Priority.WRITES, on=(Event.LEADERSHIP, Event.LINKS))
         self._proposals = Proposals(me.member_id, me.boot_nonce, with_names)
         self._forwarded = ForwardQueue(self._refuse)
+        self._is_forwarded_first = False
         self._batching = Batching()
         self._feature_level = feature_level
         self._is_founded = is_founded
@@ -307,12 +308,15 @@ class WritePath:
         )
 
     def _next_entry(self) -> NextEntry:
+        """Fill an entry. While entries are full, own and forwarded writes go first in turn, so that neither starve."""
         entry = NextEntry()
         term = self._engine.term
         self._forwarded.fill_reports(entry, term)
+        if self._is_forwarded_first:
+            self._forwarded.fill(entry, term)
         self._proposals.fill(entry, term, is_forwarded=False)
-        while (size := self._forwarded.peek_size(term)) is not None and entry.has_capacity(size):
-            entry.add(self._forwarded.take())
+        self._forwarded.fill(entry, term)
+        self._is_forwarded_first = not self._is_forwarded_first and self._forwarded.count > 0
         return entry
 
     def _propose(self, entry: NextEntry) -> None:

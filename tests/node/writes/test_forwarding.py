@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 from appliance.limits import PROPOSALS_PENDING_MAX
 from appliance.model import MemberId
 from appliance.node.writes.forwarding import ForwardQueue
@@ -26,8 +28,7 @@ def forward(term: int, *requests: int, boot: int = 1) -> peer_pb2.Frame:
 
 def drain(queue: ForwardQueue, term: int) -> list[bytes]:
     taken = []
-    while queue.peek_size(term) is not None:
-        taken.append(queue.take())
+    queue.fill(SimpleNamespace(has_capacity=lambda _: True, add=taken.append), term)
     return taken
 
 
@@ -48,7 +49,7 @@ def test_operation_numbers_start_again_after_a_new_boot() -> None:
 def test_an_operation_forwarded_in_an_earlier_term_is_never_proposed() -> None:
     queue = ForwardQueue(Refusals())
     queue.put(PEER, forward(2, 1), no_room="")
-    assert queue.peek_size(3) is None
+    assert drain(queue, 3) == []
     queue.entered_term(3)
     queue.put(PEER, forward(3, 2), no_room="")
     assert drain(queue, 3) == [b"\2"]

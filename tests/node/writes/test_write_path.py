@@ -53,3 +53,22 @@ def test_the_report_of_a_sent_notification_passes_full_queues(monkeypatch):
         indexes = [each.index for each in writes if isinstance(each, OperationResult)]
         assert len(indexes) < len(writes)
         assert sum(index > reports[0].index for index in indexes) > 4
+
+
+@pytest.mark.parametrize("is_flood_forwarded", [False, True])
+def test_a_flood_at_one_node_does_not_starve_a_write_at_another(monkeypatch, is_flood_forwarded):
+    monkeypatch.setattr(next_entry, "ENTRY_OPERATIONS_MAX", 1)
+    with cluster() as made:
+        nodes = made.elect(), made.followers[0]
+        made.run_for(1_000)
+        flooded, other = reversed(nodes) if is_flood_forwarded else nodes
+        deadline_ns = made.clock.now_ns + 5_000 * MILLISECOND_NS
+        flood, single = [], []
+
+        def write_single(_outcome):
+            other.core.submit(put_key("single", b""), deadline_ns, single.append)
+
+        for done in (write_single, *[flood.append] * 20):
+            flooded.core.submit(put_key("flood", b""), deadline_ns, done)
+        made.run_for(1_000)
+        assert single[0].index < flood[10].index
