@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -49,7 +50,7 @@ class Urgency(Enum):
     RELAXED = auto()
 
 
-ALARM_URGENCY: Final = {AlarmChange.UNKNOWN: Urgency.FREQUENT, AlarmChange.YES: Urgency.URGENT}
+_ALARM_URGENCY: Final = {AlarmChange.UNKNOWN: Urgency.FREQUENT, AlarmChange.YES: Urgency.URGENT}
 """The least urgency of a write that may change an alarm."""
 
 
@@ -61,9 +62,18 @@ class Timing(Struct):
     is_urgent: bool
 
 
-def needs_forecast(urgency: Urgency, wait_ns: int, pause_ns: int) -> bool:
-    """Return whether a write might wait long enough to be worth a forecast of its effect on alarms."""
-    return wait_ns > 0 or (pause_ns >= FORECAST_PAUSE_NS_MIN and urgency is not Urgency.URGENT)
+def time_write(
+    urgency: Urgency, pause_ns: int, wait_ns: Callable[[Urgency], int], forecast: Callable[[], AlarmChange]
+) -> Timing:
+    """Return the timing of a write, whose urgency rises if it may change an alarm.
+
+    wait_ns: returns the delay that an urgency allows. forecast: is asked only if the write might wait long.
+    """
+    delay_ns = wait_ns(urgency)
+    might_wait = delay_ns > 0 or (pause_ns >= FORECAST_PAUSE_NS_MIN and urgency is not Urgency.URGENT)
+    if might_wait and (higher := _ALARM_URGENCY.get(forecast())):
+        urgency, delay_ns = higher, min(delay_ns, wait_ns(higher))
+    return Timing(pause_ns, delay_ns, urgency is Urgency.URGENT)
 
 
 class GroupCommit:
@@ -74,6 +84,7 @@ class GroupCommit:
         self._clock = clock
         self._is_on = is_on
         self._budget_pace_ns = budget_pace_ns
+        self._request_wait_ns = partial(self.wait_ns, relaxed_ns_max=REQUEST_WAIT_NS_MAX)
         self._senders = SenderRates(REQUEST_WAIT_NS_MAX)
         self._entry_ns = self._next_commit_ns = clock.monotonic_ns() - BURST_NS
         """The time of the last entry, and the time from which a house may commit again."""
@@ -121,10 +132,7 @@ class GroupCommit:
             urgency = Urgency.FREQUENT if is_frequent else Urgency.RELAXED
         else:
             urgency = Urgency.FREQUENT if operation.WhichOneof("kind") in _BUDGETED else Urgency.URGENT
-        wait_ns = self.wait_ns(urgency, relaxed_ns_max=REQUEST_WAIT_NS_MAX)
-        if needs_forecast(urgency, wait_ns, pause_ns) and (
-            higher := ALARM_URGENCY.get(forecast.change_by(operation))
-        ):
-            urgency, wait_ns = higher, min(wait_ns, self.wait_ns(higher))
-        wait_ns = wait_ns and max(min(wait_ns, (deadline_ns - now_ns) // WAITS_PER_DEADLINE), 0)
-        return Timing(pause_ns, wait_ns, urgency is Urgency.URGENT)
+        timing = time_write(urgency, pause_ns, self._request_wait_ns, lambda: forecast.change_by(operation))
+        if timing.delay_ns:
+            timing.delay_ns = max(min(timing.delay_ns, (deadline_ns - now_ns) // WAITS_PER_DEADLINE), 0)
+        return timing

@@ -25,7 +25,7 @@ from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.backlog import Backlog, BacklogItem, Change, ItemKind
 from appliance.mqtt.broker.commits.timing import CommitTiming
 from appliance.node.clocks.guess import Guess
-from appliance.node.writes.group_commit import ALARM_URGENCY, Urgency, needs_forecast
+from appliance.node.writes.group_commit import Urgency, time_write
 from appliance.node.writes.outcome import Outcome
 from appliance.state import StateMachine
 from appliance.state.alarms.forecast import AlarmChange
@@ -312,16 +312,16 @@ class Committer:
 
     def _schedule_awaited(self, readings: Sequence[Row], urgency: Urgency, pause_ns: int) -> None:
         """Make a new awaited item due with the next batch, or after the delay that its urgency allows."""
-        is_committing = self._in_flight is not None
-        wait_ns = self._wait_ns(urgency, is_committing)
-        if needs_forecast(urgency, wait_ns, pause_ns) and (
-            higher := ALARM_URGENCY.get(self._alarm_change(readings))
-        ):
-            urgency, wait_ns = higher, min(wait_ns, self._wait_ns(higher, is_committing))
-        if wait_ns:
-            self._timing.end_batching(self._clock.monotonic_ns() + wait_ns)
+        timing = time_write(
+            urgency,
+            pause_ns,
+            lambda each: self._wait_ns(each, self._in_flight is not None),
+            lambda: self._alarm_change(readings),
+        )
+        if timing.delay_ns:
+            self._timing.end_batching(self._clock.monotonic_ns() + timing.delay_ns)
         else:
-            self._timing.add_awaited(pause_ns, is_urgent=urgency is Urgency.URGENT)
+            self._timing.add_awaited(pause_ns, is_urgent=timing.is_urgent)
 
     def _alarm_change(self, readings: Sequence[Row]) -> AlarmChange:
         """Predict how readings change alarms. If the operation in flight changes them more, return that instead.
