@@ -8,6 +8,8 @@ from contextlib import contextmanager
 from functools import partial
 from unittest.mock import patch
 
+import pytest
+
 from appliance.model import Role
 from appliance.mqtt.broker.commits.spooling import Majority
 from appliance.mqtt.message import Publication
@@ -293,9 +295,11 @@ def first_node_to_start_has_missed_a_reading() -> None:
         for machine in it.world.machines:
             machine.crash()
         it.world.restart(early)
-        it.connect(it.period())
-        last = it.send()
-        it.wait(500)
+        # As for a client that does not wait for its CONNACK: its connection does not date its messages.
+        with patch.object(Publication, "age_ns_max", None):
+            it.connect(it.period())
+            last = it.send()
+            it.wait(500)
         it.door.closed()
         assert it.stored()[0] == last
 
@@ -627,15 +631,18 @@ def test_a_node_whose_naming_is_its_last_entry_stands_in_after_a_power_cut() -> 
         assert it.period().process.core.state.settings.serving.member_id == it.first.member_id
 
 
-def test_a_reading_does_not_move_to_before_its_connection() -> None:
+@pytest.mark.parametrize("silence_ms", [0, 3_000], ids=["before spooling", "while spooling"])
+def test_a_reading_does_not_move_to_before_its_connection(silence_ms: int) -> None:
     """The door comes back from a stand-in while `first` has its majority. That is replaced before its next commit."""
     with house() as it:
         it.connect(it.stand_in())
         it.send()
         it.wait(500)
-        it.connect(it.named([it.first]), wait_ms=0)
+        with patch.object(it.door, "publish"):
+            it.connect(it.named([it.first]), wait_ms=0)
         it.mend()
         isolate(it.world, it.first)
+        it.wait(silence_ms)
         last = it.send()
         it.wait(50)
         it.named(it.others)

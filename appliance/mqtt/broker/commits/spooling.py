@@ -237,7 +237,7 @@ class SpoolingCommitter(Committer):
             self._remember(readings)
             return super().add(changes, readings, is_awaited, kind, guess=guess, age_ns_max=age_ns_max)
         changes = [change for change in changes if not self._deletes_nothing(change)]
-        self._add_records(changes, readings, self._stamp, guess, None, BATCH_DELAY_NS_MAX)
+        self._add_records(changes, readings, self._stamp, guess, age_ns_max, BATCH_DELAY_NS_MAX)
         # The acknowledgement needs a commit, so the backlog keeps the readings too.
         if is_awaited and not self.acknowledges_alone:
             return super().add(changes, readings, is_awaited, ItemKind.SPOOLED, guess=guess)
