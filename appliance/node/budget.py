@@ -120,6 +120,9 @@ class Budget:
         self._memory = memory
         self._time_s = time_s
         self._deadline = None if time_s is None else time.monotonic() + time_s
+        self._timeout: asyncio.Timeout | None = None
+        """The timer of `run`, until the client disconnects."""
+
         self._counts: Counter[Limit] = Counter()
         self._reserved_bytes = 0
         self._pooled_bytes = 0
@@ -144,6 +147,13 @@ class Budget:
         self._counts[limit] += count
         if self._counts[limit] > limit.count_max:
             raise OverBudget(limit.refusal)
+
+    def extend(self, seconds: float) -> None:
+        """Give time back for progress. No more than the whole time remains, so a stall ends as soon as at the start."""
+        if self._timeout and self._time_s and self._deadline and not self._timeout.expired():
+            remaining_s = min(self._deadline + seconds - time.monotonic(), self._time_s)
+            self._deadline = time.monotonic() + remaining_s
+            self._timeout.reschedule(asyncio.get_running_loop().time() + remaining_s)
 
     def reserve(self, size_bytes: int) -> None:
         """Reserve memory until the request ends; a negative size gives it back. Raises OverBudget, Overloaded."""
@@ -208,10 +218,12 @@ class Budget:
         """
         try:
             async with asyncio.timeout(self._remaining_s()) as timeout:
+                self._timeout = timeout
                 watching = asyncio.create_task(self._expire_at_disconnect(receive, timeout))
                 try:
                     return await work
                 finally:
+                    self._timeout = None
                     has_left = watching.done()
                     watching.cancel()
         except TimeoutError:
@@ -224,6 +236,7 @@ class Budget:
     ) -> None:
         while (await receive())["type"] != "http.disconnect":
             pass
+        self._timeout = None
         if not timeout.expired():
             timeout.reschedule(0)
 

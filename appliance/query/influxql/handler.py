@@ -42,6 +42,9 @@ WAIT_S: Final = 10
 SEND_S: Final = 60
 """The time that a client may take to accept its answer."""
 
+SENT_BYTES_PER_S_MIN: Final = 100_000
+"""While a long answer flows at this rate, it uses up none of its time. A slow board or link may need many minutes."""
+
 CHECK_S: Final = 0.1
 """How soon a thread that waits for its client notices that the request has ended."""
 
@@ -153,6 +156,7 @@ class Queries:
         self._streaming = budget
         pieces.put_nowait(piece)
         await pieces.join()
+        budget.extend(len(piece) / SENT_BYTES_PER_S_MIN)
 
     async def _results(
         self, request: Request, query: str, fields: Mapping[str, str], budget: Budget, buffer: AnswerBuffer
@@ -235,8 +239,14 @@ class _LongResponse(StreamedResponse):
         self._budget = budget
 
     async def __call__(self, _scope: Scope, _receive: Receive, send: Send) -> None:
+        def limit_rest(_work: object) -> None:
+            """Start the time for the last pieces, which the budget no longer limits."""
+            with suppress(RuntimeError):  # they are sent already
+                timeout.reschedule(asyncio.get_running_loop().time() + SEND_S)
+
         try:
-            async with asyncio.timeout(costs.TIME_S):
+            async with asyncio.timeout(None) as timeout:
+                self._work.add_done_callback(limit_rest)
                 await self.stream_response(send)
         except (NotApplied, StatementError, TimeoutError) as error:
             log.warning("a long answer broke off: %s", str(error) or "its client did not accept it in time")

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
 import numpy as np
 import pytest
 
+from appliance.node import budget
 from appliance.node.budget import Limit
-from appliance.query.influxql import answer_buffer, costs, results, stored
+from appliance.query.influxql import answer_buffer, costs, handler, results, stored
 from appliance.query.influxql.tables import time_format
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from tests.query.influxql.server import LINES
@@ -88,3 +90,20 @@ async def test_a_chunked_answer_has_several_documents_only_for_influxdbs_clients
 def test_times_without_a_zone_are_spelled_as_in_utc(time_ns: int) -> None:
     times = np.array([time_ns, 1_767_225_600_000_120_000])
     assert time_format("", None)(times) == time_format("", ZoneInfo("UTC"))(times)
+
+
+@pytest.mark.parametrize(("rate_factor", "is_whole"), [(2, True), (0.2, False)])
+async def test_a_long_answer_outlasts_the_time_limit_while_it_flows(long, monkeypatch, rate_factor, is_whole):
+    sent = []
+
+    def elapsed_s():
+        return sum(len(each.get("body", b"")) for each in sent) / (rate_factor * handler.SENT_BYTES_PER_S_MIN)
+
+    async def accept(message):
+        sent.append(message)
+
+    monkeypatch.setattr(handler, "SENT_BYTES_PER_S_MIN", 200)
+    monkeypatch.setattr(budget, "time", SimpleNamespace(monotonic=elapsed_s))
+    await (await long.queries.respond(request(ALL, stay)))({}, stay, accept)
+    assert elapsed_s() > costs.TIME_S
+    assert sent[-1]["more_body"] is not is_whole
