@@ -23,6 +23,9 @@ _MMAP_THRESHOLD: Final = -3
 _ARENA_MAX: Final = -8
 """The parameters of mallopt in glibc's malloc.h."""
 
+_PR_SET_THP_DISABLE: Final = 41
+"""The option of prctl in linux/prctl.h."""
+
 MMAP_BYTES: Final = 2 * MIB
 """Larger blocks are mapped separately and unmapped when freed. Setting this keeps glibc from raising it to 32 MiB.
 
@@ -59,6 +62,9 @@ def bound_memory() -> None:
         _LIBC.mallopt(_MMAP_THRESHOLD, MMAP_BYTES)
         _LIBC.mallopt(_TRIM_THRESHOLD, TRIM_BYTES)
         _LIBC.mallopt(_ARENA_MAX, ARENAS)
+    # numpy asks for transparent huge pages. They make all of a sparsely written array resident, and refill what
+    # `give_back` has returned.
+    _LIBC.prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     if _survivors.collected not in gc.callbacks:
         gc.callbacks.append(_survivors.collected)
 

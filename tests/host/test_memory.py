@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from unittest.mock import patch
 
+import numpy as np
 import pytest
 
 from appliance.host import memory
@@ -173,3 +174,12 @@ def test_memory_that_was_held_for_long_is_returned_once_it_is_free(tmp_path: Pat
     assert held_bytes is not None
     assert left_bytes is not None
     assert held_bytes - left_bytes > 32 * MIB, len(answers)
+
+
+@in_new_interpreter
+def test_a_sparsely_written_array_takes_only_its_written_pages():
+    memory.bound_memory()
+    before_bytes = read_resources(Path()).memory_bytes
+    array = np.empty(128 * MIB, np.uint8)
+    array[::MIB] = 1
+    assert read_resources(Path()).memory_bytes - before_bytes < 16 * MIB
