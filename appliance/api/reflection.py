@@ -6,6 +6,7 @@ grpcio-reflection has only v1alpha. The messages of both are the same on the wir
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cache
 from typing import Final
 
 import grpc
@@ -27,8 +28,9 @@ def reflection_handlers(service_names: Iterable[str]) -> list[grpc.GenericRpcHan
     return [grpc.method_handlers_generic_handler(name, {"ServerReflectionInfo": handler}) for name in _NAMES]
 
 
+@cache
 def _declare_v1() -> None:
-    """Add the descriptor of v1 to the pool, because tools ask for that of each listed service. Idempotent."""
+    """Add the descriptor of v1 to the pool, because tools ask for that of each listed service."""
     alpha = FileDescriptorProto.FromString(reflection_pb2.DESCRIPTOR.serialized_pb)
     renamed = text_format.Parse(str(alpha).replace("v1alpha", "v1"), FileDescriptorProto())
     descriptor_pool.Default().AddSerializedFile(renamed.SerializeToString())

@@ -252,10 +252,9 @@ METHODS: Final = tuple(one for one in globals().values() if isinstance(one, Meth
 PAGE_METHODS: Final = {one.name: one for one in METHODS if one.page is not Page.NONE}
 """The methods that pages may call, by SERVICE/METHOD."""
 
+_FOR_DATA: Final = frozenset(one.path for one in METHODS if one.token is Token.ANY) - {SET_SERIES.path}
+
 
 def is_administrative(path: str) -> bool:
     """Return whether a method changes more than the readings and keys that a token's globs cover."""
-    is_for_data = path != SET_SERIES.path and any(
-        one.path == path and one.token is Token.ANY for one in METHODS
-    )
-    return not is_for_data and not path.rpartition("/")[2].startswith(_READS)
+    return path not in _FOR_DATA and not path.rpartition("/")[2].startswith(_READS)
