@@ -77,6 +77,11 @@ _OPTIONS: Final = (
     ("grpc.max_receive_message_length", limits.MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", limits.MESSAGE_BYTES_MAX),
     ("grpc.max_concurrent_streams", CONCURRENT_CALLS_PER_CONNECTION_MAX),
+    # A fixed window fills a LAN. To size it, gRPC would ping each client that writes, and wait for its answer.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", limits.MIB),
+    # No service shows these statistics of each call.
+    ("grpc.enable_channelz", 0),
     # A watcher that is frozen, or whose machine has lost its power, is detected within 80 s.
     *keepalive(60, 20),
     # Clients may ping every 10 s, even while their watch is idle.
