@@ -75,7 +75,7 @@ SINGLE_LOADS: Final = (
 )
 EVENTS: Final = 100
 WRITE_S: Final = 1
-FLUSH_S: Final = 2
+SENSORS_S: Final = 8
 IDLE_S: Final = 5
 
 Each = TypeVar("Each")
@@ -131,21 +131,23 @@ class Run(Struct, frozen=True):
         with self._versions() as versions:
             for version in versions:
                 broker.serving_broker(version.cluster)
-            self._write(versions, (*SINGLE_LOADS, *writing.BULK), WRITE_S)
+            self._write(versions, (*SINGLE_LOADS, *writing.BULK), WRITE_S, self.scale.rounds)
 
     def flushes(self) -> None:
         for disk, prefix in DISKS.items():
             with self._versions(prefix=prefix) as versions, self._etcd(prefix=prefix) as etcd:
-                self._write([*versions, etcd], _on_disk(disk, FLUSH_LOADS), FLUSH_S)
+                self._write([*versions, etcd], _on_disk(disk, FLUSH_LOADS), WRITE_S, 2 * self.scale.rounds)
 
     def sensors(self) -> None:
         for disk, prefix in DISKS.items():
             with self._versions(prefix=prefix) as versions:
-                self._write(versions, _on_disk(disk, SENSOR_LOADS), FLUSH_S)
+                self._write(versions, _on_disk(disk, SENSOR_LOADS), SENSORS_S, min(self.scale.rounds, 3))
 
-    def _write(self, systems: Sequence[System], loads: Sequence[WriteLoad], seconds: float) -> None:
+    def _write(
+        self, systems: Sequence[System], loads: Sequence[WriteLoad], seconds: float, rounds: int
+    ) -> None:
         for place, load in enumerate(loads):
-            for number, system in in_turns(systems, self.scale.rounds):
+            for number, system in in_turns(systems, rounds):
                 writing.measure(
                     *(self.figures, system, self.folder, load, ("--seconds", seconds)),
                     first_series=place * writing.SERIES_APART + number * (load.series or load.clients),
