@@ -40,7 +40,7 @@ from typing import Any, Union
 from urllib.parse import unquote, urlsplit
 
 __all__ = ["Writer"]
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 log = logging.getLogger("raftberry_client")
 
