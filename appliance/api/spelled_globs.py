@@ -38,7 +38,7 @@ async def stored_globs(node: AnyNode, sensor: str, metric: str) -> list[tuple[st
 
 async def _is_stored(node: AnyNode, sensor: str, metric: str) -> bool:
     with await node.reserve_listing(sensor, metric) as reservation:
-        found = node.state.begin_series(sensor, metric, include_text=True)
+        found = node.state.begin_names(sensor, metric, include_text=True)
         await capture(found)
         reservation.keep(found.taken_count)
         return found.taken_count > 0

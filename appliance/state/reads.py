@@ -30,7 +30,7 @@ from appliance.times.time_slice import Steps
 from appliance.tsdb.compaction.oldest_readings import Survey, has_blocks
 from appliance.tsdb.encoding.batch import KIND_BITS, Batch, SeriesIds, ref_id
 from appliance.tsdb.encoding.kinds import DELETED, NO_KIND, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of, number_key
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey, is_text_key, names_of, number_key
 from appliance.tsdb.format.deleted_series import read_gone
 from appliance.tsdb.format.texts import TextReader
 from appliance.tsdb.head import Head
@@ -42,7 +42,7 @@ from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.origins import OriginTable
 from appliance.tsdb.series.present_readings import Kept, kept_reading
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import KIND
+from appliance.tsdb.series.stats import KIND, ONLY_KIND
 from raftberry.internal.v1 import command_pb2
 
 WAITING_READING_BYTES: Final = 5
@@ -174,6 +174,19 @@ class StateReads:
         """Begin a stepwise capture of the stats of each series that the globs match and `is_visible` allows."""
         take = partial(info_of, self._tables.descriptions.owner)
         return self._tables.series.begin_matching(sensor, metric, take, is_visible, include_text=include_text)
+
+    def begin_names(
+        self,
+        sensor: str,
+        metric: str,
+        is_visible: Callable[[str, str], bool] | None = None,
+        *,
+        include_text: bool = False,
+    ) -> Found[Names]:
+        """Begin a capture like `begin_series`, of the names alone. For 100,000 series, that spares a copy of 11 MB."""
+        return self._tables.series.begin_matching(
+            sensor, metric, lambda one: one.names, is_visible, include_text=include_text, columns=ONLY_KIND
+        )
 
     def begin_survey(self) -> Survey:
         """Begin a survey of the size of each series, and of what can be dropped."""

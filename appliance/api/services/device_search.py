@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from itertools import groupby
 from typing import Final
 
 from appliance.devices.description import Description
@@ -36,15 +37,12 @@ class DeviceSearch:
         node = self._node
         sensor, metric, is_visible = search_for(node.state.keeps_spelling, self._check_read, sensor, metric)
         with await node.reserve_listing(sensor, metric) as reservation:
-            found = node.state.begin_series(sensor, metric, is_visible, include_text=True)
+            found = node.state.begin_names(sensor, metric, is_visible, include_text=True)
             await capture(found)
             reservation.keep(found.taken_count)
-            last = None
-            for info in found.results():
+            for names, _ in groupby(found.results()):
                 await maybe_yield()
-                if (info.sensor, info.metric) != last:
-                    last = info.sensor, info.metric
-                    yield last
+                yield names
 
     async def descriptions(
         self, sensor: str = "*", metric: str = "*", *, with_roll_ups: bool = False

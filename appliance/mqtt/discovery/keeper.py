@@ -390,19 +390,19 @@ class Discovery:
         for change in self._unit_texts.take():
             if self._node.state.feature_level < features.V0_3:
                 return
-            found = self._node.state.begin_series(change.names[0], "*")
+            found = self._node.state.begin_names(change.names[0], "*")
             await capture(found)
-            for series in found.results():
-                for operation in change.hints(self._node.state, series.metric):
+            for _, metric in found.results():
+                for operation in change.hints(self._node.state, metric):
                     await self._write(operation)
                 await maybe_yield()
 
     async def _store_rename(self, old: str, new: str, at: int) -> None:
         """Commit the hint of an announced rename, unless discovery describes the device and so shows it too."""
         state = self._node.state
-        found = state.begin_series(old, "*")
+        found = state.begin_names(old, "*")
         await capture(found)
-        series = [(old, one.metric) for one in islice(found.results(), limits.DESCRIBED_PER_OPERATION_MAX)]
+        series = [(old, metric) for _, metric in islice(found.results(), limits.DESCRIBED_PER_OPERATION_MAX)]
         if any(map(self.describes, series)):
             return
         # A hint names only a few series, and must name those of alarms.

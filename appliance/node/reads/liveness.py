@@ -191,9 +191,9 @@ class Liveness:
         )
         declared = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
         sensor, part = names[0], relayed_part(names[1])
-        found = state.begin_series(sensor, f"{part}.*" if part else "*")
+        found = state.begin_names(sensor, f"{part}.*" if part else "*")
         await capture(found)
-        own = ((sensor, sys.intern(one.metric)) for one in islice(found.results(), SIBLINGS_MAX))
+        own = ((sensor, sys.intern(metric)) for _, metric in islice(found.results(), SIBLINGS_MAX))
         others = {*own, *islice(layers, SIBLINGS_MAX)} - {names, *declared}
         series = tuple(one for one in others if not (is_roll_up(one[1]) or has_availability_name(*one)))
         device = _Device(version, tuple(offline_sources(state, *names, declared, description)), series)

@@ -48,14 +48,14 @@ async def _described_kinds(state: StateMachine, spec: QuerySpec) -> dict[Names, 
         return {
             (spec.sensor, spec.metric): series_kind(Descriptions(state).describe(spec.sensor, spec.metric))
         }
-    found = state.begin_series(spec.sensor, f"{spec.metric}*")
+    found = state.begin_names(spec.sensor, f"{spec.metric}*")
     await capture(found)
     kinds: dict[Names, SeriesKind] = {}
     seen: set[Names] = set()
-    async for series in yielding(found.results()):
+    async for sensor, stored in yielding(found.results()):
         # A roll-up stands for its source too.
-        for metric in (series.metric, series.metric.rpartition("@")[0]):
-            names = series.sensor, metric
+        for metric in (stored, stored.rpartition("@")[0]):
+            names = sensor, metric
             if metric and names not in seen:
                 seen.add(names)
                 if any(kind := series_kind(Descriptions(state).describe(*names))):

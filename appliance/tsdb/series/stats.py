@@ -41,6 +41,8 @@ COLUMNS: Final = (
  NEXT_SEQUENCE, SPAN_MAX, WAITING_BYTES, WAITING_COUNT, SEGMENT_COUNT,
  COMPACTED_INDEX) = range(len(COLUMNS))  # fmt: skip
 
+ALL_COLUMNS: Final = slice(None)
+ONLY_KIND: Final = slice(KIND, KIND + 1)
 PLACEMENT: Final = slice(SIZE_BYTES, COMPACTED_INDEX + 1)
 """The columns that describe a series' readings in the store. Only checkpoints and compactions change them."""
 
@@ -253,9 +255,9 @@ class SeriesStats(StatColumns):
             self.origins[row] = b""
         self.deleted_count += len(rows)
 
-    def begin_copy(self, rows: Rows | None = None) -> FrozenStats:
-        """Begin a copy-on-write snapshot of the stats. With `rows`, only those rows are valid in it."""
-        copy = FrozenStats(self, self._copies.remove, rows)
+    def begin_copy(self, rows: Rows | None = None, columns: slice = ALL_COLUMNS) -> FrozenStats:
+        """Begin a copy-on-write snapshot of the stats. Only these rows and columns are valid, and take memory."""
+        copy = FrozenStats(self, self._copies.remove, rows, columns)
         self._copies.append(copy)
         return copy
 
@@ -289,7 +291,10 @@ class SeriesStats(StatColumns):
 class FrozenStats(StatColumns):
     """The columns as they were at one moment. Any thread may read them once all is copied."""
 
-    def __init__(self, stats: SeriesStats, leave: Callable[[FrozenStats], None], rows: Rows | None) -> None:
+    def __init__(
+        self, stats: SeriesStats, leave: Callable[[FrozenStats], None], rows: Rows | None, columns: slice
+    ) -> None:
+        self._columns = columns
         self.count = stats.count
         self.keys = stats.keys
         self.extras = [NOTHING_ELSE] * stats.count
@@ -318,7 +323,7 @@ class FrozenStats(StatColumns):
             self._waiting.remove(group)
             begin = group << GROUP_BITS
             end = min((group + 1) << GROUP_BITS, self.count)
-            self.array[:, begin:end] = self._stats.array[:, begin:end]
+            self.array[self._columns, begin:end] = self._stats.array[self._columns, begin:end]
             self.extras[begin:end] = self._stats.extras[begin:end]
             self.origins[begin:end] = self._stats.origins[begin:end]
 

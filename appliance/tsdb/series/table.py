@@ -37,6 +37,7 @@ from appliance.tsdb.series.roll_up_ends import RollUpEnds
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.shared_bytes import Resize, SharedBytes
 from appliance.tsdb.series.stats import (
+    ALL_COLUMNS,
     GROUP_BITS,
     KIND,
     ONLY_FROM_MQTT,
@@ -217,11 +218,12 @@ class SeriesTable:
         *,
         include_text: bool = False,
         further_rows: Iterable[int] | None = (),
+        columns: slice = ALL_COLUMNS,
     ) -> Found[Taken]:
         """Begin a capture of the series that two globs match now. Its results are `take(series)`, sorted by name.
 
         The caller advances it by one step in each event-loop iteration. further_rows: other series to copy into the
-        capture's stats, or None for all.
+        capture's stats, or None for all. columns: the stats that `take` reads, with the kind.
         """
         if not is_pattern(sensor) and not is_pattern(metric):
             found = list(self.unsorted(sensor, metric, include_text=include_text))
@@ -230,7 +232,7 @@ class SeriesTable:
         rows = self._name_index.candidates(sensor, metric)
         copied = None if further_rows is None else np.append(rows, np.fromiter(further_rows, np.intp))
         return SeriesCapture(
-            self.stats.begin_copy(copied),
+            self.stats.begin_copy(copied, columns),
             rows,
             Selector(sensor=sensor, metric=metric, is_visible=is_visible).names_test(),
             take,
