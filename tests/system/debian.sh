@@ -44,6 +44,7 @@ in_root() {
 #   proxy  has what script/install needs, and nginx, Caddy and certbot
 #   others has the databases that script/check system --compare measures
 #   house  has sudo and mDNS, and what the package needs to hold the shared address
+#   sensor is a house with what the Python SDK needs
 #   devices has Mosquitto, its clients and MicroPython
 #   managed is a house with SSH and what Ansible needs
 #   cloud  has only cloud-init, and is never booted
@@ -57,6 +58,7 @@ unpack_debian() {
     proxy) packages+=,sudo,python3,python3-venv,python3-systemd,iputils-arping,avahi-daemon,libnss-mdns,nginx,caddy,certbot,curl ;;
     others) packages+=,etcd-server,nats-server,influxdb,mosquitto,iputils-arping ;;
     house) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping ;;
+    sensor) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping,python3-grpcio,python3-protobuf ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;
     managed) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping,openssh-server,python3-apt ;;
     cloud) packages=cloud-init ;;

@@ -1,0 +1,45 @@
+"""Types the commands of the README from its installation on. Run by script/check readme."""
+
+import re
+import shutil
+import sys
+
+from tests.process.support.nodes import ROOT
+from tests.system.house.house import PIS, House
+
+
+def typed(machine, command):
+    output = "\n".join(machine.type(command))
+    print(f"{machine.name} $ {command}\n{output}", flush=True)
+    return output
+
+
+def main(packages):
+    text = (ROOT / "README.md").read_text("utf-8").partition("\n## Install it\n")[2]
+    before, program, after = re.split(r"(?m)^```.*\n", text)
+    build, *installation = re.findall(r"(?m)^    (.*)", before)
+    sensor, latest, invite, login = re.findall(r"(?m)^    (.*)", after)
+    assert build == "sudo script/build-deb", "the packages were built by another command"
+    with House("readme", PIS) as house:
+        first, *others = house.boot(*PIS)
+        for pi in house.pis:
+            folder = pi.root / "home/pi/dist"
+            folder.mkdir()
+            for package in packages:
+                shutil.copy(package, folder)
+            pi.write(f"/home/pi/{re.search(r'as `(.*)`:', before)[1]}", program)
+            for command in installation:
+                typed(pi, command)
+        assert typed(first, sensor) == "on disk: True"
+        assert re.search(r"pump +bar .*3\.1", typed(first, latest))
+        join = re.search(r"sudo raftberry join \S+ rbj1_\S+", typed(first, invite))[0]
+        for pi in others:
+            typed(pi, join)
+        assert "/#login=" in typed(first, login)
+        house.cut_power(first.name)
+        assert typed(others[0], sensor) == "on disk: True"
+        assert [row["value"] for row in others[1].rows("query", "pump", "bar")] == [3.1, 3.1]
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
