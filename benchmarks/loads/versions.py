@@ -12,7 +12,7 @@ start   CPU until a restarted follower tells systemd that it is ready
 kill, freeze, cut
         the time without writes after that fault of the leader
 
-All parts take about 20 minutes. In each, the clusters run at once and take short turns, so that a change of the
+All parts take about 30 minutes. In each, the clusters run at once and take short turns, so that a change of the
 machine's speed affects them alike.
 """
 
