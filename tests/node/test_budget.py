@@ -6,6 +6,8 @@ import asyncio
 import itertools
 import threading
 import weakref
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -20,6 +22,7 @@ from appliance.node.budget import (
     OverBudget,
     RequestEnded,
 )
+from tests.scenarios.runner.virtual_time import VirtualClock, VirtualLoop
 
 ROWS = Limit(10, "too many rows")
 
@@ -69,6 +72,25 @@ async def test_a_read_ends_when_its_time_is_up() -> None:
         await budget.run(never(), never)
     with pytest.raises(OverBudget):
         budget.check()
+
+
+@pytest.mark.parametrize(("extension_s", "end_s"), [(5, 15), (6, 16), (7, 16)])
+def test_progress_gives_back_at_most_the_time_that_was_used(monkeypatch, extension_s, end_s) -> None:
+    clock = VirtualClock(0)
+    clock.monotonic_ns = 0
+
+    async def work() -> None:
+        await asyncio.sleep(6)
+        budget.extend(extension_s)
+        await never()
+
+    with closing(VirtualLoop(clock)) as loop:
+        loop.time = lambda: clock.monotonic_ns / 1e9
+        monkeypatch.setattr("appliance.node.budget.time", SimpleNamespace(monotonic=loop.time))
+        budget = Budget(time_s=10)
+        with pytest.raises(OverBudget):
+            loop.wait(budget.run(work(), never))
+        assert loop.time() == end_s
 
 
 async def test_a_thread_has_stopped_when_the_read_of_a_client_that_left_ends() -> None:

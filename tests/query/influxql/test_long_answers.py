@@ -67,6 +67,16 @@ async def test_a_stalled_client_keeps_only_other_long_answers_out(long) -> None:
     assert len(await long.rows(ALL)) == 5_000
 
 
+async def test_a_client_that_stalls_at_the_end_of_a_long_answer_is_dropped(long, monkeypatch, caplog) -> None:
+    async def accept(message):
+        if message.get("more_body") is False:
+            await stay()
+
+    monkeypatch.setattr(handler, "SEND_S", 0)
+    await (await long.queries.respond(request(ALL, stay)))({}, stay, accept)
+    assert "did not accept it in time" in caplog.text
+
+
 async def test_an_error_leaves_a_long_answer_without_its_end(long, monkeypatch, caplog) -> None:
     monkeypatch.setattr(costs, "STEPS", Limit(3_000, "too much"))
     sent: asyncio.Queue = asyncio.Queue()
