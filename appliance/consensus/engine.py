@@ -440,14 +440,18 @@ class Engine:
                 },
             )
 
-    def check_snapshot(self, member: MemberId, frame: peer_pb2.Frame) -> None:
-        """Raise Diverged if the snapshot of this chunk lacks an entry that is committed here."""
+    def admit_snapshot(self, member: MemberId, frame: peer_pb2.Frame) -> None:
+        """Adopt the term of a chunk, which may be the first frame of a new leader. The caller must then `tick`.
+
+        Raises Diverged if the snapshot lacks an entry that is committed here.
+        """
         chunk = frame.snapshot_chunk
         if not chunk.offset:
             ends = [Position(end.index, end.term) for end in chunk.term_ends]
             self._guard.check_history(
                 member, frame.term, Position(chunk.snapshot_index, chunk.snapshot_term), ends
             )
+        self._guard.follow_term(member, frame.term)
 
     def install(self, position: Position, configuration: Configuration) -> None:
         """Move log and indexes to a snapshot that the store now holds, which ends at `position`.

@@ -249,7 +249,7 @@ class Guard:
                 if self._replica.is_voter:
                     self.core.receive(member, {"type": "timeout_now", "term": frame.term})
             case "stale_term":
-                self._follow_term(member, frame.term)
+                self.follow_term(member, frame.term)
             case _:
                 self._replica.drop(f"unknown_kind_{kind}", member)
 
@@ -265,7 +265,7 @@ class Guard:
         else:
             self._replica.drop("older_term", member)
 
-    def _follow_term(self, member: MemberId, term: int) -> None:
+    def follow_term(self, member: MemberId, term: int) -> None:
         self.needs_tick = True
         if term > self._replica.log.term:
             self.core.adopt_term(member, term)
@@ -330,7 +330,7 @@ class Guard:
         log = self._replica.log
         index = self.core.raftCommitIndex
         committed = Position(index, log.term_at(index) or 0)
-        # A snapshot does not raise this node's term, so a deposed leader may still get here.
+        # A crash may keep a snapshot and lose its term, so a deposed leader may still get here.
         if term >= committed.term and (contradicts(log, committed, held) or lacks(term_ends, committed)):
             raise _diverged(leader, index)
 
@@ -424,7 +424,7 @@ class Guard:
 
     def _on_heartbeat_reply(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.term > self._replica.log.term:
-            self._follow_term(member, frame.term)
+            self.follow_term(member, frame.term)
         elif self.core.is_leader:
             self.core.heard(member)
             self.follower_commits[member] = frame.heartbeat_reply.commit_index
@@ -432,7 +432,7 @@ class Guard:
 
     def _on_append_entries_reply(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.term > self._replica.log.term:
-            self._follow_term(member, frame.term)
+            self.follow_term(member, frame.term)
             return
         if not self.core.is_leader:
             self._replica.drop("answer_to_no_leader", member)

@@ -461,7 +461,8 @@ class NodeCore:
                 self.verification.on_hash(member, frame.state_hash)
             case "snapshot_chunk":
                 if frame.term >= self.log.term:
-                    self.engine.check_snapshot(member, frame)
+                    self.engine.admit_snapshot(member, frame)
+                    self._consensus_job.wake()
                     self.receiver.on_chunk(member, frame.snapshot_chunk)
             case "snapshot_reply":
                 self.sender.on_reply(member, frame.snapshot_reply)

@@ -201,3 +201,25 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom() 
         s.until(lambda: core.events.counts["installed"] > 0, "installed", within_ms=60_000)
         assert core.receiver.obstacle == ""
         s.finish()
+
+
+def test_a_deposed_leader_steps_down_for_the_snapshot_of_its_successor():
+    with stage(node=KEEPS_NO_LOG) as s:
+        old, new, _ = s.nodes
+        s.elect(old)
+        s.pause(old)
+        s.cut(old)
+        s.elect(new)
+        s.propose(new, 80, size=60)
+        s.wait(100)
+        s.checkpoint(new)
+        s.resume(old)
+        s.hold(new, old)
+        s.connect(old, new)
+        way = new.member_id, old.member_id
+        s.until(lambda: bool(s.links.under_way(*way, "bulk")), "snapshot")
+        core = process_of(old).core
+        assert core.engine.is_leader
+        s.links.deliver(*way, 1, "bulk")
+        assert (core.engine.is_leader, core.engine.term) == (False, process_of(new).core.engine.term)
+        s.finish()
