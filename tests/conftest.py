@@ -13,6 +13,10 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from appliance.host.filesystem import memory_below
+from tests.progress import Progress
+
+GC_THRESHOLDS = (100_000, 20, 1_000)
+"""Most tests end before the collector's first pass. With Python's own, it walks through each node several times."""
 
 # Debian 13 keeps /tmp in memory. Every node of the tests would report that, also to its alarm targets.
 if memory_below(Path(tempfile.gettempdir())):
@@ -29,10 +33,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--no-replay", action="store_true", help="do not replay the logs of the tests below state/"
     )
+    parser.addoption("--progress", type=Path, help="with -n: count the tests that have ended in this file")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Restore SIGINT. A shell's background jobs ignore it, and processes that tests interrupt would inherit that."""
+    if config.option.progress and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Progress(config.option.progress.open("a")))
+    # A shell's background jobs ignore SIGINT, and processes that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
@@ -44,4 +51,14 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(*GC_THRESHOLDS)
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol() -> Generator[None, object, object]:
+    """Free a test's nodes in one pass over the young objects, while they are still in the processor's cache."""
+    try:
+        return (yield)
+    finally:
+        gc.collect(1)

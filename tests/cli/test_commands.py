@@ -191,12 +191,9 @@ def test_every_command_has_a_help_with_an_example(capsys: pytest.CaptureFixture[
 
 def test_modules_of_a_command_are_imported_without_garbage_collection() -> None:
     gc.unfreeze()
-    try:
-        assert cli.get_command(click.Context(cli), "version") is not None
-        assert gc.isenabled()
-        assert gc.get_freeze_count() > 0
-    finally:
-        gc.unfreeze()
+    assert cli.get_command(click.Context(cli), "version") is not None
+    assert gc.isenabled()
+    assert gc.get_freeze_count() > 0
 
 
 @pytest.mark.parametrize(("after", "values"), [(None, [3, 4]), (0, [3, 4]), (1, [4])])
