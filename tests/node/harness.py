@@ -306,10 +306,13 @@ class Cluster:
 
     def settle(self, rounds_max: int = 10_000) -> None:
         """Run everything that is due now."""
+        self._come_to_rest(rounds_max)
+        for machine in self.machines.values():
+            machine.wakeups.run()
+
+    def _come_to_rest(self, rounds_max: int = 10_000) -> None:
         for _ in range(rounds_max):
             if not self._turn():
-                for machine in self.machines.values():
-                    machine.wakeups.run()
                 return
         raise AssertionError("it never comes to rest")
 
@@ -346,7 +349,11 @@ class Cluster:
             self.clock.now_ns = max(self.clock.now_ns, next_ns)
             for machine in self.machines.values():
                 machine.is_woken |= machine.wake_ns <= self.clock.now_ns
-            self.settle()
+            self._come_to_rest()
+            for machine in self.machines.values():
+                machine.wakeups.run_sparingly()
+        for machine in self.machines.values():
+            machine.wakeups.run_if_skipped()
         self.clock.now_ns = end_ns
 
     # roles -----------------------------------------------------------------------------------------------

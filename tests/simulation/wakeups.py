@@ -12,11 +12,17 @@ from tests.simulation.failure import CheckFailed
 EARLY_NS = 2_000_000
 """Timers are rounded to milliseconds, so a job may find its work a moment before its timer is due."""
 
+IDLE_CALLS_PER_CHECK = 61
+"""A prime, so that the checks do not always fall on the same one of a node's periodic timers."""
+
 
 class WakeupCheck:
     def __init__(self, core: NodeCore) -> None:
         self._core = core
         self._call_count = 0
+        self._progress: tuple[int, ...] = ()
+        self._idle_count = 0
+        self._was_skipped = False
         self._count_calls(core.workers, "write")
         self._count_calls(core.workers, "read")
         self._count_calls(core._hooks.notifications, "send")
@@ -31,6 +37,23 @@ class WakeupCheck:
 
         setattr(owner, name, counted)
 
+    def run_sparingly(self) -> None:
+        """Run the check after a change of the node, and rarely while only heartbeats and polls follow.
+
+        A check costs several heartbeats, and work that a job has missed stays until the job is woken.
+        """
+        core = self._core
+        progress = (core.events.count, core.log.last_index, core.engine.applied_index)
+        self._idle_count = self._idle_count + 1 if progress == self._progress else 0
+        self._progress = progress
+        self._was_skipped = True
+        if self._idle_count % IDLE_CALLS_PER_CHECK == 0:
+            self.run()
+
+    def run_if_skipped(self) -> None:
+        if self._was_skipped:
+            self.run()
+
     def run(self) -> None:
         """Raise CheckFailed if a sleeping job has work. Nothing is checked while jobs are about to run."""
         core = self._core
@@ -39,6 +62,7 @@ class WakeupCheck:
         # What one job does may be the event of another, and a follower applies entries only after its commit.
         if any(job.is_woken or job.due_ns <= soon_ns for job in scheduler.jobs):
             return
+        self._was_skipped = False
         before = self._observe()
         for job in scheduler.jobs:
             # The announcement is only made for somebody who waits, and tests/node/test_liveness.py shows that it is.
@@ -48,7 +72,8 @@ class WakeupCheck:
             if job.is_polling or is_late_by_design:
                 continue
             self._run_out_of_turn(job)
-            if changed := {name: value for name, value in self._observe().items() if value != before[name]}:
+            if (after := self._observe()) != before:
+                changed = {name: value for name, value in after.items() if value != before[name]}
                 raise CheckFailed(
                     "missed_wakeup", f"{core.me.name}: {job.step.__qualname__} changed {changed}"
                 )
