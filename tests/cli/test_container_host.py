@@ -37,6 +37,7 @@ class Host:
         self._calls = root / "calls"
         self._environment = {
             "PATH": f"{self._tools}:{Path(sys.executable).parent}:{os.defpath}",
+            "OPENBLAS_NUM_THREADS": "1",
             "RAFTBERRY_ENDPOINTS": node.address,
             container.VOLUME_VARIABLE: str(self.volume),
         }

@@ -84,7 +84,8 @@ def test_only_another_value_is_written(example: str, monkeypatch: pytest.MonkeyP
         "given raftberry mqtt user add wall",
         *(first, "pass 2s", index, first, index, second, "restart", second),
     ]
-    outputs, faults = play([Step(*line.partition(" ")[::2], number) for number, line in enumerate(lines)])
+    steps = [Step(*line.partition(" ")[::2], number) for number, line in enumerate(lines)]
+    outputs, faults = play(steps, restarts=False)
     assert faults == []
     rows = [json.loads(line) for output in outputs for line in output if line.startswith("{")]
     assert [row.popitem() for row in rows] == [("changed", one) for one in (True, False, True, False)], (

@@ -37,8 +37,9 @@ async def test_a_body_that_cannot_be_unpacked_is_refused_whole(port, body, encod
 @pytest.mark.slow
 @pytest.mark.parametrize(("encoding", "pack"), [("identity", bytes), ("gzip", gzip.compress)])
 async def test_a_body_has_a_largest_size(port, encoding, pack):
+    comments = (b"#" * 999 + b"\n") * (bodies.BODY_BYTES_MAX // 1_000 + 1)
     for more, status in ((0, 204), (1, 413)):
-        body = pack(b"a x=1\n".ljust(bodies.BODY_BYTES_MAX + more, b"\n"))
+        body = pack((b"a x=1\n" + comments)[: bodies.BODY_BYTES_MAX + more])
         answer = await port.write(body, **{"content-encoding": encoding})
         assert answer.status_code == status
     assert answer.json()["code"] == "request too large"

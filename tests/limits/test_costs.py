@@ -139,11 +139,21 @@ def time_faults(small: Cost, large: Cost) -> list[str]:
     return faults
 
 
+def measure_whole(case: Case, target: Target) -> Cost:
+    cost = measure(case, target, case.size)
+    assert cost.outcome in case.outcomes.split(), case.name
+    assert cost.allocated_mib <= ALLOCATED_MIB_MAX, case.name
+    return cost
+
+
+def is_cheap(case: Case, target: Target) -> bool:
+    """Return whether an input would pass even if a tenth of it cost nothing."""
+    return not time_faults(Cost("", 0, [], 0), measure_whole(case, target))
+
+
 def check(case: Case, target: Target) -> None:
     for _ in range(ATTEMPTS):
-        small, large = (measure(case, target, size) for size in (case.size // 10, case.size))
-        assert large.outcome in case.outcomes.split(), case.name
-        assert large.allocated_mib <= ALLOCATED_MIB_MAX, case.name
+        small, large = measure(case, target, case.size // 10), measure_whole(case, target)
         if not (faults := time_faults(small, large)):
             break
     assert not faults, f"{case.name}: {faults}"
@@ -152,12 +162,14 @@ def check(case: Case, target: Target) -> None:
 def test_a_sample_of_inputs_at_the_limits_costs_no_more_than_its_size(tmp_path: Path) -> None:
     cases = [case for way in WAYS.values() for case in way if case.name in SAMPLE]
     assert {case.name for case in cases} == set(SAMPLE)
-    # Every field of every method, so that a new one is tried at once.
-    cases += [case for case in grpc_requests.CASES if case.size == grpc_requests.SMALL_BYTES]
     with serving(tmp_path, has_source=True, has_broker=True) as target:
         reads.fill(target, short_series=0, long_series=1)
         for case in cases:
             check(case, target)
+        # Every field of every method, so that a new one is tried at once.
+        for case in grpc_requests.CASES:
+            if case.size == grpc_requests.SMALL_BYTES and not is_cheap(case, target):
+                check(case, target)
 
 
 @pytest.mark.long

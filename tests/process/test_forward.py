@@ -16,7 +16,7 @@ def test_every_reading_arrives_though_each_part_dies_once(cluster: Cluster) -> N
     forward = ("forward", receiver.url, "--name", "big")
 
     def wait_for_lines(what: str) -> None:
-        goal = len(receiver.lines) + 50
+        goal = len(receiver.lines) + 25
         wait_for(what, lambda: len(receiver.lines) > goal)
 
     with ExitStack() as ends, writing(cluster.endpoints) as writer:

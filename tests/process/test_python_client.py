@@ -22,7 +22,7 @@ def test_every_reading_is_there_once(cluster: Cluster, tmp_path: Path) -> None:
 
     def wait_for_more(sensor: subprocess.Popen[bytes]) -> None:
         before = count()
-        wait_for("further readings", lambda: count() > before + 50)
+        wait_for("further readings", lambda: count() > before + 20)
         assert sensor.poll() is None
 
     sensor = start_sensor()

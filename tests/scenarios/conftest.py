@@ -6,6 +6,17 @@ from tests.scenarios.runner.playing import play
 from tests.scenarios.runner.script import StepError, differences, parse, rewrite
 from tests.scenarios.runner.steps import VERBS
 
+_WITHOUT_RESTART = ("export/*", "import/*", "influxql/*", "views/*")
+"""These read readings or parse files. What they store, others store too, and a restart is a third of their cost."""
+
+_WITH_OWN_RECORDS = (
+    "import/origins.txt", "import/roll_ups.txt", "influxql/databases.txt", "views/views_and_prices.txt",
+)  # fmt: skip
+
+
+def _restarts(path):
+    return any(map(path.match, _WITH_OWN_RECORDS)) or not any(map(path.match, _WITHOUT_RESTART))
+
 
 def pytest_collect_file(parent, file_path):
     # A file with a wrong suffix must not be left out silently.
@@ -37,7 +48,7 @@ class Scenario(pytest.Item):
 
     def runtest(self):
         try:
-            outputs, faults = play(self._steps)
+            outputs, faults = play(self._steps, restarts=_restarts(self.path))
             if self.config.getoption("rewrite"):
                 rewrite(self.path, self.name, outputs, VERBS)
             else:

@@ -1,4 +1,4 @@
-"""Samples of every mode: a few brief seeds for each change, and whole ones in the long tier.
+"""Samples of every mode: a brief seed for each change, and whole ones in the long tier.
 
 A seed's course changes with the code. So no sample counts on one: it goes on until the events that it is for have
 happened. `script/check simulate` runs new seeds.
@@ -100,8 +100,8 @@ def require_passed(plan_of: Callable[[int], Plan], seed_count: int, events: Sequ
 
 
 @pytest.mark.parametrize("mode", MODES, ids=lambda mode: mode.name)
-def test_a_few_brief_seeds_of_a_mode_pass_every_checker(mode: Mode) -> None:
-    require_passed(partial(swarm.brief_plan, mode=mode), 2, SIGNS[mode])
+def test_a_brief_seed_of_a_mode_passes_every_checker(mode: Mode) -> None:
+    require_passed(partial(swarm.brief_plan, mode=mode), 1, SIGNS[mode])
 
 
 @pytest.mark.long

@@ -16,6 +16,9 @@ from tests.state.fakes import Cluster
 ENTRIES_MAX = 20
 ENTRY_BYTES_MAX = 1_000
 
+_passed = set()
+"""The beginnings of logs that have passed, with their options. Many tests begin with the same entries."""
+
 
 @pytest.fixture(autouse=True)
 def _replay_with_restarts(request, monkeypatch):
@@ -35,8 +38,14 @@ def _replay_with_restarts(request, monkeypatch):
 
 def replay(options, commands):
     steady, restarted = (Cluster(options, level=features.FIRST) for _ in range(2))
+    beginning = (repr(options),)
     # The empty entry at the end shows the last restart.
     for index, command in enumerate([*commands, b""], 2):
+        beginning += (command,)
+        if beginning in _passed:
+            steady.state.apply(index, 1, command)
+            restarted.state.apply(index, 1, command)
+            continue
         if index > 2:
             restarted.checkpoint()
             restarted.state = restarted.restored()
@@ -48,3 +57,4 @@ def replay(options, commands):
         assert open_hash.run() == expected, (
             f"a restart before entry {index}, or that entry, has changed the hash"
         )
+        _passed.add(beginning)

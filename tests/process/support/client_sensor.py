@@ -24,7 +24,7 @@ def main(folder: Path, nodes: list[str]) -> None:
             writer.write("greenhouse", count=number)
             log.write(f"{number}\n")
             number += 1
-            time.sleep(0.01)
+            time.sleep(0.03)
         assert writer.flush(60)
 
 

@@ -90,7 +90,8 @@ def main() -> None:
         commands.run([name, "--help"])
         sys.stdout = sys.__stdout__
         sys.stderr = sys.__stderr__
-    # Each node would compress the dashboard's files anew.
+    # Each node would compress the dashboard's files anew, and build the descriptor of reflection.
+    importlib.import_module("appliance.api.reflection").reflection_handlers(())
     importlib.import_module("appliance.web.views.static_files").load_static()
     try:
         with socket.socket(fileno=os.dup(0)) as control:

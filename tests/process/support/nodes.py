@@ -63,6 +63,7 @@ STEADY: Final = {
 }
 """Settings for a test in which a busy machine must not cause an election. The first election takes as long."""
 
+_READING_SERVICE: Final = "raftberry.v1.ReadingService"
 _TAKING_PART: Final = (cluster_pb2.ROLE_FOLLOWER, cluster_pb2.ROLE_LEADER)
 
 Value = TypeVar("Value")
@@ -388,7 +389,7 @@ class Node(Endpoints):
         self.signal(signal.SIGTERM)
         return self.wait_exit(timeout_s=timeout_s)
 
-    def health(self, service: str = "raftberry.v1.ReadingService") -> bool:
+    def health(self, service: str = _READING_SERVICE) -> bool:
         """Return whether the health service reports SERVING."""
         try:
             answer = health_pb2_grpc.HealthStub(self.channel).Check(
@@ -492,7 +493,16 @@ class Node(Endpoints):
             assert self.is_running, (
                 f"{self.name} ended with {self.process and self.process.poll()}:\n{self.log[-4000:]}"
             )
-            return self.health()
+            # A stream that waits costs the node and the test less than a poll of each moment before the election.
+            answers = health_pb2_grpc.HealthStub(self.channel).Watch(
+                health_pb2.HealthCheckRequest(service=_READING_SERVICE), timeout=2, wait_for_ready=True
+            )
+            try:
+                return any(one.status == health_pb2.HealthCheckResponse.SERVING for one in answers)
+            except grpc.RpcError:
+                return False
+            finally:
+                answers.cancel()
 
         wait_for(f"{self.name} to serve; log: {self.log_path}", is_ready, timeout_s=timeout_s)
 

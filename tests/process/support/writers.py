@@ -33,7 +33,7 @@ FIRST_TIME: Final = 1_750_000_000_000_000_000
 KEYS: Final = 10
 STREAM_IN_FLIGHT: Final = 8
 WRITES_BETWEEN: Final = 5
-PAUSE_S: Final = 0.02
+PAUSE_S: Final = 0.04
 """The pause of a writer that need not run flat out. Without one, four writers keep two cores busy."""
 
 LAST_WRITE_TIMEOUT_S: Final = 90.0

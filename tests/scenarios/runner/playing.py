@@ -26,7 +26,7 @@ class _Tracebacks(logging.Handler):
             self.texts.append(self.format(record))
 
 
-def play(steps):
+def play(steps, *, restarts=True):
     """Return the output of each step, and the faults that no expected output can excuse."""
     tracebacks = _Tracebacks()
     logging.root.addHandler(tracebacks)
@@ -35,7 +35,7 @@ def play(steps):
             player = Steps(machine)
             outputs = [_take(player, step) for step in steps]
             outputs[-1] += player.finish()
-            changes = changes_at_restart(machine)
+            changes = changes_at_restart(machine) if restarts else []
     finally:
         logging.root.removeHandler(tracebacks)
     return outputs, changes + tracebacks.texts

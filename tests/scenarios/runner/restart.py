@@ -1,6 +1,7 @@
 """The check that ends every scenario: a node that starts from its checkpoint answers as it did before."""
 
 import difflib
+import json
 
 import grpc
 from google.protobuf import json_format
@@ -40,11 +41,17 @@ def changes_at_restart(machine):
     before = _answers()
     machine.stop()
     machine.start()
-    return list(difflib.unified_diff(before, _answers(), "before the restart", "after it", lineterm=""))
+    changed = [(old, new) for old, new in zip(before, _answers(), strict=True) if old != new]
+    old_lines, new_lines = ([line for pair in changed for line in _lines(*pair[side])] for side in (0, 1))
+    return list(difflib.unified_diff(old_lines, new_lines, "before the restart", "after it", lineterm=""))
+
+
+def _lines(name, answer):
+    return [f"{name}: {line}" for line in format_json(json.loads(answer)).split("\n")]
 
 
 def _answers():
-    lines = []
+    answers = []
     # Calls that begin together share one round of the node, which halves their cost.
     calls = [(method, clients.call(LOCAL_SOCKET, method, request)) for method, request in _QUESTIONS]
     for method, responses in calls:
@@ -53,8 +60,8 @@ def _answers():
             answer = _without(_LOG_POSITION | _IN_MEMORY.get(method, set()), answer)
         except grpc.RpcError as error:
             answer = clients.describe_failure(error)
-        lines += (f"{method.name}: {line}" for line in format_json(answer).split("\n"))
-    return lines
+        answers.append((method.name, json.dumps(answer)))
+    return answers
 
 
 def _without(fields, value):

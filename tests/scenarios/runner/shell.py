@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 import time
+from functools import cache
 from pathlib import Path
 from unittest.mock import patch
 
@@ -105,10 +106,13 @@ def _words(stage):
     return os.fsdecode(expanded.stdout).split("\0")[:-1]
 
 
+_compile_jq = cache(jq.compile)
+
+
 def _jq(arguments, given):
     *options, program = arguments
     assert set(options) <= {"-r", "-s"}, f"this jq knows -r and -s, not {options}"
-    values = jq.compile(program).input_text(given.decode(), slurp="-s" in options).all()
+    values = _compile_jq(program).input_text(given.decode(), slurp="-s" in options).all()
     lines = (one if "-r" in options and isinstance(one, str) else format_json(one) for one in values)
     return Outcome("".join(f"{line}\n" for line in lines).encode())
 
