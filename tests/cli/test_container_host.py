@@ -91,7 +91,7 @@ def test_a_backup_is_written_to_the_host_counts_and_is_restored_from_there(
     assert not Path(host.calls[-1].removeprefix("rm -rf ")).exists()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_export_is_written_to_the_host_and_imported_from_there(host: Host, node: ServedNode) -> None:
     assert host.type("export", "--sensor", "kitchen", "cellar.csv", "--metric", "temperature").returncode == 0
     assert stat.S_IMODE((host.home / "cellar.csv").stat().st_mode) == 0o644

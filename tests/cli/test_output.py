@@ -195,8 +195,8 @@ def test_a_reading_is_printed_with_few_calls(
     assert count < calls < calls_max * count
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("output", ["table", "json"])
-@pytest.mark.slow
 def test_memory_does_not_grow_with_the_number_of_readings(
     output: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -55,7 +55,7 @@ def test_only_a_test_that_fails_twice_with_a_mutant_and_passes_without_it_kills(
     assert trials.unreliable == {"broken"}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "limit_s", "failed"),
     [

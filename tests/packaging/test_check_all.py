@@ -130,6 +130,7 @@ def test_status_77_without_a_reason_is_a_failure():
     assert run_all("fine")[0] == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "repeated"),
     [
@@ -154,6 +155,7 @@ def test_a_result_keeps_its_commit_until_outdated_ones_are_repeated(first_commit
     assert run_all("--outdated", "fine")[2]["fine"][1].startswith(f"{second_commit}+")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "is_passed_on"), [(signal.SIGTERM, True), (signal.SIGTERM, False), (signal.SIGKILL, True)]
 )
@@ -183,6 +185,7 @@ def test_root_gets_missing_packages_without_their_services(monkeypatch, apt_stat
     assert run_all("lacking")[:2] == (status, ["lacking", *(f"apt-get {call} 11" for call in calls)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("need", "reason"),
     [

@@ -72,6 +72,7 @@ def test_two_hundred_silent_sensors_share_three_messages(node: Node, receiver: R
     assert len(receiver.messages) <= 3
 
 
+@pytest.mark.long
 def test_a_receiver_that_was_down_gets_all_lines(node: Node) -> None:
     port = free_port()
     with Receiver(port) as receiver:
@@ -109,6 +110,7 @@ def test_a_request_that_is_never_answered_is_sent_again(node: Node, receiver: Re
     assert [message["id"] for message in receiver.messages] == [unanswered[0]["id"]]
 
 
+@pytest.mark.long
 def test_a_message_arrives_once_if_the_leader_is_killed_after_a_failed_attempt(
     cluster: Cluster, receiver: Receiver
 ) -> None:

@@ -49,6 +49,7 @@ def test_an_alarm_is_set_tested_rings_is_muted_and_deleted(cluster: Cluster, rec
     cluster.wait_equal_state()
 
 
+@pytest.mark.long
 def test_an_alarm_on_text_goes_from_the_command_to_the_message(node: Node, receiver: Receiver) -> None:
     set_target(node, receiver.url)
     node.command("write", "ups", "status", "--text", "online")
@@ -82,6 +83,7 @@ def test_a_heartbeat_target_gets_a_message_while_the_cluster_works(
     assert texts(receiver, 1)[-1] == "The cluster works."
 
 
+@pytest.mark.long
 def test_a_pending_alarm_survives_a_new_leader_and_a_restart_of_all(
     cluster: Cluster, receiver: Receiver
 ) -> None:

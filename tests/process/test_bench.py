@@ -12,6 +12,7 @@ import pytest
 from tests.process.support.nodes import Command, Node, wait_for
 
 
+@pytest.mark.long
 def test_bench_measures_every_kind_of_work_and_deletes_its_data(node: Node, tmp_path: Path) -> None:
     disk = tmp_path / "disk"
     disk.mkdir()

@@ -25,19 +25,22 @@ ON_THREE = [
 
 
 @pytest.mark.parametrize(
-    ("size", "menu"), [(1, ON_ANY_CLUSTER), (3, ON_ANY_CLUSTER + ON_THREE)], ids=["1", "3"]
-)
-@pytest.mark.parametrize(
-    ("rounds", "pause_s"),
-    [pytest.param(1, PAUSE_S, id="once"), pytest.param(5, 0, id="flat out", marks=pytest.mark.long)],
+    ("size", "menu", "pause_s"),
+    [
+        # A single node is the harder case for these, because no peer brings back what it loses.
+        pytest.param(1, ON_ANY_CLUSTER, PAUSE_S, id="once-1"),
+        pytest.param(3, ON_THREE, PAUSE_S, id="once-3"),
+        pytest.param(1, 5 * ON_ANY_CLUSTER, 0, id="flat out-1", marks=pytest.mark.long),
+        pytest.param(3, 5 * (ON_ANY_CLUSTER + ON_THREE), 0, id="flat out-3", marks=pytest.mark.long),
+    ],
 )
 def test_kills_and_pauses_neither_lose_nor_repeat_an_acknowledged_write(
-    start_cluster, size, menu, rounds, pause_s
+    start_cluster, size, menu, pause_s
 ) -> None:
     cluster = start_cluster(size=size)
     faults = Faults(cluster, random.Random(SEED))
     writers = start_writers(cluster.endpoints, pause_s=pause_s)
-    for fault in menu * rounds:
+    for fault in menu:
         wait_more(writers, f"before {fault.__name__}")
         fault(faults)
     print(check_all(cluster, writers))

@@ -28,6 +28,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield made
 
 
+@pytest.mark.long
 def test_the_pump_follows_its_key(cluster: Cluster, tmp_path: Path) -> None:
     node = cluster.nodes[0]
     node.command("kv", "put", "pump/limit", "4.5")

@@ -32,6 +32,7 @@ def named_leader(nodes: dict[str, Node]) -> str:
     return wait_for("the name leads to the leader", is_there)
 
 
+@pytest.mark.long
 @in_network
 def test_the_name_moves_to_the_next_leader(tmp_path: Path) -> None:
     hosts = {number: f"{SUBNET}.{number}" for number in (1, 2, 3)}

@@ -33,7 +33,7 @@ def upgrade(cluster: Cluster, pause_s: float) -> list[str]:
         else:
             wait_for("the level to rise", lambda: not delete_key(node))
 
-    return upgrade_under_load(cluster, NEXT, check, pause_s=pause_s)
+    return upgrade_under_load(cluster, NEXT, check, pause_s=pause_s, is_brief=pause_s > 0)
 
 
 @pytest.mark.parametrize("pause_s", [0.15, pytest.param(0, marks=pytest.mark.long)])

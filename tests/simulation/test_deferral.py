@@ -57,6 +57,7 @@ def defer_one(s: Stage) -> tuple[Machine, Machine]:
     return next(node for node in s.nodes[1:] if node is not deferred), deferred
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "s", [2, 3, *(pytest.param(size, marks=pytest.mark.long) for size in (4, 5))], indirect=True
 )

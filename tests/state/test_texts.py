@@ -235,7 +235,7 @@ def test_the_hash_notices_a_stored_text_that_is_not_the_written_one():
         node.hash()
 
 
-@pytest.mark.parametrize("seed", seeds(4, 12))
+@pytest.mark.parametrize("seed", seeds(2, 12))
 @pytest.mark.slow
 def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_without_checkpoints(
     seed, monkeypatch

@@ -164,7 +164,7 @@ def test_the_zones_of_the_system_count_only_if_they_are_newer(tmp_path, head: st
     assert printed == f"Poland {hours}:00:00\n"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_no_change_of_any_zone_is_missed() -> None:
     for name in zone_names():
         pure = pure_zoneinfo.ZoneInfo(name)

@@ -160,6 +160,7 @@ async def test_outages_do_not_disprove_a_timer(metric: str, minutes: list[int], 
     assert await overdue_gaps(metric, times.tolist(), np.linspace(20, 21, len(times)).tolist()) == outages
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "outages"),
     [

@@ -56,8 +56,12 @@ def upgrade_under_load(
     after_each: Callable[[Node], None] = lambda _: None,
     *,
     pause_s: float = 0,
+    is_brief: bool = False,
 ) -> list[str]:
-    """Upgrade the nodes of a running cluster one after another. Return a readable line for each step."""
+    """Upgrade the nodes of a running cluster one after another. Return a readable line for each step.
+
+    With `is_brief`, only the first and the last node meet downgrades, changes of the leader and kills.
+    """
     writers = start_writers(
         cluster.endpoints,
         ListWriter("lists", cluster.endpoints, first=1, pause_s=pause_s),
@@ -69,7 +73,10 @@ def upgrade_under_load(
     try:
         wait_more(writers, "before the upgrade")
         for node in cluster.nodes:
-            story.append(_upgrade(cluster, node, program, writers))
+            if is_brief and node in cluster.nodes[1:-1]:
+                change_program(cluster, node, program)
+            else:
+                story.append(_upgrade(cluster, node, program, writers))
             after_each(node)
     except BaseException:
         for writer in writers:

@@ -68,7 +68,7 @@ async def test_a_list_that_is_sorted_in_parts_is_whole(server, monkeypatch) -> N
     assert rows == [[f"m{number:03}"] for number in range(600)]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_long_range_needs_the_memory_of_one_batch(server, monkeypatch) -> None:
     monkeypatch.setattr(costs, "MEMORY_BYTES", MIB)
     server = Server(server.node)

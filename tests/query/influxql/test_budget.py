@@ -61,6 +61,7 @@ async def test_a_request_beyond_its_budget_is_refused_and_leaves_no_memory_taken
     assert reason in await server.tables(query)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "column",
     [

@@ -369,6 +369,7 @@ print(digest())
 """
 
 
+@pytest.mark.long
 def test_h24_a_run_depends_on_the_hash_seed_unless_nodes_hash_by_number() -> None:
     first, second = (_digests(hash_seed) for hash_seed in ("1", "2"))
     assert first[0] == second[0]

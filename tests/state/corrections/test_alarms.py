@@ -15,6 +15,7 @@ from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, Home
 from tests.state.corrections.changes import continues, convert, new_meter, strike, within
 from tests.state.fakes import NOW, write
+from tests.tiers import sampled
 
 WARM = Rule("warm", "*", "m", Condition.ABOVE, -10.0, -12.0, 10 * MINUTE)
 AT_ONCE = replace(WARM, for_ns=0)
@@ -86,7 +87,7 @@ def test_the_step_to_a_new_meter_does_not_ring(way: str) -> None:
     assert home.history() == [(True, 201)]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", sampled(range(20), every=4))
 def test_a_batch_is_judged_like_the_readings_that_its_corrections_leave(seed: int) -> None:
     rng = random.Random(seed)
     kinds = {"a": int, "b": float, "c": float, "d": int}

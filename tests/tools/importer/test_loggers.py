@@ -233,7 +233,7 @@ def _rows(count: int, cell: Callable[[int], str]) -> str:
     return "".join(f"{1_767_607_200 + number},{cell(number)}\n" for number in range(count))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "make",
     [
@@ -261,7 +261,7 @@ def test_ten_times_the_file_takes_far_less_than_a_hundred_times_the_work(
     assert cpu_s(5000) < 30 * cpu_s(500) + 0.2
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", ["t", *(pytest.param(name, marks=pytest.mark.long) for name in ("c{}", "host", "id"))]
 )

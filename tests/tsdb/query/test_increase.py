@@ -251,8 +251,8 @@ def test_a_series_that_falls_at_every_other_reading_takes_no_step_of_python_per_
     assert line_count(30_000) < 2 * line_count(1_000)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("descending", [False, True])
-@pytest.mark.slow
 def test_a_query_judges_such_a_series_a_few_times_at_most(
     descending: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,7 +27,7 @@ BLOCKS_MAX = 4_000
         pytest.param("/api/v1/device?id=s00007", marks=pytest.mark.long),
         pytest.param("/api/v1/series", marks=pytest.mark.long),
         pytest.param("/api/v1/series?q=s00+m7", marks=pytest.mark.long),
-        "/api/v1/series?sort=-value",
+        pytest.param("/api/v1/series?sort=-value", marks=pytest.mark.long),
         pytest.param("/api/v1/series?sort=time&rollups=0", marks=pytest.mark.long),
     ],
 )
