@@ -1,4 +1,4 @@
-"""The check that ends every scenario: a node that starts from its checkpoint answers as it did before."""
+"""The check that ends a scenario: a node that starts from its checkpoint answers as it did before."""
 
 import difflib
 import json
