@@ -1,5 +1,6 @@
 """The stopwatch counts a thread's work, and not the pauses of its machine."""
 
+import threading
 import time
 
 import pytest
@@ -27,12 +28,12 @@ def test_a_lap_is_exact_unless_its_ticks_are_missing(monkeypatch, exact_s, ticke
         assert stopwatch.lap_s() == pytest.approx(lap_s)
 
 
-def test_the_kernels_ticks_let_most_of_the_work_count():
-    def share_counted():
-        stopwatch, end_s = CpuStopwatch(), time.thread_time() + 0.1
-        while time.thread_time() < end_s:
-            sum(range(10_000))
-        return stopwatch.lap_s() / 0.1
-
-    # A pause of the machine ends an attempt early.
-    assert any(share_counted() > 0.9 for _ in range(20))
+def test_work_counts_once_the_kernel_has_ticked_during_it():
+    tick_clock = time.pthread_getcpuclockid(threading.get_ident()) & ~CLOCK_KIND_BITS
+    stopwatch, began_s = CpuStopwatch(), time.thread_time()
+    # On a busy machine, a thread may run mostly between the ticks. So they end the work, and not the exact time.
+    end_s = time.clock_gettime(tick_clock) + 0.05
+    while time.clock_gettime(tick_clock) < end_s:
+        sum(range(10_000))
+    worked_s = time.thread_time() - began_s
+    assert stopwatch.lap_s() >= min(worked_s, 0.1)
