@@ -203,7 +203,7 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom() 
         s.finish()
 
 
-def test_a_deposed_leader_steps_down_for_the_snapshot_of_its_successor():
+def test_a_deposed_leader_steps_down_for_the_snapshot_of_its_successor() -> None:
     with stage(node=KEEPS_NO_LOG) as s:
         old, new, _ = s.nodes
         s.elect(old)
