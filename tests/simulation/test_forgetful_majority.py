@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from functools import partial
 
 import pytest
 
@@ -11,6 +12,7 @@ from appliance.consensus import guard
 from tests.simulation.failure import CheckFailed
 from tests.simulation.keeping.forgetful_majority import ForgetfulMajority
 from tests.simulation.keeping.scripts import house
+from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 
 
 def play(
@@ -43,3 +45,14 @@ def test_the_check_of_a_trimmed_log_is_needed(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(guard, "contradicts", lambda *_: False)
     with pytest.raises(CheckFailed, match="outvoted"):
         play(later_count=1, is_sound_trimmed=True)
+
+
+def test_restarts_that_earlier_faults_have_planned_do_not_spoil_the_play() -> None:
+    with house(3) as world:
+        for machine in world.machines:
+            for delay_ns in range(0, 10 * SECOND_NS, 200 * MILLISECOND_NS):
+                world.schedule.after(delay_ns, partial(world.restart, machine))
+        ForgetfulMajority(world, random.Random(1)).play(
+            forgotten_count=3, later_count=1, is_sound_trimmed=True, are_others_trimmed=False
+        )
+        assert world.counts["outvoted_diverged"] == 1

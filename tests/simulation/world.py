@@ -196,6 +196,7 @@ class World:
         self._by_id = {machine.member_id: machine for machine in self.machines}
         self.reference = reference or Reference()
         self.views = {machine.station: DiskView(machine) for machine in self.machines}
+        self._switched_off: set[Machine] = set()
         self.copies: list[Machine] = []
         self.raft = RaftChecker(self._by_id, self.views)
         self.promises = PromiseChecker(self.views, self.raft)
@@ -564,9 +565,19 @@ class World:
 
     # helpers ---------------------------------------------------------------------------------------------
 
+    def switch_off(self, machine: Machine) -> None:
+        """Crash a machine and keep it off until `switch_on`, even if an earlier fault has planned its restart."""
+        self._switched_off.add(machine)
+        machine.crash()
+
+    def switch_on(self, machine: Machine) -> None:
+        self._switched_off.remove(machine)
+        self.restart(machine)
+
     def restart(self, machine: Machine) -> None:
         """Start the machine, unless it is running or must stay off."""
-        if machine.process is not None or machine.is_shut_out or machine.is_removed or machine.is_gone:
+        is_out = machine.is_shut_out or machine.is_removed or machine.is_gone
+        if machine.process is not None or is_out or machine in self._switched_off:
             return
         self.traced(machine, "starts")
         try:

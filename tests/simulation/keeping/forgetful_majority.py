@@ -57,7 +57,7 @@ class ForgetfulMajority:
         """Forget so many writes, and let the others take so many before the sound node returns."""
         world, forgetful, sound, behind = self._world, self._forgetful, self._sound, self._behind
         world.checkers = ()
-        behind.crash()
+        world.switch_off(behind)
         self._write(forgetful, 1)
         image = forgetful.disk.copy()
         keys = self._write(forgetful, forgotten_count)
@@ -66,17 +66,17 @@ class ForgetfulMajority:
         # A disk that forgets a term can use it twice.
         is_term_kept = image.journal_state().hard_state.term == sound.disk.journal_state().hard_state.term
         forgetful.crash()
-        sound.crash()
+        world.switch_off(sound)
         forgetful.disk = image
         world.faults.losses.suspects.update({forgetful.name: "lying_card", sound.name: "outvoted"})
         world.restart(forgetful)
-        world.restart(behind)
+        world.switch_on(behind)
         self._write(behind, later_count)
         if later_count and are_others_trimmed:
             self._trim(forgetful)
             self._trim(behind)
         if not Reason.TERM_FORGOTTEN.excuses(not is_term_kept, world.counts):
-            world.restart(sound)
+            world.switch_on(sound)
             self._check(keys)
 
     def _write(self, machine: Machine, count: int) -> list[str]:

@@ -50,7 +50,7 @@ class OldImage:
         for number in range(ENTRIES_SINCE_IMAGE_MIN):
             self._work(0 if number else starts_before, count=self._rng.randint(1, 2))
             world.run_until(lambda: _applied_index(replica) == world.ledger.index, bound_ns=HEAL_NS_MAX)
-        replica.crash()
+        world.switch_off(replica)
         replica_ledger = world.ledger.fork()
         held = _content_on_disk(replica)
         self._work(0, count=self._rng.randint(0, 2))
@@ -61,7 +61,7 @@ class OldImage:
         voter.disk = image
         world.faults.losses.suspects.update(dict.fromkeys((voter.name, replica.name), "old_image"))
         self._work(starts_after, count=writes_after)
-        world.restart(replica)
+        world.switch_on(replica)
         self._work(0, count=3)
         world.run_for(3 * SECOND_NS)
         self._check(held)
