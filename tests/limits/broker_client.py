@@ -39,6 +39,8 @@ class Client:
         if tls is not None:
             self.socket = tls.wrap_socket(self.socket)
         self._file = self.socket.makefile("rb")
+        # Two threads that write at once corrupt a TLS connection.
+        self._send_lock = threading.Lock()
 
     def close(self) -> None:
         self._file.close()
@@ -46,7 +48,7 @@ class Client:
 
     def send(self, data: bytes) -> None:
         # The broker may refuse a packet before it has arrived whole. `receive` then tells why.
-        with suppress(ConnectionError):
+        with self._send_lock, suppress(ConnectionError):
             self.socket.sendall(data)
 
     @contextmanager
