@@ -73,8 +73,14 @@ class _Last(NamedTuple):
 
 class _Device(NamedTuple):
     version: int
+    id: str
     sources: tuple[OfflineSource, ...]
-    series: tuple[Names, ...]
+    siblings: tuple[Names, ...] | None = None
+    """None until they are needed. The search is costly, and most series report in time."""
+
+    @property
+    def size_bytes(self) -> int:
+        return _ENTRY_BYTES * (1 + len(self.sources)) + _NAME_BYTES * len(self.siblings or ())
 
 
 class Liveness:
@@ -98,14 +104,15 @@ class Liveness:
             series = state.find_series(*names)
             ended_ns = series.last_time if series and series.reading_count else now_ns
             return Silence("old", ended_ns, TIME_MIN) if now_ns - ended_ns > DAY_NS else None
-        device = await self._device_of(names)
-        offline_ns, online_ns = self._connection(last, device.sources)
+        offline_ns, online_ns = self._connection(last, self._device_of(names).sources)
         if offline_ns is None and now_ns - last.time <= SILENT_NS_MIN:
             return None
         witness, limit_ns = last, await self._limit_ns(last, now_ns, may_rest=False)
         if offline_ns is None and now_ns - last.time <= limit_ns < math.inf:
             return None
-        siblings = [one for one in map(self.last_of, device.series) if one and not one.is_text]
+        siblings = [
+            one for one in map(self.last_of, await self._siblings_of(names)) if one and not one.is_text
+        ]
         newest = max([last, *siblings])
         if limit_ns < math.inf and any(
             one.value == 0 and Descriptions(state).describe(*one.names).device_class == "power"
@@ -177,28 +184,45 @@ class Liveness:
         ]
         return max(offline, default=None), max(online, default=TIME_MIN)
 
-    async def _device_of(self, names: Names) -> _Device:
-        """Find where the device of a series shows its life: in its sensor, and in what discovery gives it."""
+    def _device_of(self, names: Names) -> _Device:
+        """Find the device of a series, and where it says that it is offline."""
         state = self._node.state
         version = hash((id(state), state.descriptions.version, state.series_version))
         if (kept := self._devices.get(names)) and kept.version == version:
             return kept
         description = Descriptions(state).describe(*names, without_owner=True)
-        discovery = state.descriptions.discovery
-        topics = discovery.topics_of_device(description.device)[:SIBLINGS_MAX]
+        _, connections = self._discovered_series(description.device)
+        device = _Device(
+            version, description.device, tuple(offline_sources(state, *names, connections, description))
+        )
+        self._devices.put(names, device, device.size_bytes)
+        return device
+
+    async def _siblings_of(self, names: Names) -> tuple[Names, ...]:
+        """Find where else the device of a series shows its life: in its sensor, and in what discovery gives it."""
+        device = self._device_of(names)
+        if device.siblings is not None:
+            return device.siblings
+        discovered, connections = self._discovered_series(device.id)
+        sensor, part = names[0], relayed_part(names[1])
+        found = self._node.state.begin_names(sensor, f"{part}.*" if part else "*")
+        await capture(found)
+        own = ((sensor, sys.intern(metric)) for _, metric in islice(found.results(), SIBLINGS_MAX))
+        others = {*own, *discovered} - {names, *connections}
+        siblings = tuple(one for one in others if not (is_roll_up(one[1]) or has_availability_name(*one)))
+        device = device._replace(siblings=siblings)
+        self._devices.put(names, device, device.size_bytes)
+        return siblings
+
+    def _discovered_series(self, device_id: str) -> tuple[list[Names], list[Names]]:
+        """Return up to SIBLINGS_MAX discovered series of a device, and its connectivity series."""
+        discovery = self._node.state.descriptions.discovery
+        topics = discovery.topics_of_device(device_id)[:SIBLINGS_MAX]
         layers = dict(
             item for one in topics for item in islice(discovery.of_topic(one).items(), SIBLINGS_MAX)
         )
-        declared = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
-        sensor, part = names[0], relayed_part(names[1])
-        found = state.begin_names(sensor, f"{part}.*" if part else "*")
-        await capture(found)
-        own = ((sensor, sys.intern(metric)) for _, metric in islice(found.results(), SIBLINGS_MAX))
-        others = {*own, *islice(layers, SIBLINGS_MAX)} - {names, *declared}
-        series = tuple(one for one in others if not (is_roll_up(one[1]) or has_availability_name(*one)))
-        device = _Device(version, tuple(offline_sources(state, *names, declared, description)), series)
-        self._devices.put(names, device, _ENTRY_BYTES * (1 + len(device.sources)) + _NAME_BYTES * len(series))
-        return device
+        connections = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
+        return list(islice(layers, SIBLINGS_MAX)), connections
 
     async def _limit_ns(self, last: _Last, now_ns: int, *, may_rest: bool) -> float:
         """Return the silence after a series' last reading that proves an outage. It is infinite if none does."""

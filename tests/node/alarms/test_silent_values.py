@@ -12,6 +12,7 @@ import pytest
 
 from appliance import features
 from appliance.node.alarms import silent_values
+from appliance.node.reads import liveness
 from appliance.node.reads.liveness import Liveness
 from appliance.node.status.status import Problem
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
@@ -126,6 +127,21 @@ async def test_dead_series_are_examined_in_turns_but_a_reading_counts_at_once() 
         await node.store("7", "t", {NOW_NS: -18.0})
         await pass_minutes(node, 1)
         assert (await notes([node]))[1:] == ["Alarm thaw can ring again: 7 T is back"]
+
+
+@in_virtual_time
+async def test_siblings_are_searched_once_and_not_for_a_series_that_reports_in_time() -> None:
+    async with memory_node() as node:
+        await node.store("room", "t", {NOW_NS - age * HOUR_NS: 20.0 for age in range(48)})
+        with patch.object(liveness, "capture", side_effect=liveness.capture) as searched:
+            for _ in range(2):
+                assert await node.silence_of("room", "t") is None
+                await node.wait(HOUR_NS)
+            assert searched.call_count == 0
+            await node.wait(10 * HOUR_NS)
+            for _ in range(2):
+                assert (await node.silence_of("room", "t")).cause == "overdue"
+            assert searched.call_count == 1
 
 
 async def overdue_gaps(metric: str, times: list[int], values: list[float]) -> list[int]:
