@@ -134,7 +134,8 @@ class SeriesCatalog(Struct, frozen=True):
     rooms: Sequence[str]
 
     def in_section(self, indexes: Indexes, section: Section) -> Indexes:
-        return indexes.compress(self.sort_keys[indexes] >> _SECTION_SHIFT == section)
+        # This runs for each tile, and numpy takes several times as long to compare with an enum.
+        return indexes.compress(self.sort_keys[indexes] >> _SECTION_SHIFT == int(section))
 
     def varied(self, indexes: Indexes) -> Indexes:
         """Reorder series so that the first of each quantity comes first, then the second of each, and so on.

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Hashable
+from functools import lru_cache
 from typing import Any, Final
 
 import numpy as np
@@ -145,11 +146,17 @@ async def _facts_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.v
                     count += series.reading_count
             room, _, device, _ = label.split("\t")
             is_kept = bool(room) or is_described_by_owner(state.descriptions, device, name)
-            family = family_of(name[0].encode(), b"")
-            rows.append((first_ns, last_ns, count, is_kept, hash(family) & -2 | has_ids(family)))
+            rows.append((first_ns, last_ns, count, is_kept, _family_hash(name[0])))
         facts[begin : begin + len(rows)] = rows
         begin += len(rows)
     return facts
+
+
+# Names are sorted, so those of one sensor follow each other.
+@lru_cache(maxsize=1)
+def _family_hash(sensor: str) -> int:
+    family = family_of(sensor.encode(), b"")
+    return hash(family) & -2 | has_ids(family)
 
 
 async def _fold(tiles: Tiles, facts: NDArray[np.void], now_ns: int) -> tuple[Tiles, Tiles]:
