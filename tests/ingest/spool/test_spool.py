@@ -146,6 +146,18 @@ async def test_a_reading_with_an_unknown_kind_of_value_is_counted_and_not_stored
         assert (latest(node), losses.counts) == ([2.0], {UNREADABLE: 1})
 
 
+@pytest.mark.parametrize("level", [features.V0_2, features.LEVEL])
+async def test_a_spool_with_nothing_to_store_is_emptied(level: int) -> None:
+    unknown = record(1.0)
+    unknown.readings[0].ClearField("value")
+    file, losses = file_of(unknown), Losses()
+    async with memory_node(level=level) as node:
+        merger = SpoolMerger(node.core, memory_spool(node.clock, file), losses.add_all, losses.add_all)
+        await until(lambda: not file.data)
+        merger.stop()
+    assert losses.counts == {UNREADABLE: 1}
+
+
 def test_a_frame_in_the_payload_of_a_torn_record_is_no_record() -> None:
     file = file_of(record(1.0, changes=[c.retain("t", file_of(record(2.0)).data)]))
     file.data = file.data[:-1]
