@@ -15,6 +15,7 @@ import http.client
 import tempfile
 import time
 import urllib.parse
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
@@ -168,9 +169,15 @@ def count_elections(program: Program, board: Board, folder: Path, seconds: float
         take_steps(Step(step.time_s, partial(despite_refusal, step, refusals)) for step in steps)
         election_count = term_of(cluster) - first_term
         wait([future for _, future in reads])
-    failed = {path: future.result() for path, future in reads + streams if future.result() != HTTPStatus.OK}
+    failed = Counter(
+        f"{path.partition('?')[0]}: {outcome}"
+        for path, future in reads + streams
+        if (outcome := future.exception() or future.result()) != HTTPStatus.OK
+    )
+    failed.update(f"write: {refusal}" for refusal in refusals)
     # An election may fail a read or a write. A count of 0 is true only if the node had all the load.
-    assert election_count or not (failed or refusals), (failed, refusals)
+    if failed and not election_count:
+        raise SystemExit(f"The {board.name} had no election, but these requests failed: {dict(failed)}")
     return election_count
 
 
