@@ -23,6 +23,7 @@ from appliance.api.write.message_parts import (
     content_of,
     has_more_fields,
     may_have_too_many,
+    parsed_parts,
     parts_of,
 )
 from appliance.errors import InvalidArgument
@@ -84,9 +85,8 @@ def read_elements(raw: bytes) -> Steps[Elements]:
                 and part[0] >> 3 == READINGS_FIELD
                 and has_more_fields(content_of(part), _FIELDS_MAX)
             )
-            if is_unpacked and may_have_too_many(part, TEXT_FIELD):
-                yield from _count_texts(part)
-            request, written = _parse(part, is_unpacked=is_unpacked)
+            merged = (yield from _merge_pieces(part)) if is_unpacked else part
+            request, written = _parse(merged, is_unpacked=is_unpacked)
             producer_id = request.producer_id or producer_id
             sequence = request.sequence or sequence
             element_count += len(written)
@@ -121,13 +121,24 @@ def sequence_of(raw: bytes) -> int:
         return 0
 
 
-def _count_texts(part: bytes) -> Steps[None]:
-    """Refuse an element with too many texts before it is parsed as a whole. Raises DecodeError."""
-    count = 0
-    for some in parts_of(bytes(content_of(part))):
-        count += len(wire_pb2.ReadingsColumns.FromString(some).text_value)
-        _check_reading_count(count)
+def _merge_pieces(part: bytes) -> Steps[bytes]:
+    """Re-encode an element in steps if it has too many pieces for one call of protobuf.
+
+    Raises DecodeError, or InvalidArgument as soon as it has too many texts.
+    """
+    for number in (TEXT_FIELD, *_COLUMN_FIELDS):
         yield
+        if may_have_too_many(part, number):
+            break
+    else:
+        return part
+    request = reading_pb2.WriteRequest()
+    element = request.readings.add()
+    for some in parsed_parts(content_of(part), reading_pb2.Readings.FromString):
+        element.MergeFrom(some)
+        _check_reading_count(len(element.text_value))
+        yield
+    return request.SerializeToString()
 
 
 def _parse(

@@ -6,12 +6,14 @@ one by one, so a count can be refused early, and the event loop runs in between.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Callable, Iterator
+from typing import Final, TypeVar
 
 import numpy as np
 from google.protobuf.message import DecodeError
 from numpy.typing import NDArray
+
+Parsed = TypeVar("Parsed")
 
 PART_BYTES: Final = 8 << 10
 """The most bytes that are parsed in one step. A request up to this size is converted without yielding."""
@@ -28,7 +30,7 @@ _FIXED_BYTES: Final = {1: 8, 5: 4}
 _VARINT_BITS_MAX: Final = 70
 
 
-def parts_of(raw: bytes) -> Iterator[bytes]:
+def parts_of(raw: bytes | memoryview) -> Iterator[bytes]:
     """Split a protobuf message between its fields into parts of at most PART_BYTES. Raises DecodeError.
 
     A larger field becomes a part of its own.
@@ -38,12 +40,28 @@ def parts_of(raw: bytes) -> Iterator[bytes]:
         following = _field_end(raw, end)
         if following - start > PART_BYTES:
             end = following if end == start else end
-            yield raw[start:end]
+            yield bytes(raw[start:end])
             start = end
         else:
             end = following
     if start < len(raw):
-        yield raw[start:]
+        yield bytes(raw[start:])
+
+
+def parsed_parts(raw: memoryview, parse: Callable[[bytes], Parsed]) -> Iterator[Parsed]:
+    """Parse a message of many tiny fields part by part. Raises DecodeError.
+
+    A prefix parses only if it ends between two fields. Trying that costs far less than a walk over its fields.
+    """
+    while raw:
+        part = bytes(raw[:PART_BYTES])
+        try:
+            parsed = parse(part)
+        except DecodeError:
+            part = next(parts_of(raw))
+            parsed = parse(part)
+        yield parsed
+        raw = raw[len(part) :]
 
 
 def content_of(field: bytes) -> memoryview:
