@@ -198,6 +198,12 @@ CASES: Final = [
     write("unknown fields", lambda size: one_series(_VALUE + b"\x78\x01" * (size // 2)), BYTES, ANSWERED),
     write("empty pieces", lambda size: one_series(_VALUE + delimited(5, b"") * (size // 2)), BYTES, ANSWERED),
     write(
+        "a repeated name among many series",
+        lambda size: one_series(_VALUE) * 2_000 + one_series(delimited(2, b"m") * (size // 3) + _VALUE),
+        BYTES - 40_000,
+        ANSWERED,
+    ),
+    write(
         "unpacked columns",
         lambda count: one_series((b"\x21" + bytes(8) + b"\x29" + bytes(8)) * count),
         200_000,

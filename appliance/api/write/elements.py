@@ -23,8 +23,9 @@ from appliance.api.write.message_parts import (
     content_of,
     has_more_fields,
     may_have_too_many,
-    parsed_parts,
+    parts_by_trial,
     parts_of,
+    varint_at,
 )
 from appliance.errors import InvalidArgument
 from appliance.times.time_slice import Steps
@@ -33,8 +34,9 @@ from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
 from raftberry.internal.v1 import wire_pb2
 from raftberry.v1 import reading_pb2
 
-READINGS_FIELD: Final = 1
-TEXT_FIELD: Final = 7
+_READINGS_FIELD: Final = 1
+ELEMENT_FIELDS: Final = frozenset(reading_pb2.Readings.DESCRIPTOR.fields_by_number)
+"""The field numbers of a Readings. They include those of a request's elements and producer."""
 _COLUMN_FIELDS: Final = frozenset((4, 5, 6))
 
 _FIELDS_MAX: Final = 1_000
@@ -82,7 +84,7 @@ def read_elements(raw: bytes) -> Steps[Elements]:
         for part in parts_of(raw):
             is_unpacked = (
                 len(part) > PART_BYTES
-                and part[0] >> 3 == READINGS_FIELD
+                and varint_at(part, 0)[0] >> 3 == _READINGS_FIELD
                 and has_more_fields(content_of(part), _FIELDS_MAX)
             )
             merged = (yield from _merge_pieces(part)) if is_unpacked else part
@@ -126,16 +128,14 @@ def _merge_pieces(part: bytes) -> Steps[bytes]:
 
     Raises DecodeError, or InvalidArgument as soon as it has too many texts.
     """
-    for number in (TEXT_FIELD, *_COLUMN_FIELDS):
-        yield
-        if may_have_too_many(part, number):
-            break
-    else:
+    # The caller has just copied the part, and the count passes over it again.
+    yield
+    if not may_have_too_many(part, ELEMENT_FIELDS):
         return part
     request = reading_pb2.WriteRequest()
     element = request.readings.add()
-    for some in parsed_parts(content_of(part), reading_pb2.Readings.FromString):
-        element.MergeFrom(some)
+    for some in parts_by_trial(content_of(part), reading_pb2.Readings):
+        element.MergeFromString(some)
         _check_reading_count(len(element.text_value))
         yield
     return request.SerializeToString()

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.write.elements import READINGS_FIELD, TEXT_FIELD, Column, Elements, in_usual_form
+from appliance.api.write.elements import ELEMENT_FIELDS, Column, Elements, in_usual_form
 from appliance.api.write.message_parts import has_more_fields, may_have_too_many
 from appliance.times.time_slice import Steps
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, NO_KIND, TEXT_KIND
@@ -120,7 +120,7 @@ def _with_many_elements(raw: bytes) -> wire_pb2.WriteRequestParts | None:
     """
     if len(raw) > ELEMENT_BYTES_MAX and not has_more_fields(raw, ELEMENTS_MIN - 1):
         return None
-    if may_have_too_many(raw, READINGS_FIELD) or may_have_too_many(raw, TEXT_FIELD):
+    if may_have_too_many(raw, ELEMENT_FIELDS):
         return None
     request = wire_pb2.WriteRequestParts.FromString(raw)
     count = len(request.readings)

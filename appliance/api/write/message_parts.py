@@ -6,20 +6,25 @@ one by one, so a count can be refused early, and the event loop runs in between.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from typing import Final
 
 import numpy as np
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 from numpy.typing import NDArray
-
-Parsed = TypeVar("Parsed")
 
 PART_BYTES: Final = 8 << 10
 """The most bytes that are parsed in one step. A request up to this size is converted without yielding."""
 
-REPEATS_MAX: Final = 400_000
-"""The most repeats of a field that are parsed in one call, which takes some 10 ms and 16 MiB."""
+SHORT_FIELDS_MAX: Final = 400_000
+"""The most short fields that are parsed in one call, which takes some 10 ms and 16 MiB."""
+
+_SHORT_FIELD_BYTES: Final = 9
+"""With tag and length. Of longer fields, hardly more than SHORT_FIELDS_MAX fit into a request."""
+
+_SCAN_BYTES: Final = 64 << 10
+"""Temporary arrays of this size reuse memory. Those of a whole request would cost more in page faults than in work."""
 
 _LONGER_FROM: Final = np.array([1 << 7, 1 << 14, 1 << 21, 1 << 28])
 """The lengths from which a varint has one more byte."""
@@ -48,20 +53,24 @@ def parts_of(raw: bytes | memoryview) -> Iterator[bytes]:
         yield bytes(raw[start:])
 
 
-def parsed_parts(raw: memoryview, parse: Callable[[bytes], Parsed]) -> Iterator[Parsed]:
-    """Parse a message of many tiny fields part by part. Raises DecodeError.
+def parts_by_trial(raw: memoryview, message_type: type[Message]) -> Iterator[bytes]:
+    """Split a message as `parts_of` does, but far faster if its fields are tiny. Raises DecodeError.
 
-    A prefix parses only if it ends between two fields. Trying that costs far less than a walk over its fields.
+    A prefix parses only if it ends between two fields, so protobuf can find the cut.
     """
     while raw:
-        part = bytes(raw[:PART_BYTES])
-        try:
-            parsed = parse(part)
-        except DecodeError:
-            part = next(parts_of(raw))
-            parsed = parse(part)
-        yield parsed
+        part = _parsable_prefix(raw, message_type) or next(parts_of(raw))
+        yield part
         raw = raw[len(part) :]
+
+
+def _parsable_prefix(raw: memoryview, message_type: type[Message]) -> bytes | None:
+    for size in range(PART_BYTES, max(PART_BYTES - _SHORT_FIELD_BYTES, 0), -1):
+        prefix = bytes(raw[:size])
+        with suppress(DecodeError):
+            message_type.FromString(prefix)
+            return prefix
+    return None
 
 
 def content_of(field: bytes) -> memoryview:
@@ -80,16 +89,20 @@ def has_more_fields(message: bytes | memoryview, count: int) -> bool:
     return index < len(message)
 
 
-def may_have_too_many(raw: bytes, number: int) -> bool:
-    """Return whether the length-delimited field `number` may occur more than REPEATS_MAX times, at any depth.
+def may_have_too_many(raw: bytes, numbers: Collection[int]) -> bool:
+    """Return whether the length-delimited fields `numbers`, at any depth, may be too many for one call of protobuf.
 
-    It counts the bytes that look like its tag, so it may overestimate.
+    It counts the pairs of bytes that look like the tag and length of a short field, so it may overestimate.
     """
-    if len(raw) <= 2 * REPEATS_MAX:
+    if len(raw) <= 2 * SHORT_FIELDS_MAX:
         return False
-    # A tag may be written with more bytes than it needs: its first byte then has the highest bit.
-    looks_like_tag = np.frombuffer(raw, np.uint8) & 127 == number << 3 | _DELIMITED
-    return bool(np.count_nonzero(looks_like_tag) > REPEATS_MAX)
+    count = 0
+    for start in range(0, len(raw), _SCAN_BYTES):
+        # A tag or length may be written with more bytes than it needs: its first byte then has the highest bit.
+        low_bits = np.frombuffer(raw, np.uint8)[start : start + _SCAN_BYTES + 1] & 127
+        tags = low_bits[:-1] * (low_bits[1:] <= _SHORT_FIELD_BYTES - 2)
+        count += sum(int(np.count_nonzero(tags == one << 3 | _DELIMITED)) for one in numbers)
+    return count > SHORT_FIELDS_MAX
 
 
 def field_sizes(sizes: NDArray[np.int64]) -> NDArray[np.int64]:
