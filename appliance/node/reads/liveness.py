@@ -24,7 +24,7 @@ from appliance.state.alarms.availability import has_availability_name
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MIN
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.reporting_intervals import ReportingIntervals
+from appliance.tsdb.query.reporting_intervals import TIMER_INTERVALS_MIN, ReportingIntervals
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.util.bounded_cache import BoundedCache
 
@@ -235,6 +235,9 @@ class Liveness:
             if is_in_time or kept[:2] == (last.time, count):
                 return kept[2]
         view = state.corrections.view_of(series)
+        if view.reading_count <= TIMER_INTERVALS_MIN:
+            # Too few intervals to prove an outage. The count is an upper bound, so the store need not be read.
+            return math.inf
         description = Descriptions(state).describe(*last.names)
 
         def read(store: StoredReadings) -> float:

@@ -191,3 +191,14 @@ async def test_recorded_sensors_are_overdue_only_in_their_outages(name: str, out
     times, values = np.loadtxt(RECORDED / f"{name}.csv", str, delimiter=",", skiprows=1, unpack=True)
     times_ns = times.astype("datetime64[ns]").astype(np.int64)
     assert await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist()) == outages
+
+
+@pytest.mark.parametrize(("reading_count", "is_overdue"), [(5, False), (6, True)])
+@in_virtual_time
+async def test_a_series_is_read_only_if_it_has_enough_readings_to_show_an_interval(reading_count, is_overdue):
+    async with memory_node() as node:
+        ages = range(60, 60 + reading_count)
+        await node.store("freezer", "t", {NOW_NS - age * MINUTE_NS: -18.0 for age in ages})
+        with patch.object(liveness, "ReportingIntervals", wraps=liveness.ReportingIntervals) as read:
+            silence = await node.silence_of("freezer", "t")
+        assert (silence is not None, read.called) == (is_overdue, is_overdue)
