@@ -46,6 +46,7 @@ Row = tuple[str, Sequence[float]]
 
 PARTS: Final = ("home", "elections")
 
+HOME: Final = "/api/v1/home"
 PAGE_EVERY_S: Final = 5
 GRAFANA_EVERY_S: Final = 30
 PANEL: Final = (
@@ -156,13 +157,16 @@ def count_elections(program: Program, board: Board, folder: Path, seconds: float
         def begin_read(path: str) -> None:
             reads.append((path, readers.submit(read, leader, path)))
 
+        def refresh_home() -> None:
+            # The page asks again only after it has its answer. Grafana does not wait.
+            if all(future.done() for path, future in reads if path == HOME):
+                begin_read(HOME)
+
         def begin_stream(path: str) -> None:
             streams.append((path, readers.submit(read, leader, path, is_endless=True)))
 
         steps.append(Step(0, partial(begin_stream, "/api/v1/live?paced=1")))
-        steps += [
-            Step(at, partial(begin_read, "/api/v1/home")) for at in range(0, int(seconds), PAGE_EVERY_S)
-        ]
+        steps += [Step(at, refresh_home) for at in range(0, int(seconds), PAGE_EVERY_S)]
         for unit in PANEL_UNITS:
             path = "/query?" + urllib.parse.urlencode({"db": "bench", "epoch": "ms", "q": PANEL.format(unit)})
             steps += [Step(at, partial(begin_read, path)) for at in range(10, int(seconds), GRAFANA_EVERY_S)]
