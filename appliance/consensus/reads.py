@@ -37,6 +37,9 @@ class Reads:
         """The reads that arrived before this term's NO_OP was committed."""
 
         self._echoed: dict[MemberId, int] = {}
+        self._echoed_ns: dict[MemberId, int] = {}
+        """When each member first echoed its latest round."""
+
         self._term = 0
         self._round = 0
         self.begun = 0
@@ -46,7 +49,7 @@ class Reads:
         self._begun_ns = 0
         self._confirmed = 0
         self.confirmed_ns: int | None = None
-        """The time when a majority last confirmed this leader."""
+        """The time when a majority last confirmed this leader. It may be long past when `on_confirmed` is called."""
 
         self.regained_ns = 0
         """The last confirmation that was the first of its term, or the first for an election timeout."""
@@ -78,6 +81,7 @@ class Reads:
             self._fail_all()
             self._term = self._replica.log.term
             self._echoed.clear()
+            self._echoed_ns.clear()
             self._confirmed = self.begun
         if self._early and self._core.raftCommitIndex >= self._core.noop_index:
             early = self._early
@@ -133,6 +137,7 @@ class Reads:
         """Record that a follower has echoed a round in this term, and complete the reads that are now confirmed."""
         if round_number > self._echoed.get(member, 0):
             self._echoed[member] = round_number
+            self._echoed_ns[member] = self._replica.now_ns()
             if round_number > self._confirmed:
                 self._confirm()
 
@@ -144,7 +149,8 @@ class Reads:
         if confirmed > self._confirmed:
             self._confirmed = confirmed
             before_ns = self.confirmed_in_term_ns()
-            self.confirmed_ns = self._replica.now_ns()
+            # A stale echo may have counted as fresh for the round before.
+            self.confirmed_ns = max(self._confirmation_time_ns(), before_ns or 0)
             if (
                 before_ns is None
                 or self.confirmed_ns - before_ns > self._replica.options.election_timeout_min_ns
@@ -156,6 +162,18 @@ class Reads:
         while self._waiting and self._waiting[0].round <= confirmed:
             read = self._waiting.popleft()
             read.done(read.index)
+
+    def _confirmation_time_ns(self) -> int:
+        """Return the time of the confirmation that has just come: now, unless it rests on a stale echo.
+
+        With four voters or more, a late echo may complete a round long after the others were cut off. Within an
+        election timeout of its echo, a follower is only waiting for the next round.
+        """
+        replica = self._replica
+        now_ns = replica.now_ns()
+        times_ns = sorted((self._echoed_ns.get(member, 0) for member in replica.others), reverse=True)
+        oldest_ns = min(times_ns[: replica.majority - 1], default=now_ns)
+        return oldest_ns if now_ns - oldest_ns > replica.options.election_timeout_min_ns else now_ns
 
     @property
     def has_waiting(self) -> bool:
