@@ -650,3 +650,20 @@ def test_a_reading_does_not_move_to_before_its_connection(silence_ms: int) -> No
         it.door.closed()
         it.mend()
         assert it.stored()[0] == last
+
+
+def test_a_message_that_waits_while_its_stand_in_catches_up_still_counts_as_taken_alone() -> None:
+    """Its node did not know the other value when it arrived, so the checker must let that one stay retained."""
+    with house() as it:
+        alone = it.stand_in()
+        it.door.time_out()
+        with patch.object(it.door, "publish"):
+            it.connect(alone, wait_ms=1_500)
+        unknown = retained_number(process_of(it.first), TOPIC)
+        with patch.object(alone.broker._parts.commits, "_is_held", new=True):
+            last = it.send()
+            it.wait(50)
+            it.mend()
+            it.world.run_until(lambda: retained_number(alone.process, TOPIC) == unknown)
+        alone.process.call(alone.broker.confirm)
+        assert it.stored() == (last, unknown)

@@ -137,6 +137,8 @@ class BrokerChecker(Checker):
         time_ns: int,
         has_waived: Callable[[], bool],
         committer: SpoolingCommitter,
+        *,
+        applied_index: int,
     ) -> None:
         """Note that a broker has made a reading of a message. has_waived: whether it has acknowledged alone."""
         self._takers.setdefault(number, []).append((process.machine, has_waived))
@@ -145,7 +147,7 @@ class BrokerChecker(Checker):
         )
         if committer.is_stand_in:
             self._taken_by_stand_in.add(number)
-        self.order.note_taken(self._sent[number], process, time_ns, committer)
+        self.order.note_taken(self._sent[number], process, time_ns, committer, applied_index)
 
     def topic_of(self, number: int) -> str:
         return self._sent[number].topic

@@ -102,13 +102,15 @@ class DeviceOrder:
         if machine.clock.is_synchronized and machine.clock.wall_offset_ns < -RIGHT_WITHIN_NS:
             self._misled_ns = machine.schedule.true_ns()
 
-    def note_taken(self, sent: Sent, process: Process, time_ns: int, committer: SpoolingCommitter) -> None:
+    def note_taken(
+        self, sent: Sent, process: Process, time_ns: int, committer: SpoolingCommitter, applied_index: int
+    ) -> None:
         core, true_ns = process.core, process.machine.schedule.true_ns()
         self.note_clock(process.machine)
         self._last_taken[sent.topic, process.machine] = sent
         self._fates[sent.number] = _Fate(
             process.machine,
-            core.state.position.index,
+            applied_index,
             time_ns,
             true_ns,
             error_ns=core.cluster_clock.wall_ns() - true_ns,

@@ -120,7 +120,7 @@ class Period:
             core.clock,
             self.committer,
             stored=core.state.broker,
-            convert=self._convert,
+            convert=lambda message: self._convert(message, core.state.position.index),
             wake=self._wake_sessions,
             rights_of=lambda _: EVERYTHING,
             counts=BrokerCounts(),
@@ -154,8 +154,11 @@ class Period:
         self.committer.abandon()
         self.is_over = True
 
-    def _convert(self, message: Publication) -> Conversion[list[Row]]:
-        """Make the number in a payload a reading at its own time or that of its arrival, at once or a little later."""
+    def _convert(self, message: Publication, applied_index: int) -> Conversion[list[Row]]:
+        """Make the number in a payload a reading at its own time or that of its arrival, at once or a little later.
+
+        applied_index: that of the message's arrival. While the committer is full, this generator starts much later.
+        """
         if self._rng.random() < 0.3:
             # Unlike asyncio's, this future needs no loop.
             pending: Any = Future()
@@ -181,6 +184,7 @@ class Period:
             time_ns,
             lambda: self.has_waived,
             self.committer,
+            applied_index=applied_index,
         )
         return [(series, time_ns, number)]
 
