@@ -92,6 +92,7 @@ def image_of(machine: Machine) -> Machine:
     )
     board.known = machine.known
     board.reached = machine.reached
+    board.is_removed = machine.is_removed
     return board
 
 
@@ -147,8 +148,10 @@ class BoardFaults:
         self._number += 1
         name = f"board-{self._number}"
         board = Board(original, card, name, self._boot(card, name), will_be_confirmed)
-        self.waiting.append(board)
-        self._call_later(board)
+        # As in daemon/moved_board.py, a card that knows of its removal holds no roll call.
+        if not card.is_removed:
+            self.waiting.append(board)
+            self._call_later(board)
         return board
 
     def _boot(self, card: Machine, name: str) -> MovedMember:

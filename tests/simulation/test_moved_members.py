@@ -72,6 +72,20 @@ def test_one_of_two_clones_replaces_an_original_that_is_off_and_the_original_sta
         assert len(voters(world)) == 3
 
 
+def test_the_moved_card_of_a_removed_member_waits_for_nobody() -> None:
+    with calm_world() as world:
+        original = follower_of(world)
+        original.crash()
+        start_clone(world, original)
+        world.run_until(lambda: not world.boards.waiting)
+        world.restart(original)
+        world.run_until(lambda: original.is_removed)
+        start_clone(world, original, 2)
+        world.boards.move(original)
+        assert not world.boards.waiting
+        finish(world)
+
+
 def test_a_clone_whose_request_was_lost_stays_out_when_its_original_is_back() -> None:
     with calm_world() as world:
         stop_clients(world)
