@@ -16,6 +16,7 @@ from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
 from tests.simulation.network import Endpoint
 from tests.simulation.schedule import MILLISECOND_NS, Schedule
+from tests.simulation.uplinks import Uplinks
 
 Way = tuple[MemberId, MemberId]
 """A direction: (source, target)."""
@@ -41,6 +42,7 @@ class HandLinks:
         self.bytes_max: Counter[tuple[Way, str]] = Counter()
         """The highest number of bytes that were under way on each lane."""
 
+        self.uplinks = Uplinks(schedule)
         self.lane_bytes_max = 1 << 30
         self.delay_ns = MILLISECOND_NS
         self.counts: Counter[str] = Counter()
@@ -65,10 +67,11 @@ class HandLinks:
         queue = self._lanes[(source, target), lane]
         if frozenset((source, target)) not in self._up or queue.bytes + len(data) > self.lane_bytes_max:
             return False
-        queue.frames.append(data)
         queue.bytes += len(data)
         self.bytes_max[(source, target), lane] = max(queue.bytes, self.bytes_max[(source, target), lane])
-        self._schedule.after(self.delay_ns, partial(self._flow, (source, target), lane))
+        self.uplinks.send(
+            source, (target, lane), len(data), partial(self._travel, (source, target), lane, data)
+        )
         return True
 
     # called by scripts -----------------------------------------------------------------------------------
@@ -147,12 +150,17 @@ class HandLinks:
             self._held.discard(way)
             for lane in ("live", "bulk"):
                 self._lanes.pop((way, lane), None)
+                self.uplinks.drop(way[0], (way[1], lane))
         for member, peer in ((one, other), (other, one)):
             process = self._processes.get(member)
             if process is not None:
                 process.call(partial(process.on_down, peer))
 
     # frames ----------------------------------------------------------------------------------------------
+
+    def _travel(self, way: Way, lane: str, data: bytes) -> None:
+        self._lanes[way, lane].frames.append(data)
+        self._schedule.after(self.delay_ns, partial(self._flow, way, lane))
 
     def _flow(self, way: Way, lane: str) -> None:
         if way not in self._held:

@@ -20,6 +20,7 @@ from appliance.peers.route import Route
 from appliance.util.addresses import read_address
 from raftberry.internal.v1 import peer_pb2
 from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Action, Schedule
+from tests.simulation.uplinks import Uplinks
 
 LANE_BYTES_MAX = 64_000
 HELLO_TIMEOUT_NS = 3 * SECOND_NS
@@ -96,6 +97,7 @@ class Network:
         self._addresses: dict[int, str] = {}
         self._blocked: dict[tuple[MemberId, MemberId], int] = {}
         self._slow_until: dict[tuple[int, MemberId], int] = {}
+        self.uplinks = Uplinks(schedule)
         self.lane_bytes_max = LANE_BYTES_MAX
         self.delay_ns_max = 5 * MILLISECOND_NS
         self.spike_rate = self.repeat_rate = 0.0
@@ -191,6 +193,7 @@ class Network:
         if stream.is_broken:
             return
         stream.is_broken = True
+        self.uplinks.drop(stream.source.process.station, stream)
         arriving = self._rng.randint(0, len(stream.moving))
         while len(stream.moving) > arriving:
             stream.moving.pop()
@@ -212,13 +215,18 @@ class Network:
             return False
         if stream.is_broken:
             return True
+        stream.bytes += len(data)
+        self.uplinks.send(source, stream, len(data), partial(self._travel, stream, data))
+        return True
+
+    def _travel(self, stream: Stream, data: bytes) -> None:
+        """Put a frame on its way that has left its machine."""
+        way = stream.source.process.station, stream.source.peer
         arrival = self._schedule.now_ns + self._delay_ns()
-        arrival = max(arrival, stream.last_arrival_ns + 1, self._slow_until.get((source, target), 0))
+        arrival = max(arrival, stream.last_arrival_ns + 1, self._slow_until.get(way, 0))
         stream.last_arrival_ns = arrival
         stream.moving.append((arrival, data))
-        stream.bytes += len(data)
         self._pump_at(stream, arrival)
-        return True
 
     def _pump_at(self, stream: Stream, when_ns: int) -> None:
         if stream.is_pumping or not stream.moving:
