@@ -196,25 +196,26 @@ class Joiner:
 
         The result is written on the loop, so that it cannot race with a replacement of the intent.
         """
-        authority_pem = self._intent.authority_pem.encode()
-        if not authority_pem:
+        if not self._intent.authority_pem:
             self._report_progress(f"asking {self._endpoint} for its CA")
             fingerprint = parse_invite(self._intent.invite).fingerprint
             authority_pem = await asyncio.to_thread(fetch_authority, self._endpoint, fingerprint)
             self._update_intent(authority_pem=authority_pem.decode())
             return
         self._report_progress(f"asking {self._endpoint} to be taken in as {self._config.node.name}")
-        request = self._request(authority_pem)
-        response = await asyncio.to_thread(exchange.join, self._endpoint, authority_pem, request)
+        # Only the first certificate was checked. An intent of 0.5.0 or older may hold further ones.
+        authority = Authority.parse(self._intent.authority_pem.encode())
+        request = self._request(authority)
+        response = await asyncio.to_thread(exchange.join, self._endpoint, authority.pem, request)
         self._update_intent(answer=base64.b64encode(response.SerializeToString()).decode())
 
-    def _request(self, authority_pem: bytes) -> join_pb2.JoinRequest:
+    def _request(self, authority: Authority) -> join_pb2.JoinRequest:
         """Build the JoinRequest, signed with the invite's secret."""
         intent = self._intent
         invite = parse_invite(intent.invite)
         request_der = base64.b64decode(intent.request_der)
         claim = JoinClaim(
-            fingerprint=Authority.parse(authority_pem).fingerprint,
+            fingerprint=authority.fingerprint,
             member_id=MemberId(intent.member_id),
             name=self._config.node.name,
             peer_address=self._peer_address(),

@@ -754,7 +754,7 @@ class _Node:
             )
         self._headers = {"Content-Type": "text/plain; charset=utf-8"}
         if token:
-            self._headers["Authorization"] = f"Bearer {token}"
+            self._headers["Authorization"] = f"Bearer {token.strip()}"
         self._context: ssl.SSLContext | None = None
         self._connection: http.client.HTTPConnection | None = None
 
@@ -811,13 +811,14 @@ class _Node:
         finally:
             connection.close()
         try:
-            found = hashlib.sha256(ssl.PEM_cert_to_DER_cert(pem)).digest()[: len(self._fingerprint)]
+            der = ssl.PEM_cert_to_DER_cert(pem)
         except ValueError as error:
             raise Unreachable(f"it gives no CA: {response.status}") from error
-        if found != self._fingerprint:
+        if not hashlib.sha256(der).digest().startswith(self._fingerprint):
             raise Unreachable("it belongs to another cluster than the token, or somebody is in between")
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(cadata=pem)
+        # The text may hold further certificates, which the hash does not cover.
+        context.load_verify_locations(cadata=der)
         return context
 
 

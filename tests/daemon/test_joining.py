@@ -13,7 +13,9 @@ from appliance.config.load import load
 from appliance.daemon import joining
 from appliance.daemon.joining import Intent, Joiner, forget_intent, read_intent, write_intent
 from appliance.errors import DataDirectoryRefused, NotFound
+from appliance.model import ClusterId
 from appliance.node.access.tokens import Secret, format_invite
+from appliance.security.keyring import Authority
 
 INTENT = Intent(
     host="pi-1.local",
@@ -93,3 +95,22 @@ def test_a_late_answer_to_a_replaced_intent_changes_nothing(
     monkeypatch.setattr(joining, "fetch_authority", fetch_authority)
     assert asyncio.run(joiner.run()) == ""
     assert read_intent(tmp_path) == right
+
+
+def test_a_second_certificate_in_a_stored_intent_is_not_trusted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Up to 0.5.0, the intent got the whole text that the other node had sent."""
+    config = load(path=None, environment={}, flags={"storage.data": str(tmp_path), "node.name": "pi-2"})
+    own, other = Authority.create(ClusterId(1)), Authority.create(ClusterId(2))
+    intent = replace(JOINING, authority_pem=(own.pem + other.pem).decode(), request_der="")
+    write_intent(tmp_path, intent)
+    trusted = []
+
+    def join(_endpoint: str, authority_pem: bytes, _request: object) -> None:
+        trusted.append(authority_pem)
+        raise NotFound("no such invite")
+
+    monkeypatch.setattr(joining.exchange, "join", join)
+    asyncio.run(Joiner(config, intent, random.Random(1)).run())
+    assert trusted == [own.pem]

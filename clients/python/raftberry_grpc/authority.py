@@ -60,7 +60,8 @@ def fetch_authority(endpoint: str, fingerprint: bytes) -> bytes:
             "another cluster, or somebody between here and there; nothing was sent. Check the host, and that the line "
             "is of this cluster"
         )
-    return pem
+    # The text may hold further certificates, which the hash does not cover and TLS would trust as well.
+    return ssl.DER_cert_to_PEM_cert(der).encode()
 
 
 def _fetch_server_certificate(endpoint: str) -> str:
