@@ -42,7 +42,10 @@ V0_5: Final = 15
 Alarms count by the kinds of well-known meters. It also brings separate databases, tokens from files, the origins
 and ends of imported series, messages about silent series, and silences of devices behind a bridge."""
 
-LEVEL: Final = V0_5
+V0_6: Final = 16
+"""0.6.0 stores the newer readings of a sensor that numbers its writes from 1 again."""
+
+LEVEL: Final = V0_6
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {
