@@ -25,6 +25,7 @@ import pytest
 
 import raftberry_client as base
 from appliance import errors, limits, model
+from appliance.api.server import ClientServer
 from appliance.node.access.access import TokenCaller
 from raftberry.internal.v1.command_pb2 import CreateToken
 from raftberry.v1 import reading_pb2
@@ -165,6 +166,24 @@ def test_without_arguments_the_node_is_that_of_the_commands(node, monkeypatch):
     with Client() as client:
         client.write("pump", {"bar": 1}, T)
     assert node.series == {("pump", "bar"): {T: 1}}
+
+
+def test_a_client_that_starts_before_its_node_finds_the_socket(node, monkeypatch, tmp_path_factory):
+    path = tmp_path_factory.mktemp("s") / "socket"
+    monkeypatch.delenv("RAFTBERRY_ENDPOINTS", raising=False)
+    monkeypatch.setenv("HOME", str(path.parent))
+    monkeypatch.setattr(endpoints, "LOCAL_SOCKET", path)
+    monkeypatch.setattr(endpoints, "DEFAULT_ENDPOINT", free_address())
+    server = ClientServer(node.node, f"unix:{path}")
+    with Client() as client:
+        client.write("pump", {"bar": 1}, T)
+        wait_for("the first attempt", lambda: client.last_error)
+        node.run(server.start)
+        try:
+            assert client.flush(LONG_S)
+            assert values(client.latest()) == [1]
+        finally:
+            node.run(server.stop, 0)
 
 
 def test_names_are_resolved_by_the_system(node, monkeypatch):

@@ -317,7 +317,7 @@ def _endpoints_of(nodes: str | Sequence[str] | None) -> list[str]:
         nodes = os.environ.get("RAFTBERRY_ENDPOINTS") or [endpoints.default_endpoint()]
     found = []
     for node in endpoints.LISTED_ENDPOINT.findall(nodes) if isinstance(nodes, str) else nodes:
-        if not node.startswith(endpoints.UNIX_PREFIX):
+        if not (node.startswith(endpoints.UNIX_PREFIX) or isinstance(node, endpoints.DefaultEndpoint)):
             try:
                 host, port = endpoints.host_and_port(node)
             except errors.ConfigurationError as error:

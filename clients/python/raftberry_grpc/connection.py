@@ -18,6 +18,7 @@ from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
 from raftberry_grpc.channels import Option, connect_timeout
 from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
+from raftberry_grpc.endpoints import DefaultEndpoint, default_endpoint
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, reason_of
 
 Result = TypeVar("Result")
@@ -196,7 +197,8 @@ class Connection:
         channel = self._channels.get(endpoint)
         if (channel is None or must_probe) and not self.is_aborted:
             try:
-                channel = channel or self.credentials.channel(endpoint, _OPTIONS)
+                present = default_endpoint() if isinstance(endpoint, DefaultEndpoint) else endpoint
+                channel = channel or self.credentials.channel(present, _OPTIONS)
             except WrongAuthority as error:
                 # One machine that was set up anew must not keep a sensor from the others.
                 if self.is_unattended:

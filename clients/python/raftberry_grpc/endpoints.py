@@ -34,10 +34,19 @@ LISTED_ENDPOINT: Final = re.compile(rf"{UNIX_PREFIX}{_WORD}(?:\s+(?!{_NEXT_ENDPO
 DEV_LINK: Final = "~/.local/state/raftberry/dev.sock"
 
 
+class DefaultEndpoint(str):
+    """The endpoint of the node on this machine, as it was when it was chosen.
+
+    Each new connection chooses again: at a boot, a program may start before its node has made the socket.
+    """
+
+    __slots__ = ()
+
+
 def default_endpoint() -> str:
     """Return the local service's socket if this user may use it, else that of `raftberry dev`, else loopback."""
     path = LOCAL_SOCKET if os.access(LOCAL_SOCKET, os.W_OK) else _find_dev_socket()
-    return f"{UNIX_PREFIX}{path}" if path else DEFAULT_ENDPOINT
+    return DefaultEndpoint(f"{UNIX_PREFIX}{path}" if path else DEFAULT_ENDPOINT)
 
 
 def host_and_port(endpoint: str) -> tuple[str, int]:
