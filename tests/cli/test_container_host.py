@@ -7,6 +7,7 @@ import os
 import stat
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +18,7 @@ from appliance.cli.main import cli
 from appliance.host import container
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
+from tests.tools.importer.test_home_assistant import HOUR, Recorder
 
 SCRIPT: Final = Path(__file__).resolve().parents[2] / "packaging/container/raftberry"
 
@@ -148,3 +150,16 @@ def test_a_backup_into_the_volume_gets_a_warning_and_does_not_count(
     monkeypatch.setenv(container.VOLUME_VARIABLE, str(tmp_path))
     result = raftberry("backup", str(tmp_path / "home.backup"))
     assert (result.status, "is deleted with them" in result.err, last_backup_ns(node)) == (0, True, 0)
+
+
+def test_a_link_to_a_running_database_is_imported_with_its_newest_states(
+    host: Host, node: ServedNode
+) -> None:
+    recorder = Recorder(host.home / "home-assistant_v2.db")
+    with closing(recorder.database):
+        recorder.add("sensor.a", "1", HOUR)
+        recorder.database.execute("PRAGMA journal_mode = WAL")
+        recorder.add("sensor.a", "2", HOUR + 1)
+        (host.home / "link.db").symlink_to(recorder.path)
+        result = host.type("import", "link.db")
+    assert list(node.series["sensor.a", "value"].values()) == [1.0, 2.0], result.stderr

@@ -166,12 +166,14 @@ def _check_tables(database: sqlite3.Connection) -> None:
 @contextmanager
 def _open(path: Path) -> Iterator[sqlite3.Connection]:
     """Open an SQLite database read-only, in one transaction. Raises FileRefused if the file changed unexpectedly."""
+    # The write-ahead log, with the newest states, lies beside the database and not beside a link to it.
+    path = path.resolve()
     # Without `immutable`, SQLite leaves files beside a database that no program has open. Home Assistant may
     # be unable to write to these files.
     is_at_rest = not path.with_name(f"{path.name}-wal").exists()
     options = "mode=ro&immutable=1" if is_at_rest else "mode=ro"
     before = path.stat()
-    address = f"file:{quote(str(path.absolute()))}?{options}"
+    address = f"file:{quote(str(path))}?{options}"
     with closing(sqlite3.connect(address, uri=True, isolation_level=None)) as database:
         database.execute("BEGIN")
         yield database

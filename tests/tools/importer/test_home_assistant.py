@@ -223,3 +223,11 @@ def test_reading_leaves_no_files_beside_the_database(recorder: Recorder) -> None
     recorder.database.close()
     read(recorder.path)
     assert [one.name for one in recorder.path.parent.iterdir()] == [recorder.path.name]
+
+
+def test_a_link_to_a_running_database_gives_its_newest_states(recorder: Recorder, tmp_path: Path) -> None:
+    recorder.add("sensor.a", "1", HOUR)
+    recorder.database.execute("PRAGMA journal_mode = WAL")
+    recorder.add("sensor.a", "2", HOUR + 1)
+    (link := tmp_path / "link.db").symlink_to(recorder.path)
+    assert [value for _, value in read(link)[1]["sensor.a value"]] == [1.0, 2.0]
