@@ -5,6 +5,7 @@ Invariant: a workbook that unpacks to something huge is refused before it is unp
 
 from __future__ import annotations
 
+import os
 import re
 import warnings
 import zipfile
@@ -13,9 +14,9 @@ from contextlib import ExitStack, contextmanager
 from datetime import datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Final
+from typing import IO, Any, Final, Literal
 
-import openpyxl
+from openpyxl.reader.excel import ExcelReader
 
 from appliance.tools.importer.refusal import FileRefused, quoted
 
@@ -42,7 +43,8 @@ EMPTY_CELLS_PER_CELL: Final = 200
 Beyond EMPTY_CELLS_FREE, it may add this many for each real cell.
 """
 
-_NEVER_READ: Final = ("xl/media/", "xl/embeddings/", "xl/pivotCache/", "xl/calcChain.xml")
+_SELDOM_READ: Final = ("xl/media/", "xl/embeddings/", "xl/pivotCache/", "xl/calcChain.xml")
+"""These parts count only once they are opened. They are pictures and caches, but a workbook may put a sheet there."""
 
 NEVER_COMPUTED: Final = "formula without result: save it in Excel"
 """The text that stands for a formula which no spreadsheet has computed."""
@@ -52,6 +54,34 @@ _FORMULA: Final = re.compile(rb"<f[ >]")
 _RESULT: Final = re.compile(rb"(?:</f>|<f [^<>]{0,200}/>)<v>(?:[^0<]|0[^<])")
 
 
+class _BoundedArchive(zipfile.ZipFile):
+    """A workbook's archive, which holds every part that is opened to the limits. Raises FileRefused."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        super().__init__(file)
+        self._packed_bytes = os.fstat(file.fileno()).st_size
+        self._counted = {part for part in self.infolist() if not part.filename.startswith(_SELDOM_READ)}
+        _check_sizes(self._counted, self._packed_bytes)
+
+    def open(
+        self,
+        name: str | zipfile.ZipInfo,
+        mode: Literal["r", "w"] = "r",
+        pwd: bytes | None = None,
+        *,
+        force_zip64: bool = False,
+    ) -> IO[bytes]:
+        part = self.getinfo(name) if isinstance(name, str) else name
+        if part not in self._counted:
+            self._counted.add(part)
+            _check_sizes(self._counted, self._packed_bytes)
+        opened = super().open(part, mode, pwd, force_zip64=force_zip64)
+        assert isinstance(opened, zipfile.ZipExtFile)
+        # zipfile inflates up to MAX_N bytes, 1 GiB, before it cuts a part to its declared size.
+        opened.MAX_N = part.file_size + 1
+        return opened
+
+
 class Sheets:
     """An open workbook. The caller closes it."""
 
@@ -59,11 +89,13 @@ class Sheets:
         """Open the workbook. Raise FileRefused if it is damaged or too large."""
         with _refusing_damage(), ExitStack() as stack:
             file = stack.enter_context(path.open("rb"))
-            with zipfile.ZipFile(file) as archive:
-                _check_sizes(archive.infolist(), path.stat().st_size)
-                has_results = not _lacks_results(archive)
-            book = openpyxl.load_workbook(file, read_only=True, data_only=has_results, keep_links=False)
-            self._sheets: dict[str, Any] = {sheet.title: sheet for sheet in book.worksheets}
+            archive = stack.enter_context(_BoundedArchive(file))
+            reader = ExcelReader(
+                file, read_only=True, data_only=not _lacks_results(archive), keep_links=False
+            )
+            reader.archive = archive
+            reader.read()
+            self._sheets: dict[str, Any] = {sheet.title: sheet for sheet in reader.wb.worksheets}
             self.names = list(self._sheets)
             self.hidden = [name for name, sheet in self._sheets.items() if sheet.sheet_state != "visible"]
             self._open = stack.pop_all()
@@ -103,11 +135,10 @@ def _refusing_damage() -> Iterator[None]:
         raise FileRefused(f"the workbook is damaged or cut off: {quoted(str(error))}") from error
 
 
-def _check_sizes(parts: list[zipfile.ZipInfo], packed_bytes: int) -> None:
-    """Raise FileRefused if the declared unpacked sizes are too large. zipfile never unpacks more than is declared."""
-    read = [part for part in parts if not part.filename.startswith(_NEVER_READ)]
-    total = sum(part.file_size for part in read)
-    sheets = sum(part.file_size for part in read if part.filename.startswith("xl/worksheets/"))
+def _check_sizes(parts: set[zipfile.ZipInfo], packed_bytes: int) -> None:
+    """Raise FileRefused if the declared unpacked sizes are too large."""
+    total = sum(part.file_size for part in parts)
+    sheets = sum(part.file_size for part in parts if part.filename.startswith("xl/worksheets/"))
     is_dense = total > RATIO_EXEMPT_BYTES + COMPRESSION_RATIO_MAX * packed_bytes
     if sheets > SHEETS_BYTES_MAX or total - sheets > OTHER_BYTES_MAX or is_dense:
         raise FileRefused(f"the workbook unpacks to {total // MIB} MiB, which is too much: save it as CSV")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import tracemalloc
 import zipfile
 from datetime import date, datetime, time
 from pathlib import Path
@@ -154,6 +155,37 @@ def test_a_workbook_may_be_as_large_as_its_limits(
     for allowed, status in ((size + 1, 0), (size, 0), (size - 1, 1)):
         monkeypatch.setattr(sheets, limit, allowed)
         assert raftberry("import", str(path), "--dry-run").status == status
+
+
+@pytest.mark.parametrize("is_sheet", [True, False])
+def test_a_part_among_the_pictures_counts_if_it_is_read(
+    raftberry: Raftberry, tmp_path: Path, is_sheet: bool
+) -> None:
+    path = save(tmp_path, a=TABLE)
+    with zipfile.ZipFile(path, "a", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("xl/media/part.xml", archive.read(SHEET) + b" " * (8 << 20))
+    if is_sheet:
+        change(path, "xl/_rels/workbook.xml.rels", SHEET.encode(), b"xl/media/part.xml")
+    result = raftberry("import", str(path), "--dry-run")
+    assert (result.status, "unpacks to 8 MiB" in result.err) == (is_sheet, is_sheet), result.err
+
+
+@pytest.mark.parametrize("name", ["xl/workbook.xml", "xl/styles.xml"])
+def test_a_part_is_unpacked_no_further_than_its_declared_size(tmp_path: Path, name: str) -> None:
+    path = save(tmp_path, a=TABLE)
+    with zipfile.ZipFile(path) as archive:
+        parts = [(part, archive.read(part)) for part in archive.infolist()]
+    with zipfile.ZipFile(path, "w") as archive:
+        for part, content in parts:
+            declared = part.file_size, part.CRC
+            archive.writestr(part, content + bytes(16 << 20) if part.filename == name else content)
+            part.file_size, part.CRC = declared
+    tracemalloc.start()
+    try:
+        sheets.Sheets(path).close()
+        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_workbook_that_is_cut_off_is_called_damaged(raftberry: Raftberry, tmp_path: Path) -> None:
