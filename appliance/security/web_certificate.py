@@ -7,6 +7,7 @@ cannot make root pass on anything else.
 
 from __future__ import annotations
 
+import os
 import stat
 from datetime import datetime
 from pathlib import Path
@@ -73,9 +74,16 @@ def hosts_of(certificate: x509.Certificate) -> set[str]:
 
 def _read(file: str) -> bytes:
     try:
-        # Opening a pipe would block.
-        if not stat.S_ISREG((found := Path(file).stat()).st_mode) or found.st_size > MIB:
-            raise ConfigurationError(f"{file} is not a regular file of at most 1 MiB")
-        return Path(file).read_bytes()
+        # Opening a device can have effects.
+        _check_regular(file, Path(file).stat())
+        # The name may lead to another file by now, and opening a pipe would block.
+        with open(file, "rb", opener=lambda path, flags: os.open(path, flags | os.O_NONBLOCK)) as opened:
+            _check_regular(file, os.fstat(opened.fileno()))
+            return opened.read(MIB)
     except OSError as error:
         raise ConfigurationError(f"{file} cannot be read: {error.strerror}") from None
+
+
+def _check_regular(file: str, found: os.stat_result) -> None:
+    if not stat.S_ISREG(found.st_mode) or found.st_size > MIB:
+        raise ConfigurationError(f"{file} is not a regular file of at most 1 MiB")

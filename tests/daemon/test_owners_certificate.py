@@ -112,6 +112,23 @@ def test_root_passes_on_a_sound_pair_or_the_reason_and_no_other_content(tls, tmp
         assert (tmp_path / PASSED_CERTIFICATE).stat().st_mode & 0o777 == 0o600
 
 
+def test_a_file_that_is_replaced_after_its_check_is_checked_again(tls, tmp_path, monkeypatch) -> None:
+    live = CA.issue(tmp_path, HOST)
+    chain = live / "fullchain.pem"
+    (large := tmp_path / "large").write_bytes(chain.read_bytes() + b"\n" * 2**20)
+    real_stat = Path.stat
+
+    def stat_and_replace(path, **options):
+        found = real_stat(path, **options)
+        if path == chain:
+            large.replace(chain)
+        return found
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "stat", stat_and_replace)
+        assert "at most 1 MiB" in load(tls, live)
+
+
 def test_root_writes_through_no_link_in_the_services_folder(tmp_path) -> None:
     (other := tmp_path / "other").write_text("kept")
     (tmp_path / PASSED_CERTIFICATE).symlink_to(other)

@@ -5,7 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from appliance.cli.cluster.secret import pass_secret
 from appliance.errors import ConfigurationError
 from appliance.model import ClusterId
 from appliance.security.cluster_secret import PASSED_FILE, is_from_secret, load_authority
@@ -54,3 +56,16 @@ def test_the_service_reads_the_copy_that_root_has_passed(tmp_path: Path) -> None
         load_authority(tmp_path / "hidden", str(tmp_path))
     written(tmp_path / PASSED_FILE, SECRET.encode())
     assert load_authority(tmp_path / "hidden", str(tmp_path)).fingerprint.hex() == FINGERPRINT
+
+
+@pytest.mark.parametrize("text", [SECRET, "for root only"])
+def test_root_passes_on_a_secret_and_no_other_content(tmp_path: Path, text: str) -> None:
+    (link := tmp_path / "link").symlink_to(written(tmp_path / "s", text.encode()))
+    environment = {"RUNTIME_DIRECTORY": str(tmp_path), "RAFTBERRY_CLUSTER__SECRET_FILE": str(link)}
+    assert CliRunner().invoke(pass_secret, env=environment).exit_code == 0
+    if text == SECRET:
+        assert load_authority(tmp_path / "hidden", str(tmp_path)).fingerprint.hex() == FINGERPRINT
+    else:
+        assert text not in (tmp_path / PASSED_FILE).read_text()
+        with pytest.raises(ConfigurationError, match="hidden holds no cluster's secret"):
+            load_authority(tmp_path / "hidden", str(tmp_path))

@@ -10,8 +10,8 @@ import click
 
 from appliance.cli.common import note
 from appliance.config.load import load
-from appliance.errors import ConditionFailed, ConfigurationError
-from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token
+from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
+from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, parse_secret
 from appliance.security.cluster_secret import PASSED_FILE, create_secret, load_authority, read_secret
 from appliance.security.web_certificate import PASSED_CERTIFICATE, read_pair
 
@@ -59,7 +59,13 @@ def pass_secret() -> None:
     """Copy cluster.secret_file to where the service's user can read it. The unit runs this as root."""
     config = load(path=None, environment=os.environ, flags={})
     if config.cluster.secret_file and config.runtime_directory:
-        _pass(Path(config.runtime_directory, PASSED_FILE), read_secret(Path(config.cluster.secret_file)))
+        text = read_secret(Path(config.cluster.secret_file))
+        try:
+            parse_secret(text)
+        except InvalidArgument:
+            # A link may have led to any file of root. The node reports an empty copy as no secret, too.
+            text = ""
+        _pass(Path(config.runtime_directory, PASSED_FILE), text)
 
 
 @click.command()
