@@ -29,6 +29,7 @@ SECRET_BYTES: Final = 32
 NO_FINGERPRINT: Final = bytes(FINGERPRINT_BYTES)
 
 _TEXT_LENGTH: Final = len(TOKEN_PREFIX) + (FINGERPRINT_BYTES + SECRET_BYTES) * 4 // 3
+_FOREIGN_CHARACTER: Final = "a character in it is none of ours: copy the whole line again"
 
 
 class Secret(Struct, frozen=True):
@@ -61,7 +62,11 @@ def parse_token(text: str) -> Secret:
 
 def parse_invite(text: str) -> Secret:
     """Split an invite into CA fingerprint and key seed. Raises InvalidArgument, which never repeats the text."""
-    return _parse("invite", INVITE_PREFIX, text)
+    invite = _parse("invite", INVITE_PREFIX, text)
+    # Base64 takes a final `=` for padding, so a text of the right length may hold too short a seed.
+    if len(invite.secret) != SECRET_BYTES:
+        raise InvalidArgument("invite", _FOREIGN_CHARACTER)
+    return invite
 
 
 def format_secret(secret: Secret) -> str:
@@ -99,5 +104,5 @@ def _parse(what: str, prefix: str, text: str) -> Secret:
     try:
         content = base64.b64decode(text.removeprefix(prefix), altchars=b"-_", validate=True)
     except (binascii.Error, ValueError) as error:
-        raise InvalidArgument(what, "a character in it is none of ours: copy the whole line again") from error
+        raise InvalidArgument(what, _FOREIGN_CHARACTER) from error
     return Secret(content[:FINGERPRINT_BYTES], content[FINGERPRINT_BYTES:])

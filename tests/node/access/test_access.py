@@ -238,6 +238,13 @@ def test_a_text_that_was_cut_or_mistyped_is_noticed_and_not_repeated(start: str,
     assert text[10:40] not in str(refusal.value)
 
 
+@pytest.mark.parametrize("padding", ["=", "=="])
+def test_an_invite_whose_end_was_mistyped_as_padding_is_noticed(padding: str) -> None:
+    text = tokens.format_invite(Secret(bytes(16), bytes(32)))
+    with pytest.raises(InvalidArgument, match="copy the whole line again"):
+        tokens.parse_invite(text[: -len(padding)] + padding)
+
+
 def test_a_secret_does_not_show_in_its_repr() -> None:
     assert "55" not in repr(Secret(bytes(16), b"\x55" * 32))
 
