@@ -106,6 +106,34 @@ async def test_a_used_node_keeps_its_data_and_its_ca_and_says_what_to_type(tmp_p
     assert Keyring(config.data).authority.is_of(ClusterId(7))
 
 
+def flip_a_bit_of_the_last_entry(node: MemoryNode, config: Config) -> None:
+    entry, _, _ = node.core.log.read(node.core.log.last_index)[0]
+    file = config.data / "journal/data.mdb"
+    content = file.read_bytes()
+    assert entry in content
+    file.write_bytes(content.replace(entry, entry[:-1] + bytes([entry[-1] ^ 1])))
+
+
+async def test_a_node_with_damaged_data_is_not_unused(tmp_path: Path) -> None:
+    """What cannot be read may be a token or a reading."""
+    config = configured(tmp_path)
+    async with memory_node() as node:
+        store(node, config)
+        flip_a_bit_of_the_last_entry(node, config)
+    assert is_kept(config)
+    assert is_kept(config, "clone")
+
+
+@pytest.mark.parametrize("marker", ["QUARANTINED", "DIVERGED", "REMOVED"])
+async def test_a_node_that_has_stepped_aside_is_not_unused(tmp_path: Path, marker: str) -> None:
+    config = configured(tmp_path)
+    async with memory_node() as node:
+        store(node, config)
+    (config.data / marker).write_text("why\n")
+    assert is_kept(config)
+    assert is_kept(config, "clone")
+
+
 async def test_nothing_is_given_up_for_a_secret_that_cannot_be_used(tmp_path: Path) -> None:
     config = configured(tmp_path)
     async with memory_node() as node:

@@ -137,3 +137,46 @@ def test_a_cut_at_any_step_leaves_the_old_or_the_new_data(tmp_path, monkeypatch,
     assert outcomes == sorted(outcomes, reverse=True)
     restore_in(cuts[0])
     assert (start(cuts[0]), list(cuts[0].glob("restore.*"))) == (("new", 4), [])
+
+
+@pytest.mark.parametrize("way", ["restore", "join"])
+def test_moved_files_are_durable_in_both_directories_before_the_next_stage(tmp_path, monkeypatch, way):
+    """A file system may store the next stage first. After a power cut, a start would then skip the lost moves."""
+    start(tmp_path)
+    unsynced, moved = set(), []
+    rename, fsync = os.rename, os.fsync
+
+    def require_synced():
+        assert not unsynced, f"after moving {moved}"
+
+    def renaming(source, target):
+        source, target = Path(source), Path(target)
+        if source.parent == target.parent:
+            require_synced()
+        else:
+            moved.append(source.name)
+            unsynced.update(one.parent.stat().st_ino for one in (source, target))
+        rename(source, target)
+
+    def syncing(descriptor):
+        unsynced.discard(os.fstat(descriptor).st_ino)
+        fsync(descriptor)
+
+    def after_the_syncs(remove):
+        def removing(*arguments, **options):
+            require_synced()
+            remove(*arguments, **options)
+
+        return removing
+
+    monkeypatch.setattr(os, "rename", renaming)
+    monkeypatch.setattr(os, "fsync", syncing)
+    for name in ("rmdir", "unlink"):
+        monkeypatch.setattr(os, name, after_the_syncs(getattr(os, name)))
+    if way == "restore":
+        restore_in(tmp_path)
+    else:
+        discard(tmp_path, keep_in=ASIDE)
+        start(tmp_path)
+    require_synced()
+    assert "journal" in moved
