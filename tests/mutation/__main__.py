@@ -24,6 +24,9 @@ UNDER_THE_PROMISES = (
     "appliance/node/access", "appliance/rpc/methods.py", "appliance/api/access.py", "appliance/api/visible_status.py",
     "appliance/web/app.py", "appliance/web/devices_port.py", "appliance/web/logins", "appliance/ingest/http/tokens.py",
     "appliance/mqtt/broker/server/logins.py", "appliance/mqtt/broker/sessions/rights.py",
+    "appliance/security",
+    # What founds a cluster or gives up a data directory, the links between nodes, and the sensors' clients.
+    "appliance/daemon/founding", "appliance/peers", "clients/python",
 )  # fmt: skip
 
 
@@ -91,6 +94,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--count", type=int, default=175)
     parser.add_argument("--seconds", type=float, default=20)
+    parser.add_argument("--tests", action="append", default=[])
     parser.add_argument("--covering-only", action="store_true")
     parser.add_argument("--repeat", type=Path)
     options = parser.parse_args()
@@ -115,12 +119,15 @@ def main() -> None:
         # A larger count draws the same mutants first.
         names = random.Random(options.seed).sample(list(sites), len(sites))[: options.count]
     mutants = [sites[name] for name in names if name in sites]
-    sample = Sample(options.repeat or folder / f"seed-{options.seed}.json", sandbox.digest, names)
+    # A mutant that has survived some of the tests must meet the others when they are named.
+    version = " ".join([sandbox.digest, *options.tests])
+    sample = Sample(options.repeat or folder / f"seed-{options.seed}.json", version, names)
 
     import_libraries()
     measured = sources_in([*UNDER_THE_PROMISES, *options.paths], sandbox)
     others = sorted(set(measured) - set(sources_in(UNDER_THE_PROMISES, sandbox)))
-    tests = CoverageMap(sandbox, folder / f"coverage-{zlib.crc32(' '.join(others).encode()):x}", measured)
+    records = folder / f"coverage-{zlib.crc32(' '.join(others).encode()):x}"
+    tests = CoverageMap(sandbox, records, measured, options.tests or ["tests"])
     trials = Trials(sandbox, tests.seconds)
     try_each(mutants, sample, trials, tests, options.seconds)
     if not options.covering_only:

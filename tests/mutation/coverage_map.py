@@ -30,10 +30,14 @@ PROCESS_TEST_S = 10.0
 class CoverageMap:
     """Keeps a JSON file for each test file, and measures again when that changes."""
 
-    def __init__(self, sandbox: Sandbox, folder: Path, sources: Sequence[str]) -> None:
+    def __init__(self, sandbox: Sandbox, folder: Path, sources: Sequence[str], tests: Sequence[str]) -> None:
+        """Map the test files that are in one of the paths `tests`."""
         self._sandbox = sandbox
         self._folder = folder
         files = [path for path in sandbox.paths if TEST_FILE.fullmatch(path)]
+        files = [file for file in files if any(map(Path(file).is_relative_to, tests))]
+        if not files:
+            raise SystemExit(f"script/mutate: there is no test in {', '.join(tests)}")
         missing = [file for file in files if not self._record_of(file).exists()]
         for start in range(0, len(missing), FILES_PER_FORK):
             print(f"measuring coverage: {len(missing) - start} test files to go", flush=True)

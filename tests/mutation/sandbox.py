@@ -129,7 +129,7 @@ class Sandbox:
         log = os.open(self.root.with_suffix(".log"), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644)
         os.dup2(log, 1)
         os.dup2(log, 2)
-        folders = [str(self.root), str(self.root / "generated")]
+        folders = [str(self.root), str(self.root / "generated"), str(self.root / "clients/python")]
         sys.path[:] = [*folders, *(folder for folder in sys.path if folder != str(self.original))]
         os.environ["PYTHONPATH"] = os.pathsep.join(folders)
         tempfile.tempdir = os.environ["TMPDIR"] = temporary
