@@ -48,7 +48,8 @@ from appliance.state.retention.policies import RETENTION_KINDS
 from appliance.state.tables import Tables
 from appliance.state.term_ends import with_end
 from appliance.storage.store import StoreReader
-from appliance.tsdb.compaction.compact import CompactionBatch, compact_some
+from appliance.tsdb.compaction.compact import compact_some
+from appliance.tsdb.compaction.tail_writer import CompactionBatch
 from appliance.tsdb.corrections import Corrections
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
 from appliance.tsdb.query.chosen import SeriesList, choose

@@ -39,6 +39,7 @@ TABLES: Final = (
     "broker",
     "descriptions",
     "corrections",
+    "tombstones",
 )
 """The names of the tables. Durable: the position in this tuple is the first byte of a key. New tables go to the end."""
 

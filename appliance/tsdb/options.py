@@ -33,6 +33,9 @@ class SegmentSizes(Struct, frozen=True):
     names_per_slice: int = 2_000
     """The records of new series' names in one such transaction."""
 
+    purged_blocks_max: int = 2_048
+    """The blocks of dropped readings that one transaction deletes. It reads each of them: 16 MB."""
+
 
 class TsdbOptions(Struct, frozen=True):
     """Bounds and sizes of the engine."""

@@ -16,7 +16,7 @@ from appliance.state import Applied, CheckpointWork, OperationResult, StateMachi
 from appliance.state.operations import encode_columns, encode_command, raise_feature_level, write_readings
 from appliance.storage.store import TABLES, Record, Store, StoreBatch
 from appliance.times.nanoseconds import TIME_MAX
-from appliance.tsdb.compaction.compact import CompactionBatch
+from appliance.tsdb.compaction.tail_writer import CompactionBatch
 from appliance.tsdb.encoding.columns import value_dtype
 from appliance.tsdb.options import SegmentSizes
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec

@@ -14,7 +14,18 @@ from tests.memory_node import NOW_NS
 from tests.state.fakes import Cluster, write
 from tests.state.test_deletions import HOUSE, OTHER, SERIES, House, broker
 
-OF_READINGS = {"series", "latest", "heads", "blocks", "late", "facts", "segments", "sheets", "texts"}
+OF_READINGS = {
+    "series",
+    "latest",
+    "heads",
+    "blocks",
+    "late",
+    "facts",
+    "segments",
+    "sheets",
+    "texts",
+    "tombstones",
+}
 """The tables whose layout differs between nodes. test_checkpoint.py shows that the hash has their readings."""
 
 ONLY_FOR_WATCHES = {"outcomes", "gone"}

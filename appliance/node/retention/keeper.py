@@ -59,7 +59,7 @@ ROLL_UPS_AT_ONCE: Final = 25
 """Series of one round of roll-ups: 4 statistics of some thousand windows each."""
 
 STEPS: Final = 64
-"""Steps in which readings are dropped, per retention time. Each step rewrites one block of a series."""
+"""Steps in which readings are dropped, per retention time. Each step writes a tombstone for each series."""
 
 ROLL_UP_DELAY_NS: Final = 60_000_000_000
 """Delay between the end of a window and its roll-up. Later readings cause the window to be computed again."""
@@ -70,7 +70,7 @@ Name = tuple[str, str]
 class RetentionKeeper:
     """Searches on the leader for readings to drop or to roll up, and proposes both.
 
-    The next checkpoint removes dropped readings from the store.
+    Their space is freed after the next checkpoint (tsdb/compaction/reclaim.py).
     """
 
     def __init__(self, node: NodeParts, space: Space) -> None:

@@ -131,5 +131,6 @@ def _rewritten(
         replay.skip_to(series.highest_index)
         losses.series = series.losses
         losses.settings = [SETTINGS[table] for table in incomplete]
-        losses.has_stale_readings = store.has_stale or series.has_logged or bool(store.lost_in("facts"))
+        has_lost_deletes = bool(store.lost_in("facts") or store.lost_in("tombstones"))
+        losses.has_stale_readings = store.has_stale or series.has_logged or has_lost_deletes
         yield checkpoint, replay

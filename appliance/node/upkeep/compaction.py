@@ -15,7 +15,7 @@ from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.quota import Space
 from appliance.storage.store import Store, StoreBatch
-from appliance.tsdb.compaction.compact import CompactionBatch
+from appliance.tsdb.compaction.tail_writer import CompactionBatch
 
 BATCHES_PER_CHECKPOINT: Final = 12
 """The number of batches compacted after each checkpoint. A batch holds a quarter of a checkpoint's readings, and each

@@ -12,15 +12,16 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterator
 from itertools import starmap
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.storage.store import StoreBatch, StoreReader
 from appliance.tsdb.compaction.block_builder import block_target
+from appliance.tsdb.compaction.reclaim import are_segments_mostly_hidden, reclaim_some
 from appliance.tsdb.compaction.row_group_builder import cut_row_groups
-from appliance.tsdb.compaction.tail_writer import TailWriter, stored_series
+from appliance.tsdb.compaction.tail_writer import CompactionBatch, TailWriter, stored_series
 from appliance.tsdb.encoding.chunks import raw_chunk
 from appliance.tsdb.encoding.kinds import TEXT_KIND
 from appliance.tsdb.format.ids import encode_id
@@ -33,23 +34,13 @@ from appliance.tsdb.format.row_groups import (
 )
 from appliance.tsdb.format.segments import COMPLETE, LEVEL_COMPACTED, LEVEL_TAILS, Segment, read_segments
 from appliance.tsdb.format.stats import GROUP_BITS, StoredStats, stats_record
+from appliance.tsdb.format.tombstones import visible_in_segment
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.series.stats import COMPACTED_INDEX, KIND, PLACEMENT, SEGMENT_COUNT, SIZE_BYTES
+from appliance.tsdb.series.stats import COMPACTED_INDEX, KIND, PLACEMENT, REF, SEGMENT_COUNT
 
 _IN_GROUP: Final = (1 << GROUP_BITS) - 1
 """The bits of a series' ref that differ within a group of stats."""
-
-
-class CompactionBatch(NamedTuple):
-    """A part of a compaction. changes: for the store.
-
-    refs, placement: the series whose readings moved, and their new placement (columns of tsdb/series/stats.py).
-    """
-
-    changes: StoreBatch
-    refs: NDArray[np.int64]
-    placement: NDArray[np.int64]
 
 
 def compact_some(
@@ -57,18 +48,23 @@ def compact_some(
 ) -> CompactionBatch | None:
     """Compute the store's changes for the next step of a compaction, or return None if none is due. It writes nothing.
 
-    bytes_max: all segments are compacted when they have more.
+    The space of dropped readings is freed first. bytes_max: given while space is short. All segments are compacted
+    when they have more.
     """
     with read() as reader:
         segments = read_segments(reader)
-        target = _target(segments, options.segments.segments_per_compaction, bytes_max)
+        if batch := reclaim_some(reader, segments, options, is_space_short=bytes_max is not None):
+            return batch
+        target = _target(reader, segments, options.segments.segments_per_compaction, bytes_max)
         if target is None:
             return None
         sources = [segment for segment in segments if target.replaces(segment)]
         return _Compaction(reader, target, sources, options).next_batch()
 
 
-def _target(segments: list[Segment], segments_per_compaction: int, bytes_max: int | None) -> Segment | None:
+def _target(
+    reader: StoreReader, segments: list[Segment], segments_per_compaction: int, bytes_max: int | None
+) -> Segment | None:
     """Return the output segment of the compaction that is in progress or due, or None."""
     for segment in segments:
         if not segment.is_complete:
@@ -77,7 +73,8 @@ def _target(segments: list[Segment], segments_per_compaction: int, bytes_max: in
         found = [segment for segment in segments if segment.level == level]
         if len(found) >= segments_per_compaction:
             return Segment(level + 1, found[segments_per_compaction - 1].newest, reached=0)
-    if bytes_max is not None and sum(segment.size_bytes for segment in segments) > bytes_max:
+    is_too_large = bytes_max is not None and sum(segment.size_bytes for segment in segments) > bytes_max
+    if is_too_large or are_segments_mostly_hidden(reader, segments):
         return Segment(LEVEL_TAILS, segments[-1].newest, reached=0)
     return None
 
@@ -136,9 +133,7 @@ class _Compaction:
         """Move the readings of the chosen series out of the source segments. chosen: their indexes in `stats`."""
         columns = stats.columns()
         refs = stats.refs[chosen]
-        # `found` may have a time twice, and `readings` has not. The stats count the former until now.
-        found = self._readings_between(refs, columns[COMPACTED_INDEX, chosen])
-        readings = sort_readings(found)
+        readings, stored_counts = self._readings_between(refs, columns[COMPACTED_INDEX, chosen])
         counts = _counts(readings, refs)
         goes_to_tail = counts >= (
             1 if self._target.level == LEVEL_TAILS else self._sizes.own_tail_readings_min
@@ -147,7 +142,7 @@ class _Compaction:
         if older_count > self._sizes.batch_readings_max and len(chosen) > 1:
             # Series that get blocks take their readings of older segments along.
             return self._compact(stats, chosen[: self._safe_count(stats, chosen)])
-        columns[SEGMENT_COUNT, chosen] += np.where(goes_to_tail, 0, counts) - _counts(found, refs)
+        columns[SEGMENT_COUNT, chosen] += np.where(goes_to_tail, 0, counts) - stored_counts
         ends = counts.cumsum()
         for index in np.flatnonzero(goes_to_tail).tolist():
             self._move_to_tail(
@@ -161,28 +156,33 @@ class _Compaction:
         changes = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
         return CompactionBatch(changes, refs, columns[PLACEMENT, chosen])
 
-    def _readings_between(self, refs: NDArray[np.int64], compacted: NDArray[np.int64]) -> Readings:
-        """Return the readings of these series in the source segments, in write order.
+    def _readings_between(
+        self, refs: NDArray[np.int64], compacted: NDArray[np.int64]
+    ) -> tuple[Readings, NDArray[np.int64]]:
+        """Return the visible readings of these series in the source segments, sorted, and how many each has stored.
 
-        compacted: their compacted indexes.
+        The stats count the latter, with those that were overwritten or dropped. compacted: their compacted indexes.
         """
-        parts = [
-            _only(
-                self._store.between(source, int(refs[0]), int(refs[-1])),
-                refs[compacted < source.newest],
-            )
-            for source in self._sources
-        ]
-        return join_readings(parts)
+        first, last = int(refs[0]), int(refs[-1])
+        tombstones = self._store.tombstones.group(first >> GROUP_BITS).between(first, last)
+        stored_counts = np.zeros(len(refs), np.int64)
+        parts = []
+        for source in self._sources:
+            stored = _only(self._store.between(source, first, last), refs[compacted < source.newest])
+            stored_counts += _counts(stored, refs)
+            parts.append(visible_in_segment(tombstones, source, stored))
+        return sort_readings(join_readings(parts)), stored_counts
 
     def _move_to_tail(self, column: NDArray[np.int64], compacted: Readings) -> None:
         """Move a series' readings in the sources, and those in older segments, into its tail and blocks."""
-        series = stored_series(column.tolist())
-        older = self._store.readings_of(series.ref, int(column[COMPACTED_INDEX]), self._sources[0].newest - 1)
+        tombstones = self._store.tombstones.of(int(column[REF]))
+        series = stored_series(column.tolist(), tombstones=tombstones)
+        older, stored_count = self._store.readings_of(
+            series.ref, int(column[COMPACTED_INDEX]), self._sources[0].newest - 1, tombstones
+        )
         readings = join_readings([older, compacted])
-        placed = self._tails.add(series, raw_chunk(readings.times, readings.bits))
-        column[SIZE_BYTES : SIZE_BYTES + len(placed)] = np.array(placed, np.uint64).view(np.int64)
-        column[SEGMENT_COUNT] -= len(older.refs)
+        self._tails.add(series, raw_chunk(readings.times, readings.bits)).copy_to(column)
+        column[SEGMENT_COUNT] -= stored_count
         column[COMPACTED_INDEX] = self._target.newest
 
     def _add_row_groups(

@@ -2,8 +2,10 @@
 
 Below feature level 7, both are written to each series' record in `heads`. From level 7 on, the stats of all series
 are in `facts`. Series with few new readings share one segment (tsdb/format/segments.py). It is written in several
-transactions, and the last one makes it visible. Series with many new readings, or with dropped ones, get tails and
-blocks.
+transactions, and the last one makes it visible. Series with many new readings get tails and blocks.
+
+From level 16 on, a drop is stored as a tombstone, and reclaim.py frees its space later. Below that level, the last
+transaction rewrites every series that had readings dropped.
 
 Invariant: the records show the state at the moment when the checkpoint began. It is begun, captured and released on
 the loop thread, in steps. Any thread can make the records while no other writes to the store.
@@ -17,14 +19,16 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance.model import FLOAT_TYPE
 from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.compaction.block_builder import block_target
+from appliance.tsdb.compaction.purge import purge
 from appliance.tsdb.compaction.row_group_builder import cut_row_groups
-from appliance.tsdb.compaction.tail_writer import StoredSeries, TailWriter, left_of, stored_series
+from appliance.tsdb.compaction.tail_writer import TailWriter, stored_series
 from appliance.tsdb.compaction.text_writer import TextChanges, TextWriter, last_texts
-from appliance.tsdb.encoding.chunks import raw_chunk
+from appliance.tsdb.encoding.chunks import outside, raw_chunk
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Times
 from appliance.tsdb.encoding.kinds import DELETED, TEXT_KIND
 from appliance.tsdb.format.ids import encode_id
@@ -32,11 +36,12 @@ from appliance.tsdb.format.row_groups import Readings, row_group_key, sort_readi
 from appliance.tsdb.format.segments import COMPLETE, Segment, orphans
 from appliance.tsdb.format.series import encode_series
 from appliance.tsdb.format.stats import GROUP_BITS, bounds_of, stats_record
-from appliance.tsdb.head import Rows
+from appliance.tsdb.format.tombstones import StoredTombstones, Tombstone, store_tombstones
+from appliance.tsdb.head import Rows, Sorted
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import GROUPS_PER_STEP, KIND, PLACEMENT, REF, SEGMENT_COUNT, SIZE_BYTES
+from appliance.tsdb.series.stats import GROUPS_PER_STEP, KIND, PLACEMENT, REF, SEGMENT_COUNT
 from appliance.tsdb.series.table import SeriesTable, Stored
 from appliance.util.batched import batched
 
@@ -54,16 +59,25 @@ class Slice(NamedTuple):
 class SeriesCapture:
     """Takes the changes of all series for one checkpoint, and makes their records."""
 
-    def __init__(self, table: SeriesTable, options: TsdbOptions, *, index: int, is_segmented: bool) -> None:
+    def __init__(
+        self,
+        table: SeriesTable,
+        options: TsdbOptions,
+        *,
+        index: int,
+        is_segmented: bool,
+        has_tombstones: bool,
+    ) -> None:
         """Freeze the head and begin to copy the stats, as of log entry `index`.
 
-        is_segmented: all nodes can read segments.
+        is_segmented: all nodes can read segments. has_tombstones: they can read tombstones too.
         """
         stats = table.stats
         self._page_bytes = options.page_bytes
         self._sizes = options.segments
         self._index = index
         self._is_segmented = is_segmented
+        self._has_tombstones = has_tombstones
         self._stats = stats.begin_copy()
         self._text_refs = stats.head.texts.changed_refs
         self._last_texts = stats.head.texts.view.last
@@ -110,8 +124,11 @@ class SeriesCapture:
         for row in sorted(self._renamed):
             if not self._is_segmented or self._stats.ref[row] < self._stored.next_ref:
                 puts.append(self._name_record(row))
+        if self._has_tombstones:
+            # First, because a tombstone must not hide the blocks of its own checkpoint.
+            self._add_tombstones(StoredTombstones(reader), puts, deletes)
         writer = TailWriter(reader, page_bytes=self._page_bytes)
-        self._write_tails(writer, StoredReadings(reader))
+        self._write_tails(writer, reader)
         for written in (writer, self._texts):
             puts.extend(written.puts)
             deletes.extend(written.deletes)
@@ -175,7 +192,7 @@ class SeriesCapture:
         is_shared = np.zeros(self._stats.count, np.bool_)
         is_shared[self._changed] = True
         is_shared[self._own_tails] = False
-        is_kept = is_shared[found.rows]
+        is_kept = is_shared[found.rows] & ~self._dropped_in_head(found)
         # Here `refs` holds rows. They sort as the refs do, and are replaced by them below.
         by_row = Readings(found.rows, found.times, found.bits)
         by_row = sort_readings(by_row if is_kept.all() else by_row.select(is_kept))
@@ -208,31 +225,76 @@ class SeriesCapture:
             int(readings.times.max()),
         )
 
+    def _dropped_in_head(self, found: Sorted) -> NDArray[np.bool_]:
+        """Return a mask of the head's single readings that were dropped after they were written."""
+        is_dropped = np.zeros(len(found.rows), np.bool_)
+        for row in self._cut_rows:
+            own = slice(*found.rows.searchsorted((row, row + 1)).tolist())
+            for cut in Series(self._stats, row).cuts:
+                is_dropped[own] |= ~outside(found.times[own], cut.span) & (found.offsets[own] < cut.offset)
+        return is_dropped
+
     @cached_property
     def _own_tails(self) -> Rows:
-        """The changed rows that go straight into tails and blocks: those with many readings, chunks or cuts."""
+        """The changed rows that go straight into tails and blocks: those with many readings, or with chunks."""
         if not self._is_segmented:
             return self._changed
         counts = np.bincount(self._head.sorted().rows, minlength=self._stats.count)
         is_own = counts >= self._sizes.own_tail_readings_min
-        is_own[list(self._head.chunked_rows() | self._cut_rows)] = True
+        is_own[list(self._head.chunked_rows())] = True
+        if not self._has_tombstones:
+            is_own[list(self._cut_rows)] = True
         own: Rows = self._changed[is_own[self._changed]]
         return own
 
+    # tombstones
+
+    def _new_tombstones(self, row: int) -> list[Tombstone]:
+        series = Series(self._stats, row)
+        return [
+            Tombstone(series.series_ref, *span, self._index, series.next_sequence) for span in series.dropped
+        ]
+
+    def _add_tombstones(
+        self, stored: StoredTombstones, puts: list[Record], deletes: list[tuple[str, bytes]]
+    ) -> None:
+        """Add the records of the groups that get tombstones, or lose those of deleted series."""
+        cut_rows: dict[int, list[int]] = {ref >> GROUP_BITS: [] for ref in self._dropped}
+        for row in self._cut_rows:
+            cut_rows.setdefault(self._stats.ref[row] >> GROUP_BITS, []).append(row)
+        gone = set(self._dropped)
+        for group, rows in sorted(cut_rows.items()):
+            before = stored.group(group).by_ref()
+            by_ref = {ref: tombstones for ref, tombstones in before.items() if ref not in gone}
+            for row in rows:
+                ref = self._stats.ref[row]
+                new = self._new_tombstones(row)
+                kept = [
+                    old for old in by_ref.get(ref, ()) if not any(one.span.covers(old.span) for one in new)
+                ]
+                by_ref[ref] = kept + new
+            if by_ref != before:
+                store_tombstones(group, by_ref, puts, deletes)
+
     # tails and blocks
 
-    def _write_tails(self, writer: TailWriter, store: StoredReadings) -> None:
+    def _write_tails(self, writer: TailWriter, reader: StoreReader) -> None:
         stats = self._stats
+        store = StoredReadings(reader)
         for row, fresh in self._fresh(self._own_tails):
             extra = stats.extras[row]
-            dropped = Series(stats, row).dropped if extra.cuts else ()
-            stored = stored_series(stats.array[:, row].tolist(), extra.roll_up, dropped)
+            column = stats.array[:, row]
+            tombstones = self._new_tombstones(row) if extra.cuts else []
+            if self._has_tombstones:
+                tombstones += store.tombstones.of(stats.ref[row])
+            elif tombstones:
+                purged = purge(reader, tombstones, span_max=Series(stats, row).span_max)
+                writer.add_purged(column, purged, tombstones)
+            stored = stored_series(column.tolist(), extra.roll_up, tombstones)
             if stats.segment_count[row]:
-                fresh = [*_from_segments(stored, stats.compacted_index[row], store), *fresh]
-            placed = writer.add(stored, fresh)
-            # `span_max` may need all 64 bits.
-            placement = np.array(placed, np.uint64).view(np.int64)
-            stats.array[SIZE_BYTES : SIZE_BYTES + len(placed), row] = placement
+                older, _ = store.readings_of(stored.ref, stats.compacted_index[row], COMPLETE, tombstones)
+                fresh = [*raw_chunk(older.times, older.bits), *fresh]
+            writer.add(stored, fresh).copy_to(column)
             stats.segment_count[row] = 0
             stats.compacted_index[row] = self._index if self._is_segmented else 0
 
@@ -282,12 +344,6 @@ class SeriesCapture:
                 if (progress := extras[row].roll_up) is not None
             }
             puts.append(stats_record(group, array.take(rows, axis=1), roll_ups))
-
-
-def _from_segments(series: StoredSeries, compacted_index: int, store: StoredReadings) -> list[Chunk]:
-    readings = store.readings_of(series.ref, compacted_index, COMPLETE)
-    chunks = raw_chunk(readings.times, readings.bits)
-    return left_of(chunks, series) if series.dropped else chunks
 
 
 def _least_and_greatest(times: Times, begins: Rows, counts: Rows) -> tuple[Times, Times]:

@@ -27,7 +27,7 @@ from appliance.tsdb.series.row import Series
 from appliance.util.capture import CAPTURED_PER_STEP
 
 ROUND_BYTES_MAX: Final = 256 * MIB
-"""The most that one round drops. The choice and the next checkpoint read as much."""
+"""The most that one round drops. The choice and the purge read as much."""
 
 BYTES_PER_READING: Final = 4
 """An estimate for readings that are in no block."""
@@ -173,7 +173,7 @@ def _time_of(wanted_bytes: float, series: list[SeriesBytes], reader: StoreReader
         if count.bit_count() == 1 and spans.bytes_before(first_time) >= wanted_bytes:
             break
         for piece in pieces:
-            # A record still has the readings that were dropped since the checkpoint. One of texts may have an open end.
+            # A record may still have readings that were dropped. One of texts may have an open end.
             if piece.last_time >= one.first_time:
                 first, last = max(piece.first_time, one.first_time), min(piece.last_time, one.last_time)
                 spans.add(first, last, one, now=now, size=piece.size_bytes)

@@ -1,54 +1,94 @@
-"""Removes the readings of some spans of time from durable blocks.
+"""Removes the readings that tombstones hide from a series' stored blocks.
 
-Invariant: all other readings stay as they are, in blocks of the same sequence. The committer calls it for a
-checkpoint.
+Invariant: all other readings stay as they are, in blocks of the same sequence. Any thread.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Iterator, Sequence
 
 from msgspec import Struct, field
 
 from appliance.storage.store import Record, StoreReader
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span, chunks_without
+from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.format.blocks import Block, block_key, decode_block, encode_block, key_behind
+from appliance.tsdb.format.tombstones import Tombstone, hidden_in_block
 
 
 class Purged(Struct):
-    """Changes of the store. removed_bytes: by how much the series' blocks shrink."""
+    """Changes of a series' stored blocks. removed_bytes: by how much they shrink.
+
+    has_spared: a block keeps hidden readings, because they are too few. is_complete: no further block is to purge.
+    """
 
     puts: list[Record] = field(default_factory=list)
     deletes: list[tuple[str, bytes]] = field(default_factory=list)
     removed_bytes: int = 0
+    has_spared: bool = False
+    is_complete: bool = True
 
 
-def purge(reader: StoreReader, ref: int, spans: Sequence[Span], *, span_max: int) -> Purged:
-    """Return the changes that remove the readings in some spans of time from a series' stored blocks.
+def purge(
+    reader: StoreReader,
+    tombstones: Sequence[Tombstone],
+    *,
+    span_max: int,
+    spared_bytes_max: float = 0,
+    blocks_max: float = math.inf,
+) -> Purged:
+    """Return the changes that remove the readings which a series' tombstones hide from up to `blocks_max` blocks.
 
-    Reads every block that may reach into a span. span_max: the length of the longest block that is not late.
+    span_max: the length of the longest block that is not late. spared_bytes_max: see `is_worth_rewriting`.
     """
     purged = Purged()
-    seen: set[bytes] = set()
-    for table, reach in (("blocks", span_max), ("late", TIME_MAX - TIME_MIN)):
-        for span in spans:
-            start = block_key(ref, max(span.first - reach, TIME_MIN), 0)
-            for key, record in reader.scan(table, start, key_behind(ref, span.last)):
-                block = decode_block(key, record)
-                if key not in seen and span.meets(block.min_time, block.max_time):
-                    seen.add(key)
-                    _purge(purged, table, key, record, block, spans)
+    for table, key, size_bytes, block in _blocks_near(reader, tombstones, span_max):
+        if not (spans := hidden_in_block(tombstones, block)):
+            continue
+        if not is_worth_rewriting(block.chunks, spans, spared_bytes_max):
+            purged.has_spared = True
+            continue
+        if len(purged.deletes) >= blocks_max:
+            purged.is_complete = False
+            break
+        where = f"blocks of series {block.series_ref}"
+        left = chunks_without(block.chunks, spans, value_type=block.value_type, where=where)
+        if sum(chunk.count for chunk in left) == sum(chunk.count for chunk in block.chunks):
+            continue
+        purged.deletes.append((table, key))
+        purged.removed_bytes += size_bytes
+        if left:
+            put = encode_block(Block(block.series_ref, block.sequence, block.value_type, tuple(left)))
+            purged.puts.append((table, *put))
+            purged.removed_bytes -= len(put[1])
     return purged
 
 
-def _purge(
-    purged: Purged, table: str, key: bytes, record: bytes, block: Block, spans: Sequence[Span]
-) -> None:
-    purged.deletes.append((table, key))
-    purged.removed_bytes += len(record)
-    where = f"blocks of series {block.series_ref}"
-    if left := chunks_without(block.chunks, spans, value_type=block.value_type, where=where):
-        put = encode_block(Block(block.series_ref, block.sequence, block.value_type, tuple(left)))
-        purged.puts.append((table, *put))
-        purged.removed_bytes -= len(put[1])
+def is_worth_rewriting(chunks: Sequence[Chunk], spans: Sequence[Span], spared_bytes_max: float) -> bool:
+    """Return whether the spans hide half of the chunks' bytes, or `spared_bytes_max`. It decodes nothing.
+
+    From the half on, a rewrite frees at least as much as it writes.
+    """
+    total_bytes = 0
+    hidden_bytes = 0.0
+    for chunk in chunks:
+        size_bytes = len(chunk.times) + len(chunk.values)
+        overlaps = (min(span.last, chunk.max_time) - max(span.first, chunk.min_time) + 1 for span in spans)
+        total_bytes += size_bytes
+        hidden_bytes += size_bytes * max(0, *overlaps) / (chunk.max_time - chunk.min_time + 1)
+    return hidden_bytes >= min(total_bytes / 2, spared_bytes_max)
+
+
+def _blocks_near(
+    reader: StoreReader, tombstones: Sequence[Tombstone], span_max: int
+) -> Iterator[tuple[str, bytes, int, Block]]:
+    """Yield each block that may reach into a tombstone's span once, with its table, key and size."""
+    for table, reach in (("blocks", span_max), ("late", TIME_MAX - TIME_MIN)):
+        scanned_to = b""
+        for one in sorted(tombstones):
+            start = max(block_key(one.ref, max(one.first - reach, TIME_MIN), 0), scanned_to)
+            scanned_to = max(key_behind(one.ref, one.last), scanned_to)
+            for key, record in reader.scan(table, start, scanned_to):
+                yield table, key, len(record), decode_block(key, record)

@@ -10,12 +10,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+import numpy as np
+from numpy.typing import NDArray
+
 from appliance import limits
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
-from appliance.storage.store import Record, StoreReader
+from appliance.storage.store import Record, StoreBatch, StoreReader
 from appliance.tsdb.compaction.block_builder import KEPT_CHUNKS_MAX, BlockBuilder, block_target
 from appliance.tsdb.compaction.dedup import supersede
-from appliance.tsdb.compaction.purge import Purged, purge
+from appliance.tsdb.compaction.purge import Purged
 from appliance.tsdb.encoding.chunks import Span, chunks_without
 from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
@@ -30,8 +33,10 @@ from appliance.tsdb.format.tails import (
     packed,
     waiting_of,
 )
+from appliance.tsdb.format.tombstones import Tombstone, hidden_in_tail
 from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.stats import (
+    COMPACTED_INDEX,
     DROPPED_BEFORE,
     FIRST_TIME,
     KIND,
@@ -53,7 +58,7 @@ class StoredSeries(NamedTuple):
     """A series as the store has it, with its new stats.
 
     value_type: that of its stored values, which are integers for text. waiting: the readings in its tail.
-    dropped: the spans whose readings were dropped.
+    dropped: the spans whose readings in the tail were dropped.
     """
 
     ref: int
@@ -64,7 +69,7 @@ class StoredSeries(NamedTuple):
 
 
 def stored_series(
-    column: Sequence[int], roll_up: RollUpProgress | None = None, dropped: tuple[Span, ...] = ()
+    column: Sequence[int], roll_up: RollUpProgress | None = None, tombstones: Sequence[Tombstone] = ()
 ) -> StoredSeries:
     """Build a StoredSeries from one series' values of the COLUMNS of tsdb/series/stats.py."""
     stats = TailStats(
@@ -81,7 +86,9 @@ def stored_series(
     )
     waiting = Waiting(column[WAITING_BYTES], column[WAITING_COUNT])
     value_type = INTEGER_TYPE if column[KIND] in (INTEGER_KIND, TEXT_KIND) else FLOAT_TYPE
-    return StoredSeries(column[REF], value_type, stats, waiting, dropped)
+    return StoredSeries(
+        column[REF], value_type, stats, waiting, hidden_in_tail(tombstones, column[COMPACTED_INDEX])
+    )
 
 
 class Placed(NamedTuple):
@@ -93,6 +100,22 @@ class Placed(NamedTuple):
     waiting_bytes: int
     waiting_count: int
 
+    def copy_to(self, column: NDArray[np.int64]) -> None:
+        """Put the placement into one series' stats."""
+        # `span_max` may need all 64 bits.
+        column[SIZE_BYTES : SIZE_BYTES + len(self)] = np.array(self, np.uint64).view(np.int64)
+
+
+class CompactionBatch(NamedTuple):
+    """A part of a compaction. changes: for the store.
+
+    refs, placement: the series whose readings moved, and their new placement (columns of tsdb/series/stats.py).
+    """
+
+    changes: StoreBatch
+    refs: NDArray[np.int64]
+    placement: NDArray[np.int64]
+
 
 class TailWriter:
     """Collects the store's changes for the tails and blocks of series, in `puts` and `deletes`."""
@@ -103,6 +126,15 @@ class TailWriter:
         self._target = block_target(page_bytes)
         self.puts: list[Record] = []
         self.deletes: list[tuple[str, bytes]] = []
+        self.put_bytes = 0
+        self._purged_spans: dict[int, list[Span]] = {}
+        """By ref, the spans whose blocks this transaction has changed already. The reader does not show that."""
+
+    def add_purged(self, column: NDArray[np.int64], purged: Purged, tombstones: Sequence[Tombstone]) -> None:
+        """Take over the result of a purge, and update the series' size in its stats. Call it before `add`."""
+        self._purged_spans[int(column[REF])] = [one.span for one in tombstones]
+        self._change_blocks(purged.puts, purged.deletes)
+        column[SIZE_BYTES] = max(column[SIZE_BYTES] - purged.removed_bytes, 0)
 
     def add(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
         """Append readings to a series' tail, build blocks if it is full, and return the series' new placement.
@@ -126,33 +158,37 @@ class TailWriter:
                 record = add_to_tail(record, stats, chunk, value_type=series.value_type)
         else:
             record = encode_tail(stats, decode_tail(key, old).chunks)
-        self.puts.append(("heads", key, record))
+        self._put_tail(key, record)
         return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting)
+
+    def _put_tail(self, key: bytes, record: bytes) -> None:
+        self.puts.append(("heads", key, record))
+        self.put_bytes += len(record)
+
+    def _change_blocks(self, puts: Sequence[Record], deletes: Sequence[tuple[str, bytes]]) -> None:
+        """Write and delete blocks. All changes of the blocks of a series that stays pass through here."""
+        self.puts.extend(puts)
+        self.deletes.extend(deletes)
+        self.put_bytes += sum(len(record) for _, _, record in puts)
 
     def _is_full(self, waiting: Waiting) -> bool:
         return waiting.size_bytes >= self._target or waiting.reading_count >= limits.BLOCK_READINGS_MAX
 
     def _rebuild(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
-        """Rewrite a series' tail with the fresh readings: purge the dropped spans, and build blocks if it is full."""
+        """Rewrite a series' tail with the fresh readings: remove the dropped spans, and build blocks if it is full."""
         key = encode_id(series.ref)
         stats = series.stats
-        dropped = series.dropped
         old = self._reader.get("heads", key)
         chunks = list(decode_tail(key, old).chunks) if old is not None else []
-        if dropped:
-            chunks = left_of(chunks, series)
-            purged = Purged()
-            if stats.next_sequence:
-                purged = purge(self._reader, series.ref, dropped, span_max=stats.span_max)
-            self.puts.extend(purged.puts)
-            self.deletes.extend(purged.deletes)
-            stats = stats._replace(size_bytes=max(stats.size_bytes - purged.removed_bytes, 0))
+        if series.dropped:
+            where = f"readings of series {series.ref}"
+            chunks = chunks_without(chunks, series.dropped, value_type=series.value_type, where=where)
         chunks += fresh
         if self._is_full(waiting_of(chunks)) or len(chunks) > KEPT_CHUNKS_MAX:
             stats, chunks = self._build(series, stats, chunks)
         else:
             chunks = [packed(chunk, value_type=series.value_type) for chunk in chunks]
-        self.puts.append(("heads", key, encode_tail(stats, chunks)))
+        self._put_tail(key, encode_tail(stats, chunks))
         return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting_of(chunks))
 
     def _build(
@@ -169,22 +205,15 @@ class TailWriter:
             for table, blocks in (("blocks", built.blocks), ("late", built.late))
             for block in blocks
         ]
+        self._change_blocks(records, ())
         size_bytes = stats.size_bytes + sum(len(record) for _, _, record in records)
         if built.blocks and stats.next_sequence:
-            superseded = supersede(self._reader, built.blocks, purged=series.dropped)
-            self.deletes.extend(superseded.deletes)
-            records += superseded.puts
+            superseded = supersede(self._reader, built.blocks, purged=self._purged_spans.get(series.ref, ()))
+            self._change_blocks(superseded.puts, superseded.deletes)
             size_bytes -= superseded.removed_bytes
-        self.puts.extend(records)
         stats = stats._replace(
             size_bytes=max(size_bytes, 0),
             next_sequence=builder.next_sequence,
             span_max=max(stats.span_max, built.span_max()),
         )
         return stats, built.kept
-
-
-def left_of(chunks: Sequence[Chunk], series: StoredSeries) -> list[Chunk]:
-    """Return the readings in a series' chunks that were not dropped."""
-    where = f"readings of series {series.ref}"
-    return chunks_without(chunks, series.dropped, value_type=series.value_type, where=where)

@@ -123,6 +123,9 @@ class _Read:
         some = self._locate(positions)
         placements = Placement(*some.placements.T)
         is_long = self._expected_counts(positions) > LONG_READINGS
+        # `_clipped` handles the tombstones before a series' first time, which are those of retention.
+        firsts = np.maximum(self._chosen.first_times[positions], self._first)
+        is_long |= self._store.tombstones.meet(self._chosen.refs[positions], firsts, self._last)
         if self._chosen.cuts:
             is_long |= [self._is_cut(position) for position in positions.tolist()]
         if self._chosen.corrected:

@@ -7,7 +7,7 @@ last checkpoint or compaction. Row groups are decoded once for many series (`gat
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple, TypeVar
@@ -32,9 +32,17 @@ from appliance.tsdb.format.row_groups import (
     join_readings,
     row_group_key,
 )
-from appliance.tsdb.format.segments import Segment, read_segments, segments_of
+from appliance.tsdb.format.segments import COMPLETE, Segment, read_segments, segments_of
 from appliance.tsdb.format.stats import GROUP_BITS, StoredStats
 from appliance.tsdb.format.tails import decode_tail
+from appliance.tsdb.format.tombstones import (
+    StoredTombstones,
+    Tombstone,
+    decode_tombstones,
+    hidden_in_block,
+    hidden_in_tail,
+    visible_in_segment,
+)
 from appliance.tsdb.head import Bits
 from appliance.tsdb.query.pieces import Runs, changes, merge_runs
 from appliance.tsdb.query.sources import segment_runs
@@ -92,6 +100,7 @@ class StoredReadings:
 
     def __init__(self, reader: StoreReader) -> None:
         self._reader = reader
+        self.tombstones = StoredTombstones(reader)
         self._segments: list[Segment] | None = None
         self._stats: tuple[int, StoredStats | None] = -1, None
         self._row_groups: dict[bytes, tuple[bytes, Readings]] = {}
@@ -99,7 +108,7 @@ class StoredReadings:
 
         self._gathered: dict[int, list[Chunk]] = {}
         """The readings in segments that `gathered` has decoded ahead, by ref, for `_gathered_span`."""
-        self._gathered_span = 0, -1
+        self._gathered_span = Span(0, -1)
         self._has_read_segments = False
         self._has_late: bool | None = None
 
@@ -108,17 +117,35 @@ class StoredReadings:
         ref = view.series_ref
         dropped = view.dropped
         placement = self._placement(ref)
+        tombstones = [one for one in self.tombstones.of(ref) if one.span.meets(first, last)]
         runs: list[Iterable[StoredRun]] = []
         if placement.waiting_count:
-            runs.append(self._tail_runs(ref, dropped))
+            runs.append(self._tail_runs(ref, dropped + hidden_in_tail(tombstones, placement.compacted_index)))
         if placement.next_sequence:
-            runs += [_block_runs(scan, dropped) for scan in self._blocks(ref, placement, first, last)]
+            scans = self._blocks(ref, placement, first, last)
+            runs += [_block_runs(scan, dropped, tombstones) for scan in scans]
         if placement.segment_count:
-            found = self._gathered.get(ref)
-            if found is None or first < self._gathered_span[0] or last > self._gathered_span[1]:
-                found = self._segment_chunks(ref, placement.compacted_index, first, last)
-            runs.append([StoredRun((_SEGMENT, 0, 0), chunk, dropped) for chunk in found])
+            runs.append(
+                self._runs_in_segments(view, placement.compacted_index, tombstones, Span(first, last))
+            )
         yield from heapq.merge(*runs, key=begin_of)
+
+    def _runs_in_segments(
+        self, view: SeriesView, compacted_index: int, tombstones: Sequence[Tombstone], span: Span
+    ) -> list[StoredRun]:
+        ref = view.series_ref
+        dropped = view.dropped
+        if any(one.last >= view.first_time for one in tombstones):
+            # Readings may have been written into the span since, so each segment is filtered by itself.
+            readings, _ = self.readings_of(ref, compacted_index, COMPLETE, tombstones)
+            chunks = raw_chunk(readings.times, readings.bits)
+        else:
+            dropped += tuple(one.span for one in tombstones)
+            if ref in self._gathered and self._gathered_span.covers(span):
+                chunks = self._gathered[ref]
+            else:
+                chunks = self._segment_chunks(ref, compacted_index, *span)
+        return [StoredRun((_SEGMENT, 0, 0), chunk, dropped) for chunk in chunks]
 
     def placements(self, refs: Refs) -> NDArray[np.int64]:
         """Return a matrix with one row for each ref, whose columns are the fields of its `Placement`."""
@@ -140,7 +167,7 @@ class StoredReadings:
     ) -> list[Chunk] | None:
         """Return the chunks of a series' blocks and tail that meet a span, in the order of writing.
 
-        Return None if the blocks have more than `readings_max` readings there.
+        Return None if the blocks have more than `readings_max` readings there. The caller heeds the tombstones.
         """
         found: list[tuple[int, int, Chunk]] = []
         count = 0
@@ -155,9 +182,7 @@ class StoredReadings:
                     return None
         chunks = [chunk for _, _, chunk in sorted(found)]
         if placement.waiting_count:
-            chunks += [
-                one for one in self._tail_chunks(ref) if one.min_time <= last and one.max_time >= first
-            ]
+            chunks += [one for one in self.tail_chunks(ref) if one.min_time <= last and one.max_time >= first]
         return chunks
 
     def segment_share(self, first: int, last: int) -> float:
@@ -197,10 +222,17 @@ class StoredReadings:
         yield from waiting
         self._gathered = {}
 
-    def readings_of(self, ref: int, compacted_index: int, upto_index: int) -> Readings:
-        """Return the readings of a series in the segments up to a checkpoint, in the order of writing."""
+    def readings_of(
+        self, ref: int, compacted_index: int, upto_index: int, tombstones: Sequence[Tombstone]
+    ) -> tuple[Readings, int]:
+        """Return a series' readings in the segments up to a checkpoint, in the order of writing.
+
+        Those that its tombstones hide are left out. Also return the number of readings with them.
+        """
         segments = segments_of(self._all_segments(), ref, compacted_index)
-        return join_readings([self.between(one, ref, ref) for one in segments if one.newest <= upto_index])
+        stored = {one: self.between(one, ref, ref) for one in segments if one.newest <= upto_index}
+        visible = [visible_in_segment(tombstones, one, readings) for one, readings in stored.items()]
+        return join_readings(visible), sum(len(readings.refs) for readings in stored.values())
 
     def between(self, segment: Segment, first: int, last: int) -> Readings:
         """Return a segment's readings of the series with first <= ref <= last."""
@@ -215,7 +247,7 @@ class StoredReadings:
     def _gather(self, views: Iterable[SeriesView], first: int, last: int) -> None:
         refs = np.array([view.series_ref for view in views if view.segment_count], np.int64)
         self._gathered = {ref: [] for ref in refs.tolist()}
-        self._gathered_span = (first, last)
+        self._gathered_span = Span(first, last)
         if len(refs):
             runs = self.segment_runs(refs, self.placements(refs), first=first, last=last, check=lambda: None)
             piece = merge_runs(list(runs))
@@ -253,13 +285,13 @@ class StoredReadings:
         if self._has_late:
             yield self._reader.scan("late", block_key(ref, TIME_MIN, 0), stop)
 
-    def _tail_chunks(self, ref: int) -> tuple[Chunk, ...]:
+    def tail_chunks(self, ref: int) -> tuple[Chunk, ...]:
         key = encode_id(ref)
         record = self._reader.get("heads", key)
         return () if record is None else decode_tail(key, record).chunks
 
     def _tail_runs(self, ref: int, dropped: tuple[Span, ...]) -> list[StoredRun]:
-        chunks = self._tail_chunks(ref)
+        chunks = self.tail_chunks(ref)
         return sorted(
             (StoredRun((_TAIL, index, 0), chunk, dropped) for index, chunk in enumerate(chunks)), key=begin_of
         )
@@ -323,24 +355,29 @@ def memory_order(index: int) -> Order:
 
 
 def check_record(table: str, key: bytes, record: bytes) -> None:
-    """Decode a stored row group or block completely. Raise CorruptData if a column does not match its header."""
+    """Decode a stored record of columns completely. Raise CorruptData if a column does not match its header."""
     if table == "sheets":
         check_row_group(key, record)
+    elif table == "tombstones":
+        decode_tombstones(key, record)
     elif table in ("blocks", "late"):
         block = decode_block(key, record)
         for chunk in block.chunks:
             load_chunk(chunk, value_type=block.value_type, where=f"store blocks {key.hex()}")
 
 
-def _block_runs(records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...]) -> Iterator[StoredRun]:
+def _block_runs(
+    records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...], tombstones: Sequence[Tombstone]
+) -> Iterator[StoredRun]:
     """Yield the chunks of blocks as runs, sorted by first time. A heap merges them, because blocks may overlap."""
     waiting: list[tuple[int, Order, StoredRun]] = []
     for key, record in records:
         block = decode_block(key, record)
         while waiting and waiting[0][0] <= block.min_time:
             yield heapq.heappop(waiting)[2]
+        hidden = dropped + hidden_in_block(tombstones, block) if tombstones else dropped
         for index, chunk in enumerate(block.chunks):
             order = _BLOCK, block.sequence, index
-            heapq.heappush(waiting, (chunk.min_time, order, StoredRun(order, chunk, dropped)))
+            heapq.heappush(waiting, (chunk.min_time, order, StoredRun(order, chunk, hidden)))
     while waiting:
         yield heapq.heappop(waiting)[2]

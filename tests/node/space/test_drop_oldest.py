@@ -518,9 +518,10 @@ def test_many_deletes_in_a_full_store_cause_one_checkpoint_a_second(house: House
     for number in range(20):
         submit(made, made.leader, delete_series(f"sensor-{number}", "*"))
         made.run_for(10)
+    last_delete_index = core.state.position.index
     made.run_for(1_000)
     assert core.events.counts["checkpointed"] - before == 2
-    assert core.housekeeping.checkpoints.latest == core.state.position
+    assert core.housekeeping.checkpoints.latest.index >= last_delete_index
 
 
 def test_the_quota_of_a_member_without_a_vote_drops_nothing_and_is_no_problem(house: House) -> None:

@@ -185,7 +185,7 @@ def test_a_policy_that_makes_no_sense_is_refused(policy: Policy, words: str) -> 
     assert words in str(Cluster().refusal(set_policy(policy)))
 
 
-def test_dropped_readings_are_gone_at_once_and_leave_the_store_with_the_next_checkpoint() -> None:
+def test_dropped_readings_are_gone_at_once_and_leave_the_store_after_the_next_checkpoint() -> None:
     node = Cluster(small_blocks(256))
     values = noise(2_000)
     for begin in range(0, 2_000, 100):
@@ -197,6 +197,8 @@ def test_dropped_readings_are_gone_at_once_and_leave_the_store_with_the_next_che
     assert list(node.readings()) == list(range(1_500, 2_000))
     assert next(node.state.series("s", "m")).first_time == 1_500
     node.reopen()
+    while node.compact_some():
+        pass
     assert next(node.state.series("s", "m")).size_bytes < size / 2
     sizes = sum(len(value) for (table, _), value in node.store.tables.items() if table in ("blocks", "late"))
     assert next(node.state.series("s", "m")).size_bytes == sizes

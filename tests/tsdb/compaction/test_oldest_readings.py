@@ -72,6 +72,8 @@ def test_rewritten_readings_count_at_their_own_times() -> None:
         before = time_to_free(node, 0.1)
         node.apply(drop_readings([(one.sensor, one.metric, before) for one in survey(node)]))
         node.checkpoint()
+        while node.compact_some(bytes_max=10**9):
+            pass
         freed = 1 - sum(one.size_bytes for one in survey(node)) / size_bytes
         assert 0.07 < freed < 0.13
 

@@ -1,0 +1,190 @@
+"""Frees the space of the readings that tombstones hide, in transactions of bounded size.
+
+A deleted span is removed from blocks, tail and segments, and then its tombstone goes. Retention instead takes a little
+of every series, again and again. Its tombstone therefore stays, and a block, a tail or the segments are rewritten only
+when half of them is hidden. So what is written follows what was dropped, and not what stays.
+
+Invariant: like a compaction, it never changes which readings exist, and may stop after any transaction. No checkpoint
+is written meanwhile. Any thread.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.storage.store import StoreBatch, StoreReader
+from appliance.times.nanoseconds import TIME_MIN
+from appliance.tsdb.compaction.purge import is_worth_rewriting, purge
+from appliance.tsdb.compaction.tail_writer import CompactionBatch, TailWriter, stored_series
+from appliance.tsdb.encoding.chunks import raw_chunk
+from appliance.tsdb.format.ids import decode_id, encode_id
+from appliance.tsdb.format.segments import COMPLETE, Segment, segments_of
+from appliance.tsdb.format.stats import StoredStats, stats_record
+from appliance.tsdb.format.tombstones import (
+    StoredTombstones,
+    Tombstone,
+    TombstoneGroup,
+    decode_tombstones,
+    hidden_in_tail,
+    store_tombstones,
+)
+from appliance.tsdb.options import TsdbOptions
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.series.row import SPAN_LIMIT
+from appliance.tsdb.series.stats import (
+    COMPACTED_INDEX,
+    PLACEMENT,
+    REF,
+    SEGMENT_COUNT,
+    SIZE_BYTES,
+    SPAN_MAX,
+    WAITING_BYTES,
+    WAITING_COUNT,
+)
+
+SPARED_PART: Final = 64
+"""While space is short, a record is rewritten as soon as it hides this fraction of its series. That and the segments
+(node/space/quota.py) fit between the start of `drop_oldest` and the refusal of writes."""
+
+
+def reclaim_some(
+    reader: StoreReader, segments: list[Segment], options: TsdbOptions, *, is_space_short: bool
+) -> CompactionBatch | None:
+    """Compute the store's changes that purge the next tombstones, or return None if all are purged."""
+    for key, record in reader.scan("tombstones"):
+        group = decode_tombstones(key, record)
+        if not group.is_purged:
+            reclaim = _Reclaim(reader, segments, options, is_space_short=is_space_short)
+            return reclaim.next_batch(decode_id("tombstones", key), group.by_ref())
+    return None
+
+
+def are_segments_mostly_hidden(reader: StoreReader, segments: list[Segment]) -> bool:
+    """Return whether moving all segments into tails would free more dropped readings than it writes readings."""
+    if not segments or not any(True for _ in reader.keys("tombstones")):
+        return False
+    tombstones = StoredTombstones(reader)
+    hidden_count = 0.0
+    touched_count = 0
+    for key, record in reader.scan("facts"):
+        stats = StoredStats(key, record)
+        counts = stats.column(SEGMENT_COUNT)
+        touched_count += int(counts.sum() + stats.column(WAITING_COUNT)[counts > 0].sum())
+        hidden_count += _hidden_count(stats, tombstones.group(decode_id("facts", key)), segments)
+    return 2 * hidden_count > touched_count
+
+
+def _hidden_count(stats: StoredStats, group: TombstoneGroup, segments: list[Segment]) -> float:
+    """Estimate how many readings of a group's series lie in segments that are older than all that their series keeps.
+
+    Segments that are hidden in part do not count: one reading of a wrong clock moves their first time by years.
+    """
+    newest = np.array([[segment.newest] for segment in segments])
+    last_times = np.array([[segment.last_time] for segment in segments])
+    sizes = np.array([segment.reading_count for segment in segments])
+    owners = stats.refs.searchsorted(group.refs)
+    # A row for each segment, and a column for each tombstone.
+    is_read = newest > stats.column(COMPACTED_INDEX)[owners]
+    is_hidden = (newest < group.checkpoint_indexes) & (group.firsts == TIME_MIN) & (last_times <= group.lasts)
+    shares = (sizes @ (is_read & is_hidden)) / np.maximum(sizes @ is_read, 1)
+    return float(shares @ stats.column(SEGMENT_COUNT)[owners])
+
+
+class _Reclaim:
+    """One transaction."""
+
+    def __init__(
+        self, reader: StoreReader, segments: list[Segment], options: TsdbOptions, *, is_space_short: bool
+    ) -> None:
+        self._reader = reader
+        self._segments = segments
+        self._sizes = options.segments
+        self._is_space_short = is_space_short
+        self._store = StoredReadings(reader)
+        self._writer = TailWriter(reader, page_bytes=options.page_bytes)
+
+    def next_batch(self, group: int, by_ref: dict[int, list[Tombstone]]) -> CompactionBatch:
+        """Purge the tombstones of a group's series in order of refs, until the transaction is full."""
+        key = encode_id(group)
+        stats = StoredStats(key, self._reader.get("facts", key) or b"")
+        before = stats.columns()
+        columns = before.copy()
+        for ref, tombstones in by_ref.items():
+            if all(one.is_purged for one in tombstones):
+                continue
+            by_ref[ref] = self._purge_series(columns[:, stats.index_of(ref)], tombstones)
+            if self._blocks_left <= 0 or self._writer.put_bytes >= self._sizes.slice_bytes:
+                break
+        puts = self._writer.puts
+        deletes = self._writer.deletes
+        store_tombstones(group, by_ref, puts, deletes)
+        is_moved = (columns != before).any(axis=0)
+        if is_moved.any():
+            puts.append(stats_record(group, columns, stats.roll_ups))
+        changes = StoreBatch(position=self._reader.position, puts=puts, deletes=deletes)
+        return CompactionBatch(changes, stats.refs[is_moved], columns[PLACEMENT, is_moved])
+
+    @property
+    def _blocks_left(self) -> int:
+        return self._sizes.purged_blocks_max - len(self._writer.deletes)
+
+    def _purge_series(self, column: NDArray[np.int64], tombstones: list[Tombstone]) -> list[Tombstone]:
+        """Remove a series' hidden readings, and update its stats in `column`. Return the tombstones that stay."""
+        is_thorough = not all(one.drops_oldest for one in tombstones)
+        spared_bytes_max = 0 if is_thorough else self._spared_bytes_max(column)
+        purged = purge(
+            self._reader,
+            tombstones,
+            span_max=int(column[SPAN_MAX]) & SPAN_LIMIT,
+            spared_bytes_max=spared_bytes_max,
+            blocks_max=self._blocks_left,
+        )
+        self._writer.add_purged(column, purged, tombstones)
+        if not purged.is_complete:
+            return tombstones
+        is_in_segments = self._are_in_segments(column, tombstones)
+        if is_thorough and is_in_segments:
+            self._move_to_tail(column, tombstones)
+            return []
+        is_tail_clean = self._purge_tail(column, tombstones, spared_bytes_max)
+        if is_tail_clean and not is_in_segments and not purged.has_spared:
+            return []
+        return [one._replace(is_purged=True) for one in tombstones]
+
+    def _spared_bytes_max(self, column: NDArray[np.int64]) -> float:
+        if not self._is_space_short:
+            return math.inf
+        return int(column[SIZE_BYTES] + column[WAITING_BYTES]) / SPARED_PART
+
+    def _are_in_segments(self, column: NDArray[np.int64], tombstones: Sequence[Tombstone]) -> bool:
+        """Return whether segments may have readings of the series that the tombstones hide."""
+        if not column[SEGMENT_COUNT]:
+            return False
+        segments = segments_of(self._segments, int(column[REF]), int(column[COMPACTED_INDEX]))
+        return any(one.meets_segment(segment) for segment in segments for one in tombstones)
+
+    def _move_to_tail(self, column: NDArray[np.int64], tombstones: Sequence[Tombstone]) -> None:
+        """Move a series' visible readings from the segments, which others share, into its tail and blocks."""
+        series = stored_series(column.tolist(), tombstones=tombstones)
+        readings, _ = self._store.readings_of(series.ref, int(column[COMPACTED_INDEX]), COMPLETE, tombstones)
+        self._writer.add(series, raw_chunk(readings.times, readings.bits)).copy_to(column)
+        column[SEGMENT_COUNT] = 0
+        column[COMPACTED_INDEX] = self._reader.position.index
+
+    def _purge_tail(
+        self, column: NDArray[np.int64], tombstones: Sequence[Tombstone], spared_bytes_max: float
+    ) -> bool:
+        """Rewrite a series' tail if enough of it is hidden. Return whether it has no hidden readings afterwards."""
+        chunks = self._store.tail_chunks(int(column[REF])) if column[WAITING_COUNT] else ()
+        spans = hidden_in_tail(tombstones, int(column[COMPACTED_INDEX]))
+        if not any(span.meets(chunk.min_time, chunk.max_time) for span in spans for chunk in chunks):
+            return True
+        if not is_worth_rewriting(chunks, spans, spared_bytes_max):
+            return False
+        self._writer.add(stored_series(column.tolist(), tombstones=tombstones), ()).copy_to(column)
+        return True

@@ -1,0 +1,213 @@
+"""Tombstones: what a drop writes, and that dropped readings stay away while their space is freed."""
+
+from __future__ import annotations
+
+from random import Random
+
+import numpy as np
+import pytest
+
+from appliance import features
+from appliance.state import StateOptions
+from appliance.state.operations import raise_feature_level, write_readings
+from appliance.state.retention.policies import drop_readings
+from appliance.storage.store import StoreBatch
+from appliance.times.nanoseconds import TIME_MIN
+from appliance.tsdb.compaction.oldest_readings import Drop
+from appliance.tsdb.format.tombstones import Tombstone, decode_tombstones, store_tombstones
+from appliance.tsdb.options import SegmentSizes
+from appliance.tsdb.query.spec import QuerySpec
+from raftberry.internal.v1 import command_pb2
+from tests.state.fakes import Cluster, FakeStore, columns, seeds
+
+SENSORS = [f"s{number}" for number in range(40)]
+READINGS = ("blocks", "late", "heads", "sheets")
+
+
+class CountingStore(FakeStore):
+    """Records the bytes of readings that each transaction writes, and the number of records that it deletes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.written: list[int] = []
+        self.deleted: list[int] = []
+
+    def commit(self, batch: StoreBatch) -> None:
+        puts, deletes = list(batch.puts), list(batch.deletes)
+        self.written.append(sum(len(value) for table, _, value in puts if table in READINGS))
+        self.deleted.append(sum(table in READINGS for table, _ in deletes))
+        super().commit(StoreBatch(batch.position, puts, deletes, batch.delete_prefixes))
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(len(value) for (table, _), value in self.tables.items() if table in READINGS)
+
+
+def filled(*, in_blocks: bool, level: int = features.LEVEL) -> Cluster:
+    """Return a cluster whose series have the times 0 to 1,999, from ten checkpoints."""
+    sizes = SegmentSizes(
+        own_tail_readings_min=1 if in_blocks else 10**6, slice_bytes=4_096, purged_blocks_max=16
+    )
+    cluster = Cluster(StateOptions(page_bytes=2_048, segments=sizes), level=level, store=CountingStore())
+    random = np.random.default_rng(1)
+    for begin in range(0, 2_000, 200):
+        times = list(range(begin, begin + 200))
+        cluster.commit(write_readings([columns(times, random.random(200).tolist(), one) for one in SENSORS]))
+        cluster.checkpoint()
+    cluster.store.written.clear()
+    return cluster
+
+
+def drop(*sensors: str, before: int) -> command_pb2.Operation:
+    return drop_readings([Drop(sensor, "m", before) for sensor in sensors])
+
+
+def delete(sensor: str, first: int, last: int) -> command_pb2.Operation:
+    span = command_pb2.DeleteReadings(sensor=sensor, metric="m", first_unix_nano=first, last_unix_nano=last)
+    return command_pb2.Operation(delete_readings=span)
+
+
+def settle(cluster: Cluster, bytes_max: int | None = None) -> None:
+    before = cluster.hash()
+    cluster.checkpoint()
+    while cluster.compact_some(bytes_max):
+        pass
+    assert cluster.hash() == before
+
+
+@pytest.mark.parametrize("in_blocks", [True, False])
+def test_a_drop_of_a_little_of_each_series_rewrites_no_readings(in_blocks: bool) -> None:
+    cluster = filled(in_blocks=in_blocks)
+    cluster.commit(drop(*SENSORS, before=30))
+    settle(cluster)
+    assert sum(cluster.store.written) == 0
+    assert list(cluster.readings("s7")) == list(range(30, 2_000))
+
+
+@pytest.mark.parametrize("in_blocks", [True, False])
+def test_steps_of_retention_free_the_space_and_write_no_more_than_they_drop(in_blocks: bool) -> None:
+    cluster = filled(in_blocks=in_blocks)
+    size_bytes = cluster.store.size_bytes
+    for before in range(100, 1_900, 100):
+        cluster.commit(drop(*SENSORS, before=before))
+        cluster.checkpoint()
+        while cluster.compact_some():
+            pass
+    assert cluster.store.size_bytes < 0.25 * size_bytes
+    assert sum(cluster.store.written) < size_bytes
+    assert list(cluster.readings("s7")) == list(range(1_800, 2_000))
+
+
+def test_while_space_is_short_a_small_drop_frees_its_space() -> None:
+    cluster = filled(in_blocks=True)
+    size_bytes = cluster.store.size_bytes
+    cluster.commit(drop(*SENSORS, before=100))
+    settle(cluster, bytes_max=10**9)
+    assert cluster.store.size_bytes < 0.96 * size_bytes
+
+
+@pytest.mark.parametrize("in_blocks", [True, False])
+def test_a_delete_in_all_series_is_purged_in_small_transactions_and_leaves_no_tombstone(
+    in_blocks: bool,
+) -> None:
+    cluster = filled(in_blocks=in_blocks)
+    series_bytes = cluster.store.size_bytes // len(SENSORS)
+    cluster.commit(*(delete(sensor, 700, 710) for sensor in SENSORS))
+    settle(cluster)
+    assert 0 < max(cluster.store.written) < 4_096 + 1.5 * series_bytes
+    assert cluster.store.count("tombstones") == 0
+    assert list(cluster.readings("s7")) == [*range(700), *range(711, 2_000)]
+
+
+def test_a_long_series_loses_its_blocks_in_several_transactions() -> None:
+    sizes = SegmentSizes(own_tail_readings_min=1, purged_blocks_max=4)
+    cluster = Cluster(StateOptions(page_bytes=160, segments=sizes), store=CountingStore())
+    for begin in range(0, 800, 400):
+        cluster.commit(
+            write_readings(
+                [columns(list(range(begin, begin + 400)), np.random.default_rng(1).random(400).tolist())]
+            )
+        )
+    cluster.checkpoint()
+    cluster.commit(drop("s", before=790))
+    settle(cluster)
+    assert max(cluster.store.deleted) == 4
+    assert cluster.store.count("blocks") <= 1
+
+
+def test_a_deleted_series_takes_its_tombstone_along() -> None:
+    cluster = filled(in_blocks=True)
+    cluster.commit(drop("s1", before=30))
+    settle(cluster)
+    assert cluster.store.count("tombstones") == 1
+    cluster.commit(drop("s1", before=5_000))
+    settle(cluster)
+    assert cluster.store.count("tombstones") == 0
+
+
+def test_below_their_feature_level_a_checkpoint_writes_no_tombstones_and_purges_by_itself() -> None:
+    cluster = filled(in_blocks=True, level=features.V0_5)
+    cluster.commit(drop(*SENSORS, before=30))
+    cluster.checkpoint()
+    assert cluster.store.count("tombstones") == 0
+    assert min(cluster.readings("s7")) == 30
+
+
+@pytest.mark.parametrize("seed", seeds(12, 400))
+def test_dropped_readings_stay_away_and_those_written_into_their_span_later_stay(seed: int) -> None:
+    random = Random(seed)
+    sizes = SegmentSizes(
+        own_tail_readings_min=random.choice([20, 60, 500]),
+        segments_per_compaction=random.choice([2, 3]),
+        batch_readings_max=100,
+        slice_bytes=random.choice([1, 2_000]),
+        purged_blocks_max=random.choice([1, 50]),
+    )
+    cluster = Cluster(StateOptions(page_bytes=160, segments=sizes), level=random.choice([15, 16, 16]))
+    content: dict[str, dict[int, float]] = {sensor: {} for sensor in SENSORS[:3]}
+    for step in range(120):
+        sensor = random.choice(list(content))
+        times = sorted(content[sensor])
+        action = random.choices(["write", "drop", "checkpoint", "compact", "restart"], [8, 3, 5, 6, 0.5])[0]
+        if action == "write":
+            begin = random.choice([10 * step, random.randint(0, 10 * step)])
+            written = {begin + one: random.random() for one in range(random.choice([1, 8, 40]))}
+            cluster.commit(write_readings([columns(list(written), list(written.values()), sensor)]))
+            content[sensor] |= written
+        elif action == "drop" and len(times) > 3:
+            first, last = sorted(random.sample(times[1:-1], 2))
+            first = random.choice([first, TIME_MIN])
+            cluster.commit(
+                drop(sensor, before=last + 1) if first == TIME_MIN else delete(sensor, first, last)
+            )
+            content[sensor] = {time: content[sensor][time] for time in times if not first <= time <= last}
+        elif action == "checkpoint":
+            cluster.end_checkpoint() if random.random() < 0.5 else cluster.checkpoint()
+            if random.random() < 0.2:
+                cluster.begin_checkpoint()
+        elif action == "compact":
+            cluster.compact_some(random.choice([None, None, 0, 10**9]))
+        elif action == "restart":
+            cluster.restart()
+        if step == 50:
+            cluster.apply(raise_feature_level(features.LEVEL, cluster.unix_ns))
+        assert cluster.readings(sensor) == content[sensor]
+        together: dict[str, dict[int, float]] = {one: {} for one in content}
+        for chunk in cluster.query(QuerySpec("s*", "m")):
+            together[chunk.sensor].update(zip(chunk.times.tolist(), chunk.values.tolist(), strict=True))
+        assert together == content
+    assert cluster.hash() == cluster.hash_of_the_log()
+
+
+def test_tombstones_have_golden_bytes() -> None:
+    tombstone = Tombstone(1_025, TIME_MIN, 99, checkpoint_index=7, next_sequence=3, is_purged=True)
+    puts: list[tuple[str, bytes, bytes]] = []
+    store_tombstones(1, {1_025: [tombstone]}, puts, [])
+    key = bytes.fromhex("0000000000000001")
+    record = bytes.fromhex(
+        "01 00000001"
+        "00 00000008 0104000000000000 00 00000008 0000000000000080 00 00000008 6300000000000000"
+        "00 00000008 0700000000000000 00 00000008 0300000000000000 00 00000008 0100000000000000"
+    )
+    assert puts == [("tombstones", key, record)]
+    assert decode_tombstones(key, record).by_ref() == {1_025: [tombstone]}
