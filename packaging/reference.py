@@ -64,6 +64,14 @@ The reasons: `NO_LEADER`, `QUARANTINED`, `DEADLINE`, `OVERLOADED`, `RATE_LIMITED
 applied), `HISTORY_GONE` (`earliest_index` in the metadata), `INDEX_NOT_REACHED` (`last_index`), `NOT_FOUND`,
 `UNAUTHENTICATED`, `PERMISSION_DENIED`, `NOT_APPLIED`, `INTERNAL`.
 
+If one series is the cause of a refused write, the metadata names it by `sensor` and `metric`, with these fields:
+
+| field | meaning |
+|---|---|
+| `write_scopes` | The token may not write it. These are its globs, as a list in JSON, or `null` if too long |
+| `series_type` | The series holds another type: `float` or `integer`. It is `text` for a new series of text |
+| `limit` | `series`: the series is new, and the limit on series is reached |
+
 NaN and infinities are values like any other: accepted and kept. Aggregates skip NaN.
 """
 

@@ -123,6 +123,8 @@ def _details(
     details: list[
         error_details_pb2.ErrorInfo | error_details_pb2.BadRequest | error_details_pb2.RetryInfo
     ] = [info]
+    if isinstance(error, errors.RaftberryError) and mapped is not _INTERNAL:
+        info.metadata.update(error.fields)
     if isinstance(error, errors.HistoryGone):
         info.metadata["earliest_index"] = str(error.earliest_index)
     if isinstance(error, errors.IndexNotReached):

@@ -43,7 +43,7 @@ from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.left_out import FORBIDDEN, REFUSED, ROUNDED, TEXT, UNREADABLE, LeftOut, Losses
 from appliance.ingest.readings import Field, Readings
 from appliance.names.buckets import prefix_of, prefixed
-from appliance.node.access.access import Caller, token_of
+from appliance.node.access.access import Caller, TokenCaller, token_of
 from appliance.node.interfaces import Authorizer
 from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.status.arrivals import SERIES_MAX, Reason, Sender, Way
@@ -55,6 +55,7 @@ STORE_NS: Final = 4_000_000_000
 
 SOURCE: Final = "http"
 LEFT_OUT_HEADER: Final = "X-Raftberry-Left-Out"
+WRITE_SCOPES_HEADER: Final = "X-Raftberry-Write-Scopes"
 ROUNDED_HEADER: Final = "X-Raftberry-Rounded"
 AUTHORIZATION_FAILED: Final = "authorization failed"
 """InfluxDB's words. Home Assistant looks for them to tell its user that the token is wrong."""
@@ -144,7 +145,7 @@ class WriteEndpoints:
         reading: AbstractAsyncContextManager[bytes],
     ) -> Response:
         address, port = client
-        sender = None
+        sender = caller = None
         try:
             caller = self._access.authorize(authorization_of(request))
             sender = Sender(Way.HTTP, token_of(caller), "", address)
@@ -152,6 +153,12 @@ class WriteEndpoints:
             return await self._write(sender, port, caller, read_options(request, caller), reading)
         except (NotApplied, OutcomeUnknown) as error:
             response = self._refusal(error)
+            if (
+                isinstance(error, PermissionDenied)
+                and isinstance(caller, TokenCaller)
+                and caller.record.write
+            ):
+                response.headers[WRITE_SCOPES_HEADER] = caller.write_scopes
             reason = _REASONS.get(response.status_code, Reason.UNREADABLE)
             self._node.arrivals.note_refusal(
                 sender or Sender(Way.HTTP, address=address), reason, error.message

@@ -8,6 +8,7 @@ port.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Hashable, Sequence
 from typing import Final, Protocol
 
@@ -28,6 +29,9 @@ SERIES_REMEMBERED_MAX: Final = 10_000
 """The number of series for which a caller remembers whether it may touch them: some 2 MB at worst."""
 
 _SCOPE_BYTES_MAX: Final = 2 * NAME_BYTES_MAX + 1
+_SCOPES_FIELD_BYTES_MAX: Final = 1_000
+"""gRPC's clients take 8 KiB of trailers, most of which the message of an error may need."""
+
 _BEARER: Final = "bearer "
 _HOW: Final = "on a node, `sudo raftberry token create NAME --read '*'` makes one that may read all"
 
@@ -120,6 +124,10 @@ class TokenCaller:
         self.name = record.name
         self.label = f"token:{record.name}"
         self.read_scopes = tuple(record.read), tuple(record.key_read)
+        scopes = json.dumps(list(record.write))
+        self.write_scopes = scopes if len(scopes) <= _SCOPES_FIELD_BYTES_MAX else "null"
+        """The globs of --write, as a refusal sends them."""
+
         self._access = access
         self._bucket = Bucket(record.requests_per_second)
         self._write = _scopes(record.write)
@@ -153,7 +161,8 @@ class TokenCaller:
 
     def check_write(self, sensor: str, metric: str) -> None:
         if not self._write(sensor, metric):
-            raise self._denied(f"write {sensor}/{metric}", "--write", self.record.write, f"{sensor}/*")
+            error = self._denied(f"write {sensor}/{metric}", "--write", self.record.write, f"{sensor}/*")
+            raise error.with_fields(sensor=sensor, metric=metric, write_scopes=self.write_scopes)
 
     def check_read(self, sensor: str, metric: str) -> Callable[[str, str], bool] | None:
         is_one = not is_pattern(sensor) and not is_pattern(metric)
@@ -175,6 +184,7 @@ class TokenCaller:
         return self._key_read
 
     def _denied(self, what: str, option: str, globs: Sequence[str], wanted: str) -> PermissionDenied:
+        # The clients of 0.5.0 read the scopes from this sentence, so it stays as it is up to the first backtick.
         has = " ".join(f"{option} {glob!r}" for glob in globs) or f"no {option}"
         return PermissionDenied(
             f"token {self.name} may not {what}: it has {has}; "

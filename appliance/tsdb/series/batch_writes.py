@@ -151,7 +151,7 @@ def _rows_by_name(table: SeriesTable, names: Sequence[SeriesKey], series: list[i
             _check_key(key)
         held = NO_KIND if row is None else stats.kind[row]
         if (held := held or first_kinds.setdefault(key, kind)) != kind:
-            raise wrong_type("/".join(names_of(key)), VALUE_TYPES[held], VALUE_TYPES[kind])
+            raise wrong_type(*names_of(key), VALUE_TYPES[held], VALUE_TYPES[kind])
     new = [key for key in first_kinds if key not in table.rows]
     table.limit.check(new)
     table.create(new)

@@ -116,9 +116,12 @@ class SeriesLimit:
         numbers = list(filterfalse(is_text_key, keys))
         if key := next(filterfalse(new.take, numbers), None):
             added = len(numbers) - min(sum(map(is_roll_up_key, numbers)), self.exempt_left)
-            raise SeriesLimitReached(self.refusal(key, added))
+            sensor, metric = names_of(key)
+            raise SeriesLimitReached(self.refusal(key, added)).with_fields(sensor=sensor, metric=metric)
         if key := next(filterfalse(new.take, filter(is_text_key, keys)), None):
-            raise TextSeriesLimitReached(self.refusal(key, len(keys) - len(numbers)))
+            sensor, metric = names_of(key)
+            error = TextSeriesLimitReached(self.refusal(key, len(keys) - len(numbers)))
+            raise error.with_fields(sensor=sensor, metric=metric, series_type="text")
 
     def refusal(self, key: SeriesKey, added: int) -> str:
         """Return the message for a write whose new series do not fit. key: the first that does not."""

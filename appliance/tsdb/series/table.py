@@ -500,7 +500,7 @@ class SeriesTable:
                     check_name("sensor", message.sensor)
                     check_name("metric", message.metric)
             if held is not got:
-                raise wrong_type(f"{message.sensor}/{message.metric}", held, got)
+                raise wrong_type(message.sensor, message.metric, held, got)
         self.limit.check([key for key in new if key not in self.rows])
 
     def _writable(self, message: command_pb2.SeriesColumns) -> int:
@@ -546,11 +546,12 @@ def decode_columns_of(
     return [(columns, decode_columns(columns)) for columns in written]
 
 
-def wrong_type(name: str, held: ValueType, written: ValueType) -> ConditionFailed:
+def wrong_type(sensor: str, metric: str, held: ValueType, written: ValueType) -> ConditionFailed:
+    # The SDK of 0.5.0 reads the type from this sentence, so it stays as it is up to the colon.
     return ConditionFailed(
-        f"series {name} holds {held.plural}, this write has {written.plural}: "
+        f"series {sensor}/{metric} holds {held.plural}, this write has {written.plural}: "
         f"nothing was written; write {held.plural}, or use another metric"
-    )
+    ).with_fields(sensor=sensor, metric=metric, series_type=held.value)
 
 
 def labels_size(labels: Mapping[str, str] | None) -> int:

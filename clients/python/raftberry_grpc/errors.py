@@ -5,7 +5,11 @@ Nodes and commands use the same classes, through appliance/errors.py. It imports
 
 from __future__ import annotations
 
-from typing import ClassVar
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Any, ClassVar, TypeVar
+
+Error = TypeVar("Error", bound="RaftberryError")
 
 
 class RaftberryError(Exception):
@@ -14,9 +18,24 @@ class RaftberryError(Exception):
     leaves_doubt: ClassVar[bool] = False
     """Whether a write of the caller may have been applied, or may still be."""
 
+    fields: Mapping[str, str] = MappingProxyType({})
+    """What a program needs to know beside the class, such as the refused series. It is sent as ErrorInfo.metadata."""
+
     @property
     def message(self) -> str:
         return str(self)
+
+    def with_fields(self: Error, /, **fields: str) -> Error:
+        self.fields = {**self.fields, **fields}
+        return self
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Let pickle and copy pass by `__init__`, whose arguments are not `args` in some subclasses."""
+        return _restored, (type(self), self.args), self.__dict__
+
+
+def _restored(kind: type[Error], args: tuple[object, ...]) -> Error:
+    return kind.__new__(kind, *args)
 
 
 class NotApplied(RaftberryError):
