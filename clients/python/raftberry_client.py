@@ -5,16 +5,22 @@
     with Writer(["pi-1.local", "pi-2.local"], token="rbt1_...", spool="~/greenhouse/spool.db") as writer:
         writer.write("greenhouse", temperature=21.5, humidity=61)
 
-Standard library only, Python 3.9 or newer. This file may be copied beside a program.
-The package raftberry_grpc sends the same `Outbox` by gRPC.
+Standard library only, Python 3.9 or newer. This file may be copied beside a program, so it holds all of these parts:
+
+    Writer -> Outbox -> Backlog (Queue in memory, Spool on disk) -> Delivery -> HttpTransport
+
+`ProcessHooks` closes each `Outbox` when the program ends. The package raftberry_grpc has another `Transport`.
 """
 
 from __future__ import annotations
 
+import abc
 import atexit
 import base64
 import binascii
 import contextlib
+import enum
+import errno
 import fnmatch
 import functools
 import hashlib
@@ -35,10 +41,12 @@ import sys
 import threading
 import time
 import unicodedata
+import weakref
+import zlib
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FrameType
-from typing import Any, Union
+from typing import Any, NamedTuple, Union
 from urllib.parse import unquote, urlsplit
 
 __all__ = ["Writer"]
@@ -47,10 +55,16 @@ __version__ = "0.5.0"
 log = logging.getLogger("raftberry_client")
 
 WEB_PORT = 7442
-BATCH_READINGS = 4_000
 BATCH_BYTES = 1 << 20
+"""The most memory that the readings of one request take."""
+
 COLUMN_BYTES = 64 << 10
-"""The size at which a series begins a new column. Columns are sent, spooled and dropped whole."""
+"""The size at which a series begins a new column."""
+
+REQUEST_BYTES_MIN = 128 << 10
+REQUEST_S = 0.2
+"""How long a larger request may take. The nodes replicate a request as a whole, and other sensors wait behind it. At
+5 Mbit/s, this is the time of REQUEST_BYTES_MIN."""
 
 ATTEMPT_DELAY_S = 0.5
 """The head start of a node over the next one. It is twice that of RFC 8305, because it includes the name's lookup."""
@@ -62,6 +76,9 @@ RESPONSE_TIMEOUT_S = 10.0
 SPOOL_AFTER_S = 5.0
 RETRY_DELAY_S = 0.2
 RETRY_DELAY_MAX_S = 10.0
+REPEAT_S = 60.0
+"""The time between two log lines about a lasting trouble, and between two writes of refused readings to the spool."""
+
 MEMORY_BYTES_MAX = 32 << 20
 SPOOL_BYTES_MAX = 100 << 20
 TEXT_BYTES_MAX = 1_024
@@ -71,24 +88,21 @@ CLOCK_SET_NS = 1_735_689_600 * 10**9
 _NODE_NAME = "raftberry.internal"
 """The name in the certificate of every node."""
 
-_OUTSIDE_OF_SCOPE = re.compile(r"may not write .*: it has --write ")
-"""A node's answer to a token that may write, but only other series."""
-
-_SCOPES = re.compile(r"""(?:no --write|(?: ?--write (?:'[^'\\]*'|"[^"\\]*"))+); `""")
-"""The whole list of a token's scopes in such an answer, if none has an escape."""
-
 _LINE = re.compile(rb"(.*?(?<!\\) .*?(?<!\\)=)(.*) (-?\d+)\n", re.DOTALL)
 """Series, value and time of a line. A text may hold any character, but no name ends with a backslash."""
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 FLOAT, INTEGER, BOOLEAN, TEXT = "float", "integer", "boolean", "text"
-ROW = {FLOAT: struct.Struct("=qd"), INTEGER: struct.Struct("=qq"), BOOLEAN: struct.Struct("=qq")}
+ROW = {FLOAT: struct.Struct("<qd"), INTEGER: struct.Struct("<qq"), BOOLEAN: struct.Struct("<qq")}
 """The time and the value of a number."""
 
 Number = Union[int, float, bool]
 Key = tuple[bytes, str]
 """A series, as the beginning of its lines, and the type of its values."""
+
+
+# Readings in memory.
 
 
 class Column:
@@ -111,6 +125,10 @@ class Column:
         for reading in readings:
             self.append(*reading)
 
+    @property
+    def key(self) -> Key:
+        return self.series, self.kind
+
     def append(self, time_ns: int, value: Any) -> int:
         """Add a reading in one step, which no signal can divide, and return the bytes that it takes."""
         is_text = self.kind == TEXT
@@ -119,6 +137,23 @@ class Column:
         self.size_bytes += size_bytes
         return size_bytes
 
+    def extend(self, rows: Any) -> None:
+        """Add readings in the form of `rows`."""
+        if self.kind == TEXT:
+            for reading in rows:
+                self.append(*reading)
+        else:
+            self.rows += rows
+            self.size_bytes += len(rows)
+
+    def slice(self, start: int, end: int) -> Column:
+        """Return a copy of the readings at these positions."""
+        step = 1 if self.kind == TEXT else 16
+        part = Column(self.key, is_undated=self.is_undated)
+        part.extend(self.rows[start * step : end * step])
+        part.began_s = self.began_s
+        return part
+
     def __len__(self) -> int:
         return len(self.rows) if self.kind == TEXT else len(self.rows) // 16
 
@@ -126,12 +161,1072 @@ class Column:
         return iter(self.rows) if self.kind == TEXT else ROW[self.kind].iter_unpack(self.rows)
 
 
+SizeOf = Callable[[Column], int]
+"""Returns about how many bytes a column takes in a request or in the spool."""
+
+
+def count_of(columns: Iterable[Column]) -> int:
+    return sum(map(len, columns))
+
+
+def packed_size(column: Column) -> int:
+    """Return the bytes of a column's name and readings in a binary format."""
+    if column.kind == TEXT:
+        return len(column.series) + sum(12 + len(text.encode()) for _, text in column)
+    return len(column.series) + len(column.rows)
+
+
+def partition(columns: Iterable[Column], test: Callable[[Any], bool]) -> tuple[list[Column], list[Column]]:
+    """Return the readings whose values pass a test, and the others."""
+    passed, others = [], []
+    for column in columns:
+        passed.append(Column(column.key, (row for row in column if test(row[1]))))
+        others.append(Column(column.key, (row for row in column if not test(row[1]))))
+    return list(filter(None, passed)), list(filter(None, others))
+
+
+class Clock:
+    """Gives readings their times, in whole microseconds: finer digits are noise, which a node cannot compress."""
+
+    def __init__(self) -> None:
+        self._last_clock_ns = self._last_time_ns = 0
+
+    def now(self) -> tuple[int, bool]:
+        """Return a time, and whether it is one of `_steady_ns` because the machine's clock is not set."""
+        clock_ns = time.time_ns()
+        is_undated = clock_ns < CLOCK_SET_NS
+        clock_ns = (_steady_ns() if is_undated else clock_ns) // 1_000 * 1_000
+        # A second reading with the same time would replace the first.
+        self._last_time_ns = self._last_time_ns + 1 if clock_ns == self._last_clock_ns else clock_ns
+        self._last_clock_ns = clock_ns
+        return self._last_time_ns, is_undated
+
+
+class Queue:
+    """Columns in memory, oldest first. Its user holds a lock."""
+
+    def __init__(self) -> None:
+        self.columns: deque[Column] = deque()
+        self.size_bytes = 0
+        self._growing: dict[tuple[Key, bool], Column] = {}
+        self._offset_ns: int | None = None
+
+    def add(self, values: Iterable[tuple[Key, Any]], time_ns: int, is_undated: bool) -> None:
+        for key, value in values:
+            column = self._growing.get((key, is_undated))
+            if column is not None and column.size_bytes < COLUMN_BYTES:
+                self.size_bytes += column.append(time_ns, value)
+            else:
+                column = Column(key, [(time_ns, value)], is_undated=is_undated)
+                self.add_column(column)
+                self._growing[key, is_undated] = column
+
+    def add_column(self, column: Column) -> None:
+        # A later write of the same time must stay behind this column.
+        self._growing.pop((column.key, column.is_undated), None)
+        self.columns.append(column)
+        self.size_bytes += column.size_bytes
+
+    def seal(self) -> None:
+        """Let later readings begin new columns, so that they leave the queue after all present ones."""
+        self._growing.clear()
+
+    def put_back(self, columns: Sequence[Column]) -> None:
+        self.columns.extendleft(reversed(columns))
+        self.size_bytes += sum(column.size_bytes for column in columns)
+
+    def pop(self) -> Column:
+        column = self.columns.popleft()
+        # KeyboardInterrupt in a write may leave the sum wrong, until the queue is empty.
+        self.size_bytes = self.size_bytes - column.size_bytes if self.columns else 0
+        if self._growing.get((column.key, column.is_undated)) is column:
+            del self._growing[column.key, column.is_undated]
+        return column
+
+    def is_ready(self) -> bool:
+        """Return whether there is a first reading that has a time, or can have one now."""
+        return bool(self.columns) and (not self.columns[0].is_undated or time.time_ns() >= CLOCK_SET_NS)
+
+    def pop_batch(self, bytes_max: int, size_of: SizeOf) -> list[Column]:
+        """Remove the oldest readings, up to `bytes_max` but at least one, and return them with their true times."""
+        batch: list[Column] = []
+        memory_bytes = 0
+        while self.is_ready() and bytes_max > 0 and memory_bytes < BATCH_BYTES:
+            column = self.pop()
+            size_bytes = size_of(column)
+            count = max(1, len(column) * bytes_max // size_bytes)
+            if count < len(column):
+                self.put_back([column.slice(count, len(column))])
+                column = column.slice(0, count)
+            batch.append(self._dated(column) if column.is_undated else column)
+            bytes_max -= size_bytes
+            memory_bytes += column.size_bytes
+        return batch
+
+    def _dated(self, column: Column) -> Column:
+        # One offset serves all columns, so that the readings of one call keep one time.
+        if self._offset_ns is None:
+            self._offset_ns = (time.time_ns() - _steady_ns()) // 1_000 * 1_000
+        dated = Column(column.key, ((at + self._offset_ns, value) for at, value in column))
+        dated.began_s = column.began_s
+        return dated
+
+
+# The spool. DESIGN.md shows its format.
+
+_PAGE_BYTES = 4_096
+_ROW_BYTES = 2_000
+"""Two rows fill a page. So a damaged page costs few readings, and every row can be salvaged from one page."""
+
+_PACKED_VERSION = 1
+_IS_COMPRESSED, _IS_REFUSED = 1, 2
+_KINDS = (FLOAT, INTEGER, BOOLEAN, TEXT)
+_COLUMN_HEAD = struct.Struct("<BIH")
+_TEXT_HEAD = struct.Struct("<qH")
+
+_LINES, _REFUSED, _PACKED = "readings", "refused", "packed"
+_COUNTS = {_LINES: "1", _REFUSED: "count", _PACKED: "count"}
+"""The tables in the order of sending, each with the SQL for the number of readings in a row."""
+
+_PACKED_LAYOUT = "(id INTEGER PRIMARY KEY AUTOINCREMENT, count INTEGER NOT NULL, data BLOB NOT NULL)"
+_LAYOUTS = {
+    _LINES: "(id INTEGER PRIMARY KEY AUTOINCREMENT, line BLOB NOT NULL, crc BLOB)",
+    _REFUSED: _PACKED_LAYOUT,
+    _PACKED: _PACKED_LAYOUT,
+}
+
+
+class SpoolState(enum.Enum):
+    WORKING = enum.auto()
+    UNWRITABLE = enum.auto()
+    """The disk is full or read-only. What the file holds is still sent."""
+    UNREADABLE = enum.auto()
+    CLOSED = enum.auto()
+
+
+class SpoolFailed(Exception):
+    """The spool has done nothing. Its `state` and `problem` say why."""
+
+
+class _Loss(NamedTuple):
+    subject: str
+    text: str
+    readings: int
+
+
+class _Span(NamedTuple):
+    """The rows of a table with an id above `after`, up to `last`."""
+
+    table: str
+    after: int
+    last: int
+
+
+class Spool:
+    """Readings in an SQLite file, oldest first. One thread at a time may use it.
+
+    The rows of the request in flight are *lent*: they stay in the file, but are not counted or dropped. Afterwards they
+    are *settled*, and are passed over until they can be deleted, which takes free space. Refused readings are *held*:
+    they wait uncounted for the next program, and are dropped first.
+    """
+
+    def __init__(
+        self, path: str | os.PathLike[str], bytes_max: int = 0, *, is_exclusive: bool = False
+    ) -> None:
+        self.path = os.path.abspath(os.path.expanduser(path))
+        # An empty file has six pages.
+        self.bytes_max = max(bytes_max or SPOOL_BYTES_MAX, 16 * _PAGE_BYTES)
+        self.state = SpoolState.UNREADABLE
+        self.problem = ""
+        self.count = 0
+        self.losses: list[_Loss] = []
+        """Those that are not reported yet."""
+
+        self._file = _SpoolFile(self.path, is_exclusive=is_exclusive)
+        self._lent: _Span | None = None
+        self._settled: list[_Span] = []
+        self._held = Queue()
+        self._retried_until: int | None = None
+        """The last id of the refused readings that earlier programs have left."""
+
+        self._retry_s = 0.0
+        try:
+            self._open()
+            self._write_pending()
+        except (OSError, sqlite3.Error) as error:
+            if not _is_unwritable(self.path, error):
+                self._file.close()
+                why = "another client or program is using it" if str(error) == "database is locked" else error
+                # Programs with a Writer may catch SQLite's error.
+                raise (OSError if is_exclusive else sqlite3.OperationalError)(
+                    f"the spool {self.path} cannot be opened: {why}. Name an unused file in a folder that this user "
+                    "may write"
+                ) from error
+            self._fail(SpoolState.UNWRITABLE, error)
+
+    @property
+    def is_exclusive(self) -> bool:
+        return self._file.is_exclusive
+
+    @property
+    def is_lending(self) -> bool:
+        return self._lent is not None
+
+    @property
+    def has_readings(self) -> bool:
+        return self.count > 0 and self.state in (SpoolState.WORKING, SpoolState.UNWRITABLE)
+
+    @property
+    def is_half_full(self) -> bool:
+        return self.has_readings and self._file.size_bytes > self.bytes_max // 2
+
+    def add(self, columns: Sequence[Column], *, is_lent: bool = False) -> None:
+        """Store readings, durable when this returns. The oldest give way if the spool is full. Raises SpoolFailed."""
+        with self._failing_to(SpoolState.UNWRITABLE):
+            self._append(_PACKED, columns, is_lent=is_lent)
+
+    def lend(self, bytes_max: int, size_of: SizeOf) -> list[Column]:
+        """Return the oldest readings, of about `bytes_max`. Damaged ones become a loss. Raises SpoolFailed."""
+        with self._failing_to(SpoolState.UNREADABLE):
+            for table in self._file.tables():
+                columns, count, last = self._read(table, bytes_max, size_of)
+                if last:
+                    self._lent = _Span(table, 0, last)
+                    self.count = max(0, self.count - count)
+                    if (lost := count - count_of(columns)) > 0:
+                        text = f"the spool {self.path} is damaged: {lost} readings are lost"
+                        self.losses.append(_Loss("damage", text, lost))
+                    return columns
+            self.count = 0
+            return []
+
+    def settle(self) -> None:
+        """Remove the lent readings, now or when the disk allows it."""
+        span, self._lent = self._lent, None
+        if span is None:
+            return
+        self._settled = [
+            one for one in self._settled if one.table != span.table or not span.after <= one.after < span.last
+        ] + [span]
+        if self.state is SpoolState.WORKING:
+            self._save()
+        if self.count == 0 and self._file.is_open:
+            # Another writer with the same file may have added readings.
+            with contextlib.suppress(SpoolFailed), self._failing_to(SpoolState.UNREADABLE):
+                self.count = self._count_unsent()
+
+    def hold(self, columns: Sequence[Column]) -> None:
+        """Keep refused readings for the next program. They are written seldom, to spare the SD card."""
+        for column in columns:
+            self._held.add_column(column)
+        if self._held.size_bytes >= BATCH_BYTES and self.state is SpoolState.WORKING:
+            self._save()
+        if self._held.size_bytes > MEMORY_BYTES_MAX // 8:
+            self._drop_held(len(self._held.columns) // 2)
+
+    def maintain(self) -> None:
+        """Write the refused readings that have waited long enough, and try a spool that has failed again."""
+        if self.state is SpoolState.WORKING:
+            if self._held.columns and time.monotonic() - self._held.columns[0].began_s >= REPEAT_S:
+                self._save()
+        elif self.state is not SpoolState.CLOSED and time.monotonic() >= self._retry_s:
+            self._save()
+
+    def close(self) -> None:
+        if self.state is SpoolState.CLOSED:
+            return
+        if self._held.columns or self._settled:
+            self._save()
+        self._drop_held(len(self._held.columns))
+        self._file.close()
+        self.state = SpoolState.CLOSED
+
+    def retry_now(self) -> None:
+        """Try a spool that has failed again, before its time."""
+        self._retry_s = 0.0
+        self.maintain()
+
+    def _drop_held(self, columns: int) -> None:
+        # They were reported when they were refused.
+        if lost := count_of(self._held.pop() for _ in range(columns)):
+            log.error("the spool cannot keep %d refused readings: they are lost", lost)
+
+    def _open(self) -> None:
+        try:
+            self._file.open(self.losses)
+            if self._retried_until is None:
+                self._retried_until = self._file.last_id(_REFUSED)
+            self.count = self._count_unsent()
+        except BaseException:
+            self._file.close()
+            raise
+
+    def _save(self) -> None:
+        """Write what is pending. A failure shows in `state`."""
+        with contextlib.suppress(SpoolFailed), self._failing_to(SpoolState.UNWRITABLE):
+            if not self._file.is_open:
+                self._open()
+            elif self.state is not SpoolState.WORKING:
+                self._file.reconnect_if_writable()
+                if self.is_exclusive and self._is_drained():
+                    self._file.clear()
+                    self._settled = []
+            self._write_pending()
+
+    def _is_drained(self) -> bool:
+        """Return whether all rows of the file are settled."""
+        if not self._settled or self._lent or self._held.columns or self._count_unsent():
+            return False
+        held = {_LINES: "id < 0", _REFUSED: f"id > {self._retried_until}"}
+        return not any(self._file.count(table, held[table]) for table in self._file.tables() if table in held)
+
+    def _write_pending(self) -> None:
+        if self.state is not SpoolState.WORKING:
+            self._file.prepare()
+            self.count = self._count_unsent()
+        # Settled rows may be the only other copy of refused readings, so these come first.
+        if self._held.columns:
+            self._append(_REFUSED, _merged(self._held.columns))
+            self._held = Queue()
+        while self._settled:
+            self._file.delete(self._settled[-1])
+            self._settled.pop()
+        self.state, self.problem = SpoolState.WORKING, ""
+
+    def _append(self, table: str, columns: Sequence[Column], *, is_lent: bool = False) -> None:
+        lent = self._lent
+        try:
+            with self._file.transaction():
+                span = self._file.insert(table, _pack(columns, _flags_for(table, columns)))
+                if is_lent:
+                    self._lent = span
+                lost, lost_held = self._make_room()
+        except BaseException:
+            self._lent = lent
+            raise
+        added = count_of(columns) if table == _PACKED and not is_lent else 0
+        self.count = max(0, self.count + added - lost)
+        if lost:
+            self.losses.append(
+                _Loss("full", f"the spool is full: {lost} of the oldest readings are lost", lost)
+            )
+        if lost_held:
+            log.error("the spool is full: %d refused readings are lost", lost_held)
+
+    def _make_room(self) -> tuple[int, int]:
+        """Drop rows until the file is within its limit. Return the numbers of waiting and of held readings in them."""
+        lost = lost_held = 0
+        while self._file.excess_bytes(self.bytes_max) > 0:
+            if count := self._file.drop_first(_REFUSED, f"id > {self._retried_until}"):
+                lost_held += count
+                continue
+            tables = (_REFUSED, _LINES, _PACKED)
+            count = next(filter(None, (self._file.drop_first(one, self._unsent(one)) for one in tables)), 0)
+            if not count:
+                break
+            lost += count
+        return lost, lost_held
+
+    def _unsent(self, table: str) -> str:
+        """Return the SQL condition for the rows of a table that wait to be sent."""
+        spans = [one for one in (*self._settled, self._lent) if one and one.table == table]
+        # SQLite seeks by this first term, and would scan for the others.
+        terms = [f"id > {max((one.last for one in spans if one.after == 0), default=0)}"]
+        terms += [f"id NOT BETWEEN {one.after + 1} AND {one.last}" for one in spans if one.after]
+        if table == _REFUSED:
+            terms.append(f"id <= {self._retried_until}")
+        return " AND ".join(terms)
+
+    def _count_unsent(self) -> int:
+        return sum(self._file.count(table, self._unsent(table)) for table in self._file.tables())
+
+    def _read(self, table: str, bytes_max: int, size_of: SizeOf) -> tuple[list[Column], int, int]:
+        """Return the intact readings of a table's first rows, how many these rows should hold, and their last id."""
+        columns: dict[Key, Column] = {}
+        count = last = memory_bytes = 0
+        with contextlib.closing(self._file.rows(table, self._unsent(table))) as rows:
+            while bytes_max > 0 and memory_bytes < BATCH_BYTES and (row := rows.fetchone()):
+                last, stated, data, crc = row
+                found = _parse_line(data, crc) if table == _LINES else _unpack(data)
+                count += count_of(found) or min(max(1, stated), _ROW_BYTES)
+                for column in found:
+                    bytes_max -= size_of(column)
+                    memory_bytes += _merge(columns, column)
+        return list(columns.values()), count, last
+
+    @contextlib.contextmanager
+    def _failing_to(self, state: SpoolState) -> Iterator[None]:
+        if self.state is SpoolState.CLOSED:
+            raise SpoolFailed
+        try:
+            yield
+        except (sqlite3.Error, OSError) as error:
+            if isinstance(error, (sqlite3.OperationalError, OSError)):
+                self._fail(state, error)
+            else:
+                # Waiting does not mend damage. The salvaged file may give the same ids to other rows.
+                self._file.close()
+                self._fail(state, error)
+                self._lent, self._settled, self._retry_s = None, [], 0.0
+            raise SpoolFailed from error
+
+    def _fail(self, state: SpoolState, error: Exception) -> None:
+        self.state = state if self._file.is_open else SpoolState.UNREADABLE
+        verb = "written" if state is SpoolState.UNWRITABLE else "read"
+        self.problem = f"the spool {self.path} cannot be {verb}, so new readings wait in memory: {error}"
+        self._retry_s = time.monotonic() + RETRY_DELAY_MAX_S
+
+
+class _SpoolFile:
+    """The tables of a spool. Opening and reading write nothing, so that they work on a full or read-only disk."""
+
+    def __init__(self, path: str, *, is_exclusive: bool) -> None:
+        self.path = path
+        self.is_exclusive = is_exclusive
+        self.size_bytes = 0
+        self._connection: sqlite3.Connection | None = None
+        self._is_read_only = False
+        self._uncounted_bytes = 0
+        """SQLite's own bytes beside the lines of 0.5.0, which left them out of its limit. Its readings must fit."""
+
+    @property
+    def is_open(self) -> bool:
+        return self._connection is not None
+
+    def open(self, losses: list[_Loss]) -> None:
+        """Open the file. If it is damaged, put it aside, begin a new one with its readable rows, and note the loss."""
+        os.makedirs(os.path.dirname(self.path), exist_ok=True)
+        try:
+            self._connect(must_check=True)
+        except (sqlite3.DatabaseError, UnicodeError) as error:
+            if isinstance(error, sqlite3.OperationalError):
+                raise
+            with open(self.path, "rb") as file:
+                # A block that an SD card has lost reads as zeros or ones.
+                is_spool = b"SQLite format 3".startswith(file.read(15).strip(b"\0\xff"))
+            if self.is_exclusive and not is_spool and not any(_readable_rows(self.path)):
+                raise OSError("it is no spool, and was left as it is") from None
+            aside = f"{self.path}.damaged-{time.time_ns()}"
+            os.replace(self.path, aside)
+            log.error("the spool is damaged, or is no spool (%s): the file is now %s", error, aside)
+            losses.append(self._salvage(aside))
+            self._connect(must_check=True)
+        if self.last_id(_LINES):
+            lines_bytes = self._number(f"SELECT total(length(line)) FROM {_LINES}")
+            self._uncounted_bytes = os.path.getsize(self.path) - lines_bytes
+        self.excess_bytes(0)
+
+    def close(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            connection.close()
+
+    def reconnect_if_writable(self) -> None:
+        if self._is_read_only and os.access(self.path, os.W_OK):
+            self._connect()
+
+    def clear(self) -> None:
+        """Delete all rows without a journal, for which a full disk has no room. No reading is left to damage."""
+        self._execute("PRAGMA journal_mode = OFF")
+        try:
+            with self.transaction():
+                for table in self.tables():
+                    self._execute(f"DELETE FROM {table}")
+        finally:
+            self._execute("PRAGMA journal_mode = DELETE")
+
+    def prepare(self) -> None:
+        """Create the missing tables. This always writes, and so shows whether the disk allows that."""
+        if not self.tables():
+            self._execute(f"PRAGMA page_size = {_PAGE_BYTES}")
+            self._execute("PRAGMA auto_vacuum = FULL")
+        with self.transaction():
+            self._execute(f"PRAGMA user_version = {_PACKED_VERSION}")
+            for table, layout in _LAYOUTS.items():
+                self._execute(f"CREATE TABLE IF NOT EXISTS {table} {layout}")
+            # Up to 0.5.0, refused lines had falling ids below zero.
+            self._execute(f"UPDATE {_LINES} SET id = {self.last_id(_LINES)} - id WHERE id < 0")
+
+    @contextlib.contextmanager
+    def transaction(self) -> Iterator[None]:
+        self._execute("BEGIN IMMEDIATE")
+        try:
+            yield
+            self._execute("COMMIT")
+        finally:
+            if self._connection is not None:
+                self._connection.rollback()
+
+    def tables(self) -> list[str]:
+        present = {name for (name,) in self._execute("SELECT name FROM sqlite_master")}
+        return [table for table in _COUNTS if table in present]
+
+    def last_id(self, table: str) -> int:
+        return max(0, self._number(f"SELECT max(id) FROM {table}")) if table in self.tables() else 0
+
+    def count(self, table: str, condition: str) -> int:
+        return self._number(f"SELECT total({_COUNTS[table]}) FROM {table} WHERE {condition}")
+
+    def rows(self, table: str, condition: str) -> sqlite3.Cursor:
+        """Return id, count, bytes and separate checksum of rows. Damage may have changed the type of each."""
+        data = "line" if table == _LINES else "data"
+        crc = "crc" if "crc" in self._column_names(table) else "NULL"
+        return self._execute(
+            f"SELECT id, CAST(coalesce({_COUNTS[table]}, 0) AS INTEGER), CAST(coalesce({data}, '') AS BLOB), "
+            f"CAST({crc} AS BLOB) FROM {table} WHERE {condition} ORDER BY id"
+        )
+
+    def insert(self, table: str, rows: Iterable[tuple[int, bytes]]) -> _Span:
+        """Append rows. The id rises by one for each reading, so that a gap tells how many a damaged file has lost."""
+        used = self._number(f"SELECT max(seq) FROM sqlite_sequence WHERE name = '{table}'")
+        after = last = max(used, self.last_id(table))
+        for count, data in rows:
+            last += count
+            self._execute(f"INSERT INTO {table} VALUES (?, ?, ?)", last, count, data)
+        return _Span(table, after, last)
+
+    def delete(self, span: _Span) -> None:
+        """Delete rows in steps, each of which needs little free space for its journal."""
+        step = BATCH_BYTES // (64 if span.table == _LINES else _ROW_BYTES)
+        ids = f"SELECT id FROM {span.table} WHERE id > {span.after} AND id <= {span.last} LIMIT {step}"
+        while self._execute(f"DELETE FROM {span.table} WHERE id IN ({ids})").rowcount == step:
+            pass
+        self.excess_bytes(0)
+
+    def drop_first(self, table: str, condition: str) -> int:
+        """Delete the first row that meets a condition, and return the number of its readings, or 0 if there is none."""
+        first = self._number(f"SELECT id FROM {table} WHERE {condition} ORDER BY id LIMIT 1")
+        if not first:
+            return 0
+        count = self.count(table, f"id = {first}")
+        self._execute(f"DELETE FROM {table} WHERE id = {first}")
+        return max(1, count)
+
+    def excess_bytes(self, bytes_max: int) -> int:
+        """Measure the file as it will be after this transaction, and return by how much it exceeds a limit."""
+        pages = self._number("PRAGMA page_count") - self._number("PRAGMA freelist_count")
+        self.size_bytes = pages * self._number("PRAGMA page_size")
+        if self._uncounted_bytes and not self.last_id(_LINES):
+            self._uncounted_bytes = 0
+        return self.size_bytes - self._uncounted_bytes - bytes_max
+
+    def _connect(self, *, must_check: bool = False) -> None:
+        self.close()
+        # Writers take turns with a file. An exclusive lock ends only with its client, which may be ending just now.
+        timeout_s = 1.0 if self.is_exclusive else RESPONSE_TIMEOUT_S
+        self._connection = sqlite3.connect(
+            self.path, timeout_s, check_same_thread=False, isolation_level=None
+        )
+        try:
+            self._is_read_only = not os.access(self.path, os.W_OK)
+            has_tables = self._number("SELECT count(*) FROM sqlite_master") > 0
+            names = self._column_names(_LINES)
+            if has_tables and "line" not in names and (self.is_exclusive or names):
+                raise OSError("it is no spool, and was left as it is")
+            # A queue is used at its two ends only, so SQLite's cache of 2 MB would be wasted.
+            self._execute("PRAGMA cache_size = 64")
+            if self.is_exclusive:
+                self._execute("PRAGMA locking_mode = EXCLUSIVE")
+                # In this mode, the journal would keep its largest size beside the file.
+                self._execute("PRAGMA journal_size_limit = 0")
+            if self.is_exclusive and has_tables and not self._is_read_only:
+                self._connection.executescript("BEGIN EXCLUSIVE; COMMIT")
+            if must_check and self._execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
+                raise sqlite3.DatabaseError("it fails SQLite's check")
+        except BaseException:
+            self.close()
+            raise
+
+    def _salvage(self, aside: str) -> _Loss:
+        """Copy the readable rows of a damaged file."""
+        try:
+            self._connect()
+            self.prepare()
+            with self.transaction():
+                for table, row in _readable_rows(aside):
+                    self._execute(f"INSERT OR IGNORE INTO {table} VALUES (?, ?, ?)", *row)
+                # Only a loss of the very first rows leaves no gap in the ids.
+                lost = self._number(
+                    f"SELECT max(id) - min(id) + 1 - total(length(line) > 0) FROM {_LINES} WHERE id > 0"
+                ) + self._number(f"SELECT max(id) - min(id - count) - total(count) FROM {_PACKED}")
+                self._execute(f"DELETE FROM {_LINES} WHERE length(line) = 0")
+                self._execute(f"DELETE FROM {_PACKED} WHERE count = 0")
+            outcome = f"about {lost} readings are lost" if lost > 0 else "readings may be lost"
+        except (sqlite3.Error, OSError) as error:
+            lost, outcome = 0, f"its readings cannot be copied ({error})"
+        return _Loss(aside, f"the spool is damaged: {outcome}. The file is kept as {aside}", max(0, lost))
+
+    def _column_names(self, table: str) -> list[str]:
+        return [row[1] for row in self._execute(f"PRAGMA table_info({table})")]
+
+    def _number(self, query: str) -> int:
+        rows = self._execute(query).fetchall()
+        return int(rows[0][0] or 0) if rows else 0
+
+    def _execute(self, statement: str, *values: object) -> sqlite3.Cursor:
+        if self._connection is None:
+            raise OSError("it is not open")
+        return self._connection.execute(statement, values)
+
+
+def _is_unwritable(path: str, error: Exception) -> bool:
+    """Return whether the disk is the cause of an error, by being full or read-only."""
+    if isinstance(error, OSError):
+        return error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+    # SQLite passes no errno on, and before Python 3.11 not even its own code.
+    if str(error) in ("database or disk is full", "disk I/O error"):
+        return True
+    if str(error) == "database is locked" or os.path.isdir(path) or not hasattr(os, "statvfs"):
+        return False
+    disk = os.statvfs(os.path.dirname(path))
+    return bool(disk.f_flag & os.ST_RDONLY) or disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0)
+
+
+def _merge(columns: dict[Key, Column], column: Column) -> int:
+    """Add readings to the column of their series, and return the bytes of memory that this takes."""
+    before = columns[column.key].size_bytes if column.key in columns else 0
+    if not before:
+        columns[column.key] = Column(column.key)
+    columns[column.key].extend(column.rows)
+    return columns[column.key].size_bytes - before
+
+
+def _merged(columns: Iterable[Column]) -> list[Column]:
+    merged: dict[Key, Column] = {}
+    for column in columns:
+        _merge(merged, column)
+    return list(merged.values())
+
+
+def _flags_for(table: str, columns: Sequence[Column]) -> int:
+    flags = _IS_REFUSED if table == _REFUSED else 0
+    # Long columns in bulk fill their pages without compression, and come at rates at which the CPU counts.
+    is_bulk = 16 * count_of(columns) >= max(COLUMN_BYTES, len(columns) * _ROW_BYTES // 2)
+    return flags if is_bulk else flags | _IS_COMPRESSED
+
+
+def _pack(columns: Iterable[Column], flags: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the rows for these readings: their number, and their bytes."""
+    pieces: list[bytes] = []
+    row_count, room = 0, _ROW_BYTES
+    for column in columns:
+        head_bytes = _COLUMN_HEAD.size + len(column.series)
+        start = 0
+        while start < len(column):
+            count, body = _pack_values(column, start, room - head_bytes)
+            if pieces and head_bytes + len(body) > room:
+                yield row_count, _sealed(b"".join(pieces), flags)
+                pieces, row_count, room = [], 0, _ROW_BYTES
+                continue
+            head = _COLUMN_HEAD.pack(_KINDS.index(column.kind), len(column.series), count)
+            pieces.append(head + column.series + body)
+            start, row_count, room = start + count, row_count + count, room - len(pieces[-1])
+    if pieces:
+        yield row_count, _sealed(b"".join(pieces), flags)
+
+
+def _pack_values(column: Column, start: int, bytes_max: int) -> tuple[int, bytes]:
+    """Return the number and the bytes of the readings from `start` that fit, but at least one."""
+    if column.kind != TEXT:
+        body = column.rows[16 * start : 16 * (start + max(1, bytes_max // 16))]
+        return len(body) // 16, body
+    count, body = 0, b""
+    for position in range(start, len(column)):
+        time_ns, text = column.rows[position]
+        packed = _TEXT_HEAD.pack(time_ns, len(text.encode())) + text.encode()
+        if count and len(body) + len(packed) > bytes_max:
+            break
+        count, body = count + 1, body + packed
+    return count, body
+
+
+def _sealed(payload: bytes, flags: int) -> bytes:
+    checked = bytes([_PACKED_VERSION, flags]) + (
+        zlib.compress(payload, 1) if flags & _IS_COMPRESSED else payload
+    )
+    return _crc(checked) + checked
+
+
+def _is_packed(data: bytes) -> bool:
+    return len(data) > 6 and data[:4] == _crc(data[4:]) and data[4] == _PACKED_VERSION
+
+
+def _unpack(data: bytes) -> list[Column]:
+    """Read a row of `_pack`. Return nothing if it is damaged."""
+    if not _is_packed(data):
+        return []
+    columns, at = [], 0
+    try:
+        payload = zlib.decompress(data[6:]) if data[5] & _IS_COMPRESSED else data[6:]
+        while at < len(payload):
+            kind, name_bytes, count = _COLUMN_HEAD.unpack_from(payload, at)
+            at += _COLUMN_HEAD.size + name_bytes
+            column = Column((payload[at - name_bytes : at], _KINDS[kind]))
+            names_of(column.series)
+            at = _unpack_values(column, count, payload, at)
+            columns.append(column)
+    except (zlib.error, struct.error, IndexError, ValueError):
+        return []
+    return [column for column in columns if column] if at == len(payload) else []
+
+
+def _unpack_values(column: Column, count: int, payload: bytes, at: int) -> int:
+    """Add the readings at an offset to a column, and return the offset after them."""
+    if column.kind != TEXT:
+        column.extend(payload[at : at + 16 * count])
+        return at + 16 * count
+    for _ in range(count):
+        time_ns, size_bytes = _TEXT_HEAD.unpack_from(payload, at)
+        at += _TEXT_HEAD.size + size_bytes
+        column.append(time_ns, payload[at - size_bytes : at].decode())
+    return at
+
+
+def _parse_line(line: bytes, crc: bytes | None) -> list[Column]:
+    """Read a row of 0.5.0 or earlier, which is one line. Return nothing if it is damaged."""
+    found = _LINE.fullmatch(line)
+    if not found or crc not in (None, _crc(line)):
+        return []
+    series, text, time_ns = found.groups()
+    value: float | str
+    try:
+        names_of(series)
+        if text.startswith(b'"'):
+            kind, value = TEXT, _unescaped(text[1:-1].decode(), '"\\')
+        else:
+            kind, value = (INTEGER, int(text[:-1])) if text.endswith(b"i") else (FLOAT, float(text))
+        return [Column((series, kind), [(int(time_ns), value)])]
+    except (ValueError, struct.error):
+        return []
+
+
+def _crc(data: bytes) -> bytes:
+    return binascii.crc32(data).to_bytes(4, "big")
+
+
+def _readable_rows(path: str) -> Iterator[tuple[str, tuple[int, Any, Any]]]:
+    """Yield the rows in the leaf pages of a spool with their tables, and then an empty row for each last id ever used.
+
+    SQLite itself reads nothing of a file that is cut short, or below a damaged inner page. See "B-tree Pages" in
+    sqlite.org/fileformat2.html. Every valid row fits into a page, and auto_vacuum leaves no stale pages.
+    """
+    last_ids: dict[bytes, int] = {}
+    for number, fields in _leaf_records(path):
+        first, second, third = [*fields, None, None, None][:3]
+        if isinstance(first, bytes) and isinstance(second, int):
+            # A row of sqlite_sequence.
+            last_ids[first] = second
+        elif isinstance(second, bytes) and _LINE.fullmatch(second):
+            yield _LINES, (number, second, third)
+        elif isinstance(third, bytes) and (count := count_of(_unpack(third))):
+            yield _REFUSED if third[5] & _IS_REFUSED else _PACKED, (number, count, third)
+    if last := last_ids.get(_LINES.encode()):
+        yield _LINES, (last, b"", None)
+    if last := last_ids.get(_PACKED.encode()):
+        yield _PACKED, (last, 0, b"")
+
+
+def _leaf_records(path: str) -> Iterator[tuple[int, list[int | bytes | None]]]:
+    """Yield the id and the fields of each row in the leaf pages of an SQLite file."""
+    table_leaf = 13
+    with open(path, "rb") as file:
+        for offset in range(0, os.path.getsize(path), _PAGE_BYTES):
+            with contextlib.suppress(OSError, struct.error):
+                file.seek(offset)
+                page = file.read(_PAGE_BYTES)
+                kind, count = struct.unpack_from(">B2xH", page)
+                for at in struct.unpack_from(f">{count}H", page, 8) if kind == table_leaf else ():
+                    size, at = _varint(page, at)
+                    number, at = _varint(page, at)
+                    yield number, _fields_of(page[at : at + size])
+
+
+def _fields_of(record: bytes) -> list[int | bytes | None]:
+    """Return the first three fields of a record, by their "serial types". A text comes as bytes."""
+    fields: list[int | bytes | None] = []
+    body_at, at = _varint(record, 0)
+    head_end = min(body_at, len(record))
+    while at < head_end and len(fields) < 3:
+        kind, at = _varint(record, at)
+        size = (kind - 12) // 2 if kind >= 12 else {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8, 7: 8}.get(kind, 0)
+        data, body_at = record[body_at : body_at + size], body_at + size
+        if kind >= 12:
+            fields.append(data)
+        else:
+            fields.append({0: None, 8: 0, 9: 1}.get(kind, int.from_bytes(data, "big", signed=True)))
+    return fields
+
+
+def _varint(data: bytes, at: int) -> tuple[int, int]:
+    """Return one of SQLite's signed integers of 1 to 9 bytes, and the offset after it."""
+    number = 0
+    for end, byte in enumerate(data[at : at + 8], at + 1):
+        number = number << 7 | byte & 127
+        if byte < 128:
+            return number, end
+    return int.from_bytes(number.to_bytes(7, "big") + data[at + 8 : at + 9], "big", signed=True), at + 9
+
+
+# What waits, and what is given up.
+
+OnReport = Callable[[str, int, Sequence[Column], Union[BaseException, None]], None]
+"""Takes a message, the number of readings, those of them that are known, and the node's error if they were refused."""
+
+
+class Reports:
+    """Counts the readings that will not be stored, and tells the program or the log. Thread-safe."""
+
+    def __init__(self, logger: logging.Logger, on_report: OnReport | None = None) -> None:
+        self.readings = self.count = self.loss_count = 0
+        self._logger = logger
+        self._on_report = on_report
+        self._lock = threading.RLock()
+        self._quiet_until_s: dict[str, float] = {}
+        self._unlogged: dict[str, tuple[int, str]] = {}
+        """For each subject, the number of reports that the log has not shown, and the last of them."""
+
+    def refused(self, columns: Sequence[Column], error: Refused) -> None:
+        how = "for now" if isinstance(error, Forbidden) else "for good"
+        example = next(_lines_of(columns)).decode().strip()
+        text = f"refused {how}: {count_of(columns)} readings such as {example}: {error}"
+        self._report(f"{how} {columns[0].series!r}", text, count_of(columns), columns, error.__cause__)
+
+    def lost(self, subject: str, text: str, count: int, columns: Sequence[Column] = ()) -> None:
+        with self._lock:
+            self.loss_count += 1
+        self._report(subject, text, count, columns, None)
+
+    def warn(self, subject: str, text: str) -> None:
+        """Log a lasting trouble, once a minute."""
+        if self._is_due(subject):
+            self._logger.warning("%s", text)
+
+    def log_omitted(self, *, is_last: bool = False) -> None:
+        """Sum up the reports that the log has not shown, for each subject whose minute is over."""
+        with self._lock:
+            now_s = time.monotonic()
+            self._quiet_until_s = {one: end_s for one, end_s in self._quiet_until_s.items() if end_s > now_s}
+            due = [subject for subject in self._unlogged if is_last or self._is_due(subject)]
+            omitted = [self._unlogged.pop(subject) for subject in due]
+        for count, text in omitted:
+            self._logger.error("%d more readings are not stored. The last report: %s", count, text)
+
+    def _report(
+        self, subject: str, text: str, count: int, columns: Sequence[Column], cause: BaseException | None
+    ) -> None:
+        with self._lock:
+            self.readings += count
+            self.count += 1
+            is_omitted = self._on_report is None and (subject in self._unlogged or not self._is_due(subject))
+            if is_omitted:
+                self._unlogged[subject] = self._unlogged.get(subject, (0, ""))[0] + count, text
+        if self._on_report is not None:
+            self._on_report(text, count, columns, cause)
+        elif not is_omitted:
+            self._logger.error("%s", text)
+
+    def _is_due(self, subject: str) -> bool:
+        with self._lock:
+            if time.monotonic() < self._quiet_until_s.get(subject, 0.0):
+                return False
+            self._quiet_until_s[subject] = time.monotonic() + REPEAT_S
+            return True
+
+
+class Batch:
+    """The readings that are being sent. A refusal divides them into several requests."""
+
+    def __init__(self, columns: list[Column]) -> None:
+        self.count = count_of(columns)
+        self.began_s = columns[0].began_s
+        self.refusals = 0
+        self.requests = [columns]
+        """Those that are left. The first is the next."""
+
+    def rest(self) -> list[Column]:
+        return [column for request in self.requests for column in request]
+
+
+class Backlog:
+    """The readings that no node has confirmed: a batch, then those in the spool, then those in the queue.
+
+    Invariant: a reading is in the queue, or counted in `_dequeued` (batch or spool), or in `settled` (stored or
+    reported). Nobody holds the lock `changed` during I/O, so a write never waits for a disk or a node.
+    """
+
+    def __init__(self, spool: Spool | None, reports: Reports) -> None:
+        self.changed = threading.Condition()
+        self.queue = Queue()
+        self.spool = spool
+        self.batch: Batch | None = None
+        self.settled = 0
+        self._is_in_order = spool is None or spool.is_exclusive
+        """Whether readings settle in the order of their writes. Other writers may fill a shared spool."""
+
+        self._reports = reports
+        self._dequeued = spool.count if spool else 0
+        self._is_moving = False
+
+    @property
+    def waiting(self) -> int:
+        with self.changed:
+            return self._dequeued + count_of(self.queue.columns)
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._dequeued and not self.queue.columns
+
+    def has_settled(self, count: int) -> bool:
+        """Return whether the first `count` readings have settled."""
+        is_spooled = self.spool is not None and (self.spool.count > 0 or self.spool.is_lending)
+        return self.settled >= count and (self._is_in_order or not is_spooled)
+
+    def begin_batch(self, bytes_max: int, size_of: SizeOf) -> None:
+        """Make the oldest readings the batch."""
+        with self._moving():
+            if self.spool:
+                # The batch stays in the spool, and must leave room there.
+                bytes_max = min(bytes_max, self.spool.bytes_max // 4)
+            if self.spool and self.spool.has_readings:
+                columns = self.spool.lend(bytes_max, size_of)
+                if not columns:
+                    self.spool.settle()
+            else:
+                if self.spool and self.spool.count:
+                    self._is_in_order = False
+                columns = self._pop(bytes_max, size_of)
+            self.batch = Batch(columns) if columns else None
+
+    def end_batch(self) -> None:
+        with self._moving():
+            self.batch = None
+            if self.spool and self.spool.state is not SpoolState.CLOSED:
+                self.spool.settle()
+
+    def hold(self, columns: Sequence[Column]) -> None:
+        """Keep refused readings in the spool. The next program may have the right token."""
+        with self._moving():
+            if self.spool:
+                self.spool.hold(columns)
+
+    def is_late(self) -> bool:
+        """Return whether readings in memory have waited too long. Those that only wait for their interval have not."""
+        with self.changed:
+            if self.batch is None:
+                return False
+            is_spooled = self.spool is not None and self.spool.is_lending
+            oldest: Sequence[Batch | Column] = self.queue.columns if is_spooled else [self.batch]
+            return bool(oldest) and time.monotonic() - oldest[0].began_s >= SPOOL_AFTER_S
+
+    def maintain_spool(self) -> None:
+        with self._moving():
+            if self.spool:
+                self.spool.maintain()
+
+    def spool_all(self) -> None:
+        """Move the queue to the spool. The batch is copied, so that its retry stays the same request."""
+        with self._moving():
+            if not self.spool or self.spool.state is not SpoolState.WORKING:
+                return
+            if self.batch and not self.spool.is_lending:
+                self.spool.add(self.batch.rest(), is_lent=True)
+            # Readings that arrive meanwhile are left for the next time, or this might never end.
+            with self.changed:
+                left = count_of(self.queue.columns)
+            while left > 0 and (columns := self._pop(BATCH_BYTES // 4, packed_size)):
+                left -= count_of(columns)
+                try:
+                    self.spool.add(columns)
+                except BaseException:
+                    with self.changed:
+                        self.queue.put_back(columns)
+                        self._dequeued -= count_of(columns)
+                    raise
+
+    def bound_memory(self) -> None:
+        with self.changed:
+            if self.queue.size_bytes <= MEMORY_BYTES_MAX:
+                return
+            lost = []
+            # Make some room, so that not every further write has a loss to report.
+            while self.queue.columns and self.queue.size_bytes > MEMORY_BYTES_MAX - COLUMN_BYTES:
+                lost.append(self.queue.pop())
+            self.settled += count_of(lost)
+            advice = "a spool would keep them"
+            if self.spool:
+                advice = self.spool.problem or "the spool does not keep up"
+            self._lose("memory", lost, f"memory is full, and they are the oldest; {advice}")
+
+    def close(self) -> None:
+        """Spool what is left, for the next program with this spool. Report what cannot be spooled."""
+        with self._moving():
+            if self.spool and not self.is_empty:
+                self.spool.retry_now()
+        self.spool_all()
+        with self._moving():
+            lost = []
+            if self.batch and not (self.spool and self.spool.is_lending):
+                lost, self.batch = self.batch.rest(), None
+            with self.changed:
+                rest = [self.queue.pop() for _ in range(len(self.queue.columns))]
+                self._dequeued += count_of(rest)
+            why = "the cluster did not take them in time"
+            if any(column.is_undated for column in rest) and time.time_ns() < CLOCK_SET_NS:
+                why = "the clock was never set"
+            if self.spool:
+                self.spool.close()
+            self._lose("end", lost + rest, why)
+
+    def _pop(self, bytes_max: int, size_of: SizeOf) -> list[Column]:
+        with self.changed:
+            columns = self.queue.pop_batch(bytes_max, size_of)
+            self._dequeued += count_of(columns)
+            return columns
+
+    def _lose(self, subject: str, columns: Sequence[Column], why: str) -> None:
+        if count := count_of(columns):
+            self._reports.lost(subject, f"{count} readings are lost: {why}", count, columns)
+
+    @contextlib.contextmanager
+    def _moving(self) -> Iterator[None]:
+        """Let one thread at a time move readings between queue, batch and spool, and count them afterwards.
+
+        A second lock would not do. The handler of SIGTERM may interrupt a write, and only a wait releases its lock.
+        """
+        with self.changed:
+            self.changed.wait_for(lambda: not self._is_moving)
+            self._is_moving = True
+        try:
+            with contextlib.suppress(SpoolFailed):
+                yield
+            if self.spool and self.spool.problem:
+                self._reports.warn("spool", self.spool.problem)
+            while self.spool and self.spool.losses:
+                self._reports.lost(*self.spool.losses.pop(0))
+        finally:
+            with self.changed:
+                left = (self.spool.count if self.spool else 0) + (self.batch.count if self.batch else 0)
+                self.settled += self._dequeued - left
+                self._dequeued, self._is_moving = left, False
+                self.changed.notify_all()
+
+
+# Sending.
+
+
 class Unreachable(Exception):
     """No node took the readings. They may be sent again as they are."""
 
 
 class Refused(Exception):
-    """The node will never take these readings together: they are too many, or at least one is wrong."""
+    """The node will never take these readings together: they are too many, or at least one is wrong.
+
+    If the transport knows which, `division` has the refused readings and the others.
+    """
+
+    def __init__(self, reason: object, division: tuple[list[Column], list[Column]] | None = None) -> None:
+        super().__init__(reason)
+        self.division = division
 
 
 class SeriesRefused(Refused):
@@ -142,397 +1237,415 @@ class Forbidden(SeriesRefused):
     """The node refuses a series for a reason that the owner can remove, such as the scope of the token."""
 
 
-class Outbox:
-    """Keeps readings in memory and in a spool until `_deliver` has stored them, oldest first. Thread-safe.
+class Transport(abc.ABC):
+    """A protocol that brings readings to the nodes."""
 
-    One thread sends. Another one spools, so that a node that hangs does not keep readings from the disk. Neither holds
-    the lock `_changed` during I/O, so a write never waits for them.
+    grace_s = 0.0
+    """How much longer than its timeout `close` waits for an answer, rather than report the readings as lost."""
 
-    Invariant: a reading is in `_queue`, or counted in `_dequeued` (being sent, or in the spool), or in `_settled`
-    (stored, or reported to `_report`).
-    """
+    @abc.abstractmethod
+    def size_of(self, column: Column) -> int:
+        """Return about how many bytes a column takes in a request."""
 
-    _log = log
-    _is_inherited = False
-
-    def __init__(self, spool: _Spool | None, *, batch_readings: int, interval_s: float = 0.0) -> None:
-        """Start the threads. Requests are at least `interval_s` apart, unless a batch is full or somebody waits."""
-        self._spool = spool
-        self._batch_readings = batch_readings
-        self._interval_s = interval_s
-        self._changed = threading.Condition()
-        self._queue: deque[Column] = deque()
-        self._queue_bytes = 0
-        self._growing: dict[tuple[Key, bool], Column] = {}
-        self._dequeued = spool.count if spool else 0
-        self._settled = self._loss_reports = 0
-        self._flush_until = 0
-        self._batch: list[Column] = []
-        self._batch_ids: tuple[int, int] | None = None
-        """The first and last id of the batch's lines, if it is in the spool."""
-
-        self._parts: list[list[Column]] = []
-        """The requests that are left of the batch. The last is the next."""
-
-        self._last_clock_ns = self._last_time_ns = 0
-        self._next_send_s = self._spool_retry_s = self._failed_s = 0.0
-        self._give_up_s = math.inf
-        self._is_moving = self._is_ended = False
-        self._must_spool = threading.Event()
-        self._next_complaint_s: dict[str, float] = {}
-        self._report_damage()
-        self._thread = threading.Thread(target=self._run_sender, name="raftberry-writer", daemon=True)
-        self._thread.start()
-        if spool:
-            threading.Thread(target=self._run_spooler, name="raftberry-spooler", daemon=True).start()
-        _open_writers.add(self)
-        _close_at_end_of_child()
-        if spool or interval_s:
-            _close_on_terminate()
-
-    def _choose_first_node(self) -> None:
-        """Find the node that the first request goes to."""
-        raise NotImplementedError
-
-    def _deliver(self, part: list[Column]) -> None:
+    @abc.abstractmethod
+    def send(self, request: list[Column]) -> None:
         """Store readings on a majority, or raise Unreachable or Refused. A retry passes the same list."""
-        raise NotImplementedError
 
-    def _report(self, text: str, count: int, columns: Sequence[Column], cause: BaseException | None) -> None:
-        """Tell the program about `count` readings that this outbox will not store."""
-        self._log.error("%s", text)
+    @abc.abstractmethod
+    def close(self) -> None:
+        """Close the connections. Any thread may call this."""
 
-    def _disconnect(self) -> None:
-        raise NotImplementedError
 
-    def take(self, values: Sequence[tuple[Key, Any]], time_ns: int | None = None) -> None:
-        """Queue valid values with one time, by default that of this call."""
-        with self._changed:
-            self._check_open()
-            is_undated = False
-            if time_ns is None:
-                clock_ns = time.time_ns()
-                is_undated = clock_ns < CLOCK_SET_NS
-                # A coarse clock repeats its time, and a second reading with the same time would replace the first.
-                self._last_time_ns = self._last_time_ns + 1 if clock_ns == self._last_clock_ns else clock_ns
-                self._last_clock_ns = clock_ns
-                time_ns = _steady_ns() if is_undated else self._last_time_ns
-            for key, value in values:
-                column = self._growing.get((key, is_undated))
-                if column is not None and column.size_bytes < COLUMN_BYTES:
-                    self._queue_bytes += column.append(time_ns, value)
-                else:
-                    column = Column(key, [(time_ns, value)], is_undated=is_undated)
-                    self._enqueue(column)
-                    self._growing[key, is_undated] = column
-        if self._queue_bytes > MEMORY_BYTES_MAX // 2:
-            self._bound_memory()
+class RequestSize:
+    """Lets requests grow beyond REQUEST_BYTES_MIN only while the cluster confirms them within REQUEST_S."""
 
-    @property
-    def waiting(self) -> int:
-        """Number of readings that are not yet on disk on a majority of the nodes."""
-        with self._changed:
-            return self._dequeued + sum(map(len, self._queue))
+    def __init__(self) -> None:
+        self._proven_bytes = self._proven_s = 0.0
 
-    @property
-    def is_closed(self) -> bool:
-        return self._give_up_s < math.inf
+    def limit(self, now_s: float) -> int:
+        # After a pause, the link may be another one.
+        is_recent = now_s - self._proven_s < RETRY_DELAY_MAX_S
+        return int(max(REQUEST_BYTES_MIN, self._proven_bytes if is_recent else 0))
 
-    def flush(self, timeout_s: float = 10.0) -> bool:
-        """Wait until every reading so far is on disk on a majority, or refused.
+    def note(self, size_bytes: int, began_s: float, ended_s: float) -> None:
+        """Learn from a confirmed request. A small and quick one tells nothing about the link."""
+        took_s = max(ended_s - began_s, 1e-6)
+        if took_s > REQUEST_S or 2 * size_bytes >= self.limit(began_s):
+            self._proven_bytes = min(size_bytes * REQUEST_S / took_s, 2 * size_bytes, BATCH_BYTES)
+            self._proven_s = ended_s
 
-        Return False after timeout_s, or if readings were lost meanwhile.
-        """
-        with self._changed:
-            reports_before = self._loss_reports
-            return self._wait_until_settled(timeout_s) and self._loss_reports == reports_before
+    def reset(self) -> None:
+        self._proven_bytes = 0.0
 
-    def _wait_until_settled(self, timeout_s: float) -> bool:
-        with self._changed:
-            # Later readings begin new columns, so they are settled after these.
-            self._growing.clear()
-            until = self._flush_until = self._settled + self.waiting
-            self._changed.notify_all()
+
+class DeliveryState(enum.Enum):
+    RUNNING = enum.auto()
+    FINISHING = enum.auto()
+    """It stops once nothing waits, or its time is up."""
+    STOPPED = enum.auto()
+
+
+class Delivery:
+    """Sends a backlog, oldest first. Only one request is in flight, so that a series keeps its order."""
+
+    def __init__(self, backlog: Backlog, transport: Transport, reports: Reports, interval_s: float) -> None:
+        """Keep requests `interval_s` apart, unless readings pile up or somebody waits for them."""
+        self.state = DeliveryState.RUNNING
+        self.failure: Exception | None = None
+        """Why the last request got no answer."""
+
+        self._backlog = backlog
+        self._transport = transport
+        self._reports = reports
+        self._interval_s = interval_s
+        self._size = RequestSize()
+        self._next_send_s = 0.0
+        self._flush_until = 0
+        self._give_up_s = math.inf
+
+    def flush(self, timeout_s: float) -> bool:
+        """Send now, and return whether all readings so far have settled within `timeout_s`."""
+        backlog = self._backlog
+        with backlog.changed:
+            backlog.queue.seal()
+            until = self._flush_until = backlog.settled + backlog.waiting
+            backlog.changed.notify_all()
 
             def is_done() -> bool:
-                # Readings pass a spool that has failed, and another writer may fill a shared one. The count then
-                # does not tell which readings are settled.
-                if self._spool and (self._spool_retry_s or not self._spool.is_exclusive):
-                    return not self.waiting
-                return self._settled >= until
+                return backlog.is_empty or backlog.has_settled(until)
 
-            self._changed.wait_for(lambda: is_done() or self._is_ended, min(timeout_s, threading.TIMEOUT_MAX))
+            backlog.changed.wait_for(
+                lambda: is_done() or self._is_given_up(), min(timeout_s, threading.TIMEOUT_MAX)
+            )
             return is_done()
 
-    def close(self, timeout_s: float = 5.0) -> None:
-        """Send waiting readings for at most timeout_s. The rest goes to the spool, or is dropped with a log line."""
-        if self._is_ended:
-            return
-        with self._changed:
-            self._give_up_s = min(self._give_up_s, time.monotonic() + min(timeout_s, threading.TIMEOUT_MAX))
-        try:
-            self._wait_until_settled(timeout_s)
-        finally:
-            self._keep_the_rest()
-            self._disconnect()
-            _open_writers.discard(self)
-            _end_if_terminated()
+    def finish(self, timeout_s: float) -> None:
+        """Let `run` return once nothing waits, or after `timeout_s`."""
+        with self._backlog.changed:
+            if self.state is DeliveryState.RUNNING:
+                self.state = DeliveryState.FINISHING
+            self._give_up_s = min(self._give_up_s, time.monotonic() + timeout_s)
+            self._backlog.changed.notify_all()
 
-    def _check_open(self) -> None:
-        if self.is_closed:
-            raise ValueError("this writer is closed")
+    def stop(self, grace_s: float) -> None:
+        """Send no further request, and wait up to `grace_s` for the answer to the one in flight."""
+        with self._backlog.changed:
+            self.finish(0)
+            self._backlog.changed.wait_for(lambda: self.state is DeliveryState.STOPPED, grace_s)
 
-    # The queue. These are called with the lock held.
-
-    def _enqueue(self, column: Column) -> None:
-        self._queue.append(column)
-        self._queue_bytes += column.size_bytes
-        if len(self._queue) == 1 or self._queue_bytes >= BATCH_BYTES:
-            self._changed.notify_all()
-
-    def _pop(self) -> Column:
-        column = self._queue.popleft()
-        self._queue_bytes -= column.size_bytes
-        place = (column.series, column.kind), column.is_undated
-        if self._growing.get(place) is column:
-            del self._growing[place]
-        return column
-
-    def _is_datable(self) -> bool:
-        """Return whether there is a first reading that has a time, or can have one now."""
-        return bool(self._queue) and (not self._queue[0].is_undated or time.time_ns() >= CLOCK_SET_NS)
-
-    def _pop_batch(self, readings_max: int) -> list[Column]:
-        offset_ns = time.time_ns() - _steady_ns()
-        batch: list[Column] = []
-        count_end, bytes_end = self._dequeued + readings_max, self._queue_bytes - BATCH_BYTES
-        while self._is_datable() and self._dequeued < count_end and self._queue_bytes > bytes_end:
-            column = self._pop()
-            if column.is_undated:
-                column = Column(
-                    (column.series, column.kind), ((at + offset_ns, value) for at, value in column)
-                )
-            batch.append(column)
-            self._dequeued += len(column)
-        return batch
-
-    # The sender's thread.
-
-    def _run_sender(self) -> None:
+    def run(self) -> None:
         delay_s = RETRY_DELAY_S
-        is_first = True
         while self._wait_for_work():
             try:
-                if is_first:
-                    is_first = False
-                    self._choose_first_node()
                 self._send_batch()
                 delay_s = RETRY_DELAY_S
             except Exception as error:  # noqa: BLE001 - whatever went wrong, the readings are kept and retried
-                self._failed_s = time.monotonic()
-                self._complain("nodes", f"{error}; {self.waiting} readings wait")
+                if self._is_given_up():
+                    break
+                self.failure = error
+                self._size.reset()
+                self._reports.warn("nodes", f"{error}; {self._backlog.waiting} readings wait")
                 self._pause(delay_s * random.uniform(0.7, 1.3))
                 delay_s = min(delay_s * 2, RETRY_DELAY_MAX_S)
+        with self._backlog.changed:
+            self.state = DeliveryState.STOPPED
+            self._backlog.changed.notify_all()
+
+    def _is_given_up(self) -> bool:
+        return time.monotonic() >= self._give_up_s
+
+    def _is_hurried(self) -> bool:
+        return self._flush_until > self._backlog.settled
 
     def _pause(self, pause_s: float) -> None:
         """Wait before a retry. A flush or a close cuts a long pause short, or it might end without one attempt."""
-        time.sleep(max(0.0, min(pause_s, 1.0, self._give_up_s - time.monotonic())))
-        with self._changed:
-            self._changed.wait_for(lambda: self._is_ended or self._flush_until > self._settled, pause_s - 1.0)
+        with self._backlog.changed:
+            self._backlog.changed.wait_for(self._is_given_up, min(pause_s, 1.0))
+            self._backlog.changed.wait_for(lambda: self._is_given_up() or self._is_hurried(), pause_s - 1.0)
 
     def _wait_for_work(self) -> bool:
-        """Wait until a batch is due. Return False once the outbox is closed and has no readings or no time left."""
-        with self._changed:
-            while not self.is_closed or (time.monotonic() < self._give_up_s and self.waiting):
+        """Wait until a batch is due. Return False if there will be none."""
+        backlog = self._backlog
+        with backlog.changed:
+            while not self._is_given_up() and (self.state is DeliveryState.RUNNING or not backlog.is_empty):
                 wait_s = self._next_send_s - time.monotonic()
-                is_due = wait_s <= 0 or self._flush_until > self._settled or self._queue_bytes >= BATCH_BYTES
-                if self._parts or self._has_spooled() or (is_due and self._is_datable()):
+                is_due = wait_s <= 0 or self._is_hurried() or backlog.queue.size_bytes >= BATCH_BYTES
+                is_spooled = backlog.spool is not None and backlog.spool.has_readings
+                if backlog.batch or is_spooled or (is_due and backlog.queue.is_ready()):
                     return True
-                if is_due and self._queue:
-                    self._complain("clock", "this machine's clock is not set: readings wait until it is")
-                # Nothing announces that the clock was set, or that the spool works again.
-                self._changed.wait((1.0 if is_due else wait_s) if self._queue or self._dequeued else None)
+                if is_due and backlog.queue.columns:
+                    self._reports.warn("clock", "this machine's clock is not set: readings wait until it is")
+                    # Nothing announces that the clock was set.
+                    wait_s = 1.0
+                backlog.changed.wait(wait_s if backlog.queue.columns else None)
         return False
 
-    def _has_spooled(self) -> bool:
-        return bool(self._spool and self._spool.count) and time.monotonic() >= self._spool_retry_s
+    def _begin_batch(self) -> None:
+        began_s = time.monotonic()
+        self._backlog.begin_batch(self._size.limit(began_s), self._transport.size_of)
+        with self._backlog.changed:
+            # What did not fit into this request is due already. What was written since is not.
+            columns = self._backlog.queue.columns
+            is_cut = bool(columns) and columns[0].began_s < began_s
+            self._next_send_s = began_s if is_cut else began_s + self._interval_s
 
     def _send_batch(self) -> None:
         """Send the rest of the batch, or else the next one. Raise Unreachable if no node takes it."""
-        if not self._parts:
-            with self._moving():
-                self._begin_batch()
-        while self._parts and not self._is_ended:
-            try:
-                self._deliver(self._parts[-1])
-                self._parts.pop()
-            except Refused as error:
-                self._parts[-1:] = self._divide(self._parts[-1], error)[::-1]
-        with self._moving():
-            ids, self._batch, self._batch_ids = self._batch_ids, [], None
-            if self._spool and ids:
-                self._spool.remove(ids[1], first=ids[0])
-
-    def _begin_batch(self) -> None:
-        if self._is_ended:
+        if self._backlog.batch is None:
+            self._begin_batch()
+        if (batch := self._backlog.batch) is None:
             return
-        if self._spool and self._has_spooled():
-            last, lines = self._spool.first(BATCH_READINGS)
-            self._batch, self._batch_ids = _columns_of(lines), (1, last)
-            if lost := len(lines) - sum(map(len, self._batch)):
-                self._report_loss(f"the spool {self._spool} is damaged: {lost} readings are lost", lost)
-        else:
-            with self._changed:
-                # The backlog of an outage goes in small requests, which a weak link and a small memory can take.
-                is_backlog = bool(self._queue) and self._queue[0].began_s < self._failed_s
-                self._batch = self._pop_batch(BATCH_READINGS if is_backlog else self._batch_readings)
-        self._parts = [self._batch] if self._batch else []
-        self._next_send_s = time.monotonic() + self._interval_s
+        while batch.requests:
+            if self._is_given_up():
+                return
+            request, *later = batch.requests
+            try:
+                self._send(request)
+                batch.requests = later
+            except Refused as error:
+                batch.refusals += 1
+                batch.requests = self._divide(request, error, is_first=batch.refusals == 1) + later
+            self.failure = None
+        self._backlog.end_batch()
 
-    def _divide(self, part: list[Column], error: Refused) -> list[list[Column]]:
+    def _send(self, request: list[Column]) -> None:
+        began_s = time.monotonic()
+        self._transport.send(request)
+        self._size.note(sum(map(self._transport.size_of, request)), began_s, time.monotonic())
+
+    def _divide(self, request: list[Column], error: Refused, *, is_first: bool) -> list[list[Column]]:
         """Report the refused readings of a request, and return the rest. Return its halves if they are not known."""
-        rest = []
-        if isinstance(error, Forbidden) and (outside := _outside_of_scopes(part, str(error))):
-            rest = [column for column in part if column.series not in outside]
-            part = [column for column in part if column.series in outside]
-        elif len(part) > 1:
-            return [part[: len(part) // 2], part[len(part) // 2 :]]
-        elif (middle := len(part[0]) // 2) and not isinstance(error, SeriesRefused):
-            key, readings = (part[0].series, part[0].kind), list(part[0])
-            return [[Column(key, readings[:middle])], [Column(key, readings[middle:])]]
-        count = sum(map(len, part))
-        how = "for now" if isinstance(error, Forbidden) else "for good"
-        example = next(_lines_of(part)).decode().strip()
-        text = f"refused {how}: {count} readings such as {example}: {error}"
-        self._report(text, count, part, error.__cause__)
-        if isinstance(error, Forbidden) and self._spool:
-            # The next program with this spool may have the right token.
-            with self._moving():
-                self._add_to_spool(part, is_held=True)
-        return [rest] if rest else []
+        if error.division is None and len(request) > 1:
+            return _halves(request)
+        middle = len(request[0]) // 2
+        if error.division is None and middle and not isinstance(error, SeriesRefused):
+            return [[request[0].slice(0, middle)], [request[0].slice(middle, len(request[0]))]]
+        refused, rest = error.division or (request, [])
+        if refused and isinstance(error, Forbidden):
+            self._backlog.hold(refused)
+        if refused:
+            self._reports.refused(refused, error)
+        # A node may name one series at a time. If it refuses many, the whole rest must not be sent again for each.
+        return [rest] if rest and is_first else _halves(rest)
 
-    # The spool.
 
-    @contextlib.contextmanager
-    def _moving(self) -> Iterator[None]:
-        """Let one thread at a time move readings between queue, batch and spool, and count them afterwards.
+def _halves(request: list[Column]) -> list[list[Column]]:
+    middle = len(request) // 2
+    return [half for half in (request[:middle], request[middle:]) if half]
 
-        A second lock would not do. The handler of SIGTERM may interrupt a write, and only a wait releases its lock.
-        """
-        with self._changed:
-            self._changed.wait_for(lambda: not self._is_moving)
-            self._is_moving = True
+
+class OutboxState(enum.Enum):
+    OPEN = enum.auto()
+    CLOSING = enum.auto()
+    CLOSED = enum.auto()
+    INHERITED = enum.auto()
+    """A copy in a forked child. It has no threads, and its readings are the parent's."""
+
+
+class Outbox:
+    """Takes readings, and runs the threads that deliver and spool them. Thread-safe.
+
+    These are two threads, so that a node that hangs does not keep readings from the disk.
+    """
+
+    def __init__(
+        self,
+        owner: object,
+        transport: Transport,
+        spool: Spool | None,
+        reports: Reports,
+        *,
+        interval_s: float = 0.0,
+    ) -> None:
+        """Start the threads. They end at `close`, or when `owner` is garbage and nothing waits."""
+        self.state = OutboxState.OPEN
+        self.reports = reports
+        self.backlog = Backlog(spool, reports)
+        self.delivery = Delivery(self.backlog, transport, reports, interval_s)
+        self._transport = transport
+        self._clock = Clock()
+        self._must_spool = threading.Event()
+        self.backlog.maintain_spool()
+        hooks.add(self)
+        threading.Thread(target=self._run_sender, name="raftberry-writer", daemon=True).start()
+        threading.Thread(target=self._run_spooler, name="raftberry-spooler", daemon=True).start()
+        weakref.finalize(owner, self.delivery.finish, math.inf).atexit = False
+
+    def check_open(self) -> None:
+        if self.state is OutboxState.INHERITED:
+            raise ValueError("this client was made before a fork: make a new one in each process")
+        if self.state is not OutboxState.OPEN:
+            raise ValueError("this client is closed")
+
+    def take(self, values: Sequence[tuple[Key, Any]], time_ns: int | None = None) -> None:
+        """Queue valid values with one time, by default that of this call."""
+        backlog = self.backlog
+        with backlog.changed:
+            self.check_open()
+            before_bytes, is_undated = backlog.queue.size_bytes, False
+            if time_ns is None:
+                time_ns, is_undated = self._clock.now()
+            backlog.queue.add(values, time_ns, is_undated)
+            self._note_growth(before_bytes)
+
+    def take_column(self, column: Column) -> None:
+        """Queue a column. While the cluster or the spool is making room, wait for it rather than drop readings."""
+        backlog = self.backlog
+        with backlog.changed:
+            while self.state is OutboxState.OPEN and self._is_congested():
+                backlog.changed.wait(RETRY_DELAY_S)
+            self.check_open()
+            before_bytes = backlog.queue.size_bytes
+            backlog.queue.add_column(column)
+            self._note_growth(before_bytes)
+
+    def close(self, timeout_s: float) -> None:
+        """Send waiting readings for at most `timeout_s`. The rest goes to the spool, or is reported."""
+        with self.backlog.changed:
+            if self.state in (OutboxState.CLOSED, OutboxState.INHERITED):
+                return
+            self.state = OutboxState.CLOSING
         try:
-            yield
-        except (sqlite3.Error, OSError) as error:
-            self._spool_retry_s = time.monotonic() + RETRY_DELAY_MAX_S
-            self._complain("spool", f"the spool {self._spool} cannot be used: {error}")
-            if self._spool and not self._is_ended and not isinstance(error, sqlite3.OperationalError):
-                # Waiting does not mend damage. The new file may give the ids of the batch to other lines.
-                self._batch_ids = self._batch_ids and (0, 0)
-                with contextlib.suppress(sqlite3.Error, OSError):
-                    self._spool.close()
-                    self._spool.open()
-                    self._spool_retry_s = time.monotonic() + RETRY_DELAY_S
-                self._report_damage()
+            self.delivery.finish(timeout_s)
+            self.delivery.flush(timeout_s)
         finally:
-            with self._changed:
-                left = self._spool.count if self._spool else 0
-                left += 0 if self._batch_ids else sum(map(len, self._batch))
-                self._settled += self._dequeued - left
-                self._dequeued, self._is_moving = left, False
-                self._changed.notify_all()
+            # A batch in flight can go to the spool, as a repeat counts once.
+            self.delivery.stop(0.0 if self.backlog.spool else self._transport.grace_s)
+            self.backlog.close()
+            self.state = OutboxState.CLOSED
+            self._must_spool.set()
+            self._transport.close()
+            self.reports.log_omitted(is_last=True)
+            hooks.remove(self)
 
-    def _report_damage(self) -> None:
-        while self._spool and self._spool.losses:
-            self._report_loss(*self._spool.losses.pop())
+    def disown(self) -> None:
+        """End this copy in a forked child. A thread of the parent may have held its lock."""
+        self.state = OutboxState.INHERITED
+        self.backlog.changed = threading.Condition()
+        self.delivery.finish(0)
+
+    def _note_growth(self, before_bytes: int) -> None:
+        size_bytes = self.backlog.queue.size_bytes
+        if before_bytes <= 0 or before_bytes < BATCH_BYTES <= size_bytes:
+            self.backlog.changed.notify_all()
+        if size_bytes > MEMORY_BYTES_MAX // 2:
+            if self.backlog.spool and self.backlog.spool.state is SpoolState.WORKING:
+                self._must_spool.set()
+            self.backlog.bound_memory()
+
+    def _is_congested(self) -> bool:
+        waiting, spool = self.backlog.queue, self.backlog.spool
+        if waiting.columns and not waiting.is_ready():
+            return False
+        if self.delivery.failure is None:
+            return waiting.size_bytes > MEMORY_BYTES_MAX // 8 or (spool is not None and spool.is_half_full)
+        can_spool = spool is not None and spool.state is SpoolState.WORKING
+        return can_spool and waiting.size_bytes > MEMORY_BYTES_MAX // 2
+
+    def _run_sender(self) -> None:
+        self.delivery.run()
+        if self.state is OutboxState.OPEN:
+            # Its owner is gone.
+            self.close(0)
 
     def _run_spooler(self) -> None:
-        while not self._is_ended:
-            is_urgent = self._must_spool.wait(max(SPOOL_AFTER_S / 10, 0.01))
+        # Without a spool, only the log needs this thread.
+        period_s = max(SPOOL_AFTER_S / 10, 0.01) if self.backlog.spool else REPEAT_S
+        while self.state is not OutboxState.CLOSED:
+            is_urgent = self._must_spool.wait(period_s)
             self._must_spool.clear()
-            with self._changed:
-                unsaved = self._batch if self._batch and not self._batch_ids else self._queue
-                # Readings that only wait for their interval are not late.
-                is_late = (
-                    bool(self._parts and unsaved) and time.monotonic() - unsaved[0].began_s >= SPOOL_AFTER_S
-                )
-            if (is_urgent or is_late) and time.monotonic() >= self._spool_retry_s:
-                self._spool_all()
-
-    def _spool_all(self) -> None:
-        """Move the queue to the spool. The batch is copied, so that its retry stays the same request."""
-        with self._moving():
-            if self._batch and not self._batch_ids:
-                self._batch_ids = self._add_to_spool(self._batch)
-            # Readings that arrive meanwhile are left for the next time, or this might never end.
-            left = len(self._queue)
-            while left > 0:
-                with self._changed:
-                    columns = self._pop_batch(BATCH_READINGS)
-                left -= len(columns) or left
-                try:
-                    self._add_to_spool(columns)
-                except BaseException:
-                    with self._changed:
-                        self._queue.extendleft(reversed(columns))
-                        self._queue_bytes += sum(column.size_bytes for column in columns)
-                        self._dequeued -= sum(map(len, columns))
-                    raise
-
-    def _add_to_spool(self, columns: Sequence[Column], *, is_held: bool = False) -> tuple[int, int]:
-        """Return the first and the last id of the new lines."""
-        assert self._spool
-        last, lost = self._spool.add(_lines_of(columns), is_held=is_held)
-        if lost:
-            self._report_loss(f"the spool is full: {lost} of the oldest readings are lost", lost)
-        return last - sum(map(len, columns)) + 1, last
-
-    def _bound_memory(self) -> None:
-        self._must_spool.set()
-        with self._changed:
-            if self._queue_bytes <= MEMORY_BYTES_MAX:
-                return
-            lost = []
-            # Make some room, so that not every further write has a loss to report.
-            while self._queue and self._queue_bytes > MEMORY_BYTES_MAX - COLUMN_BYTES:
-                lost.append(self._pop())
-            advice = "the spool does not keep up" if self._spool else "a spool would keep them"
-            self._settled += sum(map(len, lost))
-            self._lose(lost, f"memory is full, and they are the oldest; {advice}")
-
-    def _keep_the_rest(self) -> None:
-        """Spool what was not confirmed. It is sent when the next writer uses the same spool."""
-        if self._spool:
-            self._spool_all()
-        with self._moving(), self._changed:
-            lost = [column for part in self._parts for column in part if self._batch and not self._batch_ids]
-            lost += [self._pop() for _ in range(len(self._queue))]
-            self._batch, self._batch_ids, self._is_ended, self._give_up_s = [], None, True, 0.0
-            is_undated = any(column.is_undated for column in lost) and time.time_ns() < CLOCK_SET_NS
-            self._lose(
-                lost, "the clock was never set" if is_undated else "the cluster did not take them in time"
-            )
-            if self._spool:
-                self._spool.close()
-
-    def _lose(self, columns: Sequence[Column], why: str) -> None:
-        if count := sum(map(len, columns)):
-            self._report_loss(f"{count} readings are lost: {why}", count, columns)
-
-    def _report_loss(self, text: str, count: int, columns: Sequence[Column] = ()) -> None:
-        with self._changed:
-            self._loss_reports += 1
-        self._report(text, count, columns, None)
-
-    def _complain(self, subject: str, text: str) -> None:
-        """Log each subject at most once a minute: an outage may be long."""
-        if time.monotonic() >= self._next_complaint_s.get(subject, 0.0) and not self._is_ended:
-            self._next_complaint_s[subject] = time.monotonic() + 60
-            self._log.warning("%s", text)
+            self.backlog.maintain_spool()
+            if is_urgent or self.backlog.is_late():
+                self.backlog.spool_all()
+            self.reports.log_omitted()
 
 
-class Writer(Outbox):
+class ProcessHooks:
+    """Closes the outboxes when the process ends or is told to, and disowns them in a forked child."""
+
+    def __init__(self) -> None:
+        self.restart_lock = threading.Lock()
+        """Held while a forked child replaces an inherited outbox."""
+
+        self._outboxes: set[Outbox] = set()
+        self._inherited: list[Outbox] = []
+        """Kept from the garbage collector, which would roll back the parent's transaction in a spool."""
+
+        self._signal: int | None = None
+        atexit.register(self._close_all)
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._disown_all)
+
+    def add(self, outbox: Outbox) -> None:
+        self._outboxes.add(outbox)
+        self._close_at_end_of_child()
+        self._close_on_signals()
+
+    def remove(self, outbox: Outbox) -> None:
+        self._outboxes.discard(outbox)
+        self._end_if_signalled()
+
+    def _close_all(self) -> None:
+        for outbox in list(self._outboxes):
+            outbox.close(5.0)
+
+    def _disown_all(self) -> None:
+        self.restart_lock = threading.Lock()
+        while self._outboxes:
+            self._inherited.append(self._outboxes.pop())
+            self._inherited[-1].disown()
+
+    def _close_at_end_of_child(self) -> None:
+        """Close the outboxes when a child of multiprocessing ends. It skips atexit, but waits for its threads."""
+        name, module = "raftberry-closer", sys.modules.get("multiprocessing")
+
+        def close_last() -> None:
+            # It counts as a daemon if a daemon has forked it, as in a Pool.
+            threading.main_thread().join()
+            while others := [
+                t for t in threading.enumerate() if t.is_alive() and not t.daemon and t.name != name
+            ]:
+                others[0].join()
+            self._close_all()
+
+        # A child has no parent_process yet while it imports the main module.
+        is_child = module and (module.parent_process() or hasattr(module.current_process(), "_inheriting"))
+        if is_child and all(thread.name != name for thread in threading.enumerate()):
+            threading.Thread(target=close_last, name=name, daemon=False).start()
+
+    def _close_on_signals(self) -> None:
+        """Close the outboxes when systemd stops the program or its terminal hangs up. Keep its handlers and nohup."""
+        if threading.current_thread() is not threading.main_thread():
+            return
+        for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
+            if signal.getsignal(number) == signal.SIG_DFL:
+                signal.signal(number, self._on_signal)
+
+    def _on_signal(self, number: int, _frame: FrameType | None) -> None:
+        self._signal = self._signal or number
+        for outbox in list(self._outboxes):
+            # If the signal has interrupted a `close` in this thread, that call goes on and ends the process.
+            if outbox.state is OutboxState.OPEN:
+                spool = outbox.backlog.spool
+                can_spool = spool is not None and spool.state is SpoolState.WORKING
+                outbox.close(0.0 if can_spool and outbox.delivery.failure else 2.0)
+        self._end_if_signalled()
+
+    def _end_if_signalled(self) -> None:
+        if self._signal and not self._outboxes:
+            # Only the main thread may do this. From another one, the signal brings it here.
+            with contextlib.suppress(ValueError):
+                signal.signal(self._signal, signal.SIG_DFL)
+            os.kill(os.getpid(), self._signal)
+
+
+hooks = ProcessHooks()
+
+
+# Writing by HTTP.
+
+
+class Writer:
     """Sends readings to a cluster in the background.
 
     nodes: `HOST`, `HOST:PORT` of the web port, or `http://HOST:PORT`. Any of them will do; name all.
@@ -546,27 +1659,11 @@ class Writer(Outbox):
     def __init__(
         self, nodes: str | Sequence[str], token: str = "", spool: str | os.PathLike[str] = ""
     ) -> None:
-        names = [nodes] if isinstance(nodes, str) else list(nodes)
-        if not names:
+        self._names = [nodes] if isinstance(nodes, str) else list(nodes)
+        if not self._names:
             raise ValueError("name at least one node of the cluster")
-        self._nodes = [_Node(name, token) for name in names]
-        super().__init__(_Spool(spool) if spool else None, batch_readings=BATCH_READINGS)
-        self._arguments = names, token, str(self._spool or "")
-
-    def take(self, values: Sequence[tuple[Key, Any]], time_ns: int | None = None) -> None:
-        if self._is_inherited:
-            # A forked child starts its own threads and connections. Writers can share a spool.
-            with _inherited[self][0]:
-                if self._is_inherited:
-                    nodes, token, spool = self._arguments
-                    try:
-                        Writer.__init__(self, nodes, token, spool)
-                    except sqlite3.OperationalError as error:
-                        # After a fork during a transaction, the child's SQLite takes the file as locked for ever.
-                        log.warning("this forked process goes on without a spool: %s", error)
-                        Writer.__init__(self, nodes, token)
-                    self._is_inherited = False
-        super().take(values, time_ns)
+        self._token = token
+        self._outbox = self._start(spool)
 
     def write(self, sensor: str, metrics: Mapping[str, Number] | None = None, **more: Number) -> None:
         """Take readings of a sensor and return at once.
@@ -581,7 +1678,7 @@ class Writer(Outbox):
                 log.error("refused for good: %s/%s: %d has more than 64 bits", sensor, name, value)
             elif _is_reading(value):
                 taken.append(((series_of(sensor, name), _kind_of(value)), value))
-        self.take(taken)
+        self._take(taken)
 
     def write_text(
         self, sensor: str, metrics: Mapping[str, str | None] | None = None, **more: str | None
@@ -591,7 +1688,7 @@ class Writer(Outbox):
         A text stays text, also "21.5". It has at most TEXT_BYTES_MAX bytes of UTF-8.
         """
         values = {**(metrics or {}), **more}
-        self.take(
+        self._take(
             [
                 ((series_of(sensor, name), TEXT), checked_text(text))
                 for name, text in values.items()
@@ -605,106 +1702,99 @@ class Writer(Outbox):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _choose_first_node(self) -> None:
-        first = first_reachable([node.address for node in self._nodes])
-        self._nodes = self._nodes[first:] + self._nodes[:first]
+    @property
+    def waiting(self) -> int:
+        """Number of readings that are not yet on disk on a majority of the nodes."""
+        return self._outbox.backlog.waiting
 
-    def _deliver(self, part: list[Column]) -> None:
+    def flush(self, timeout_s: float = 10.0) -> bool:
+        """Wait until every reading so far is on disk on a majority, or refused.
+
+        Return False after timeout_s, or if readings were lost meanwhile.
+        """
+        outbox = self._outbox
+        losses_before = outbox.reports.loss_count
+        return outbox.delivery.flush(timeout_s) and outbox.reports.loss_count == losses_before
+
+    def close(self, timeout_s: float = 5.0) -> None:
+        """Send waiting readings for at most timeout_s. The rest goes to the spool, or is dropped with a log line."""
+        self._outbox.close(timeout_s)
+
+    def _start(self, spool: str | os.PathLike[str]) -> Outbox:
+        transport = HttpTransport([_Node(name, self._token) for name in self._names])
+        return Outbox(self, transport, Spool(spool) if spool else None, Reports(log))
+
+    def _take(self, values: Sequence[tuple[Key, Any]]) -> None:
+        if self._outbox.state is OutboxState.INHERITED:
+            self._restart()
+        self._outbox.take(values)
+
+    def _restart(self) -> None:
+        """Give a forked child its own threads and connections. Writers can share a spool."""
+        with hooks.restart_lock:
+            if self._outbox.state is not OutboxState.INHERITED:
+                return
+            spool = self._outbox.backlog.spool
+            try:
+                self._outbox = self._start(spool.path if spool else "")
+            except sqlite3.OperationalError as error:
+                # After a fork during a transaction, the child's SQLite takes the file as locked for ever.
+                log.warning("this forked process goes on without a spool: %s", error)
+                self._outbox = self._start("")
+
+
+class HttpTransport(Transport):
+    """Sends readings as line protocol to the nodes' web ports."""
+
+    grace_s = RESPONSE_TIMEOUT_S
+
+    def __init__(self, nodes: Sequence[_Node]) -> None:
+        self._nodes = deque(nodes)
+        self._is_first = True
+
+    def size_of(self, column: Column) -> int:
+        # Each line has the series, and some 24 more bytes than packed for the digits of its time and value.
+        return packed_size(column) + len(column) * (len(column.series) + 24)
+
+    def send(self, request: list[Column]) -> None:
         """Try each node once, beginning with the one that answered last."""
-        if any(column.series.startswith(b"\0") for column in part):
-            raise Forbidden("only raftberry_grpc, which has spooled them, can send these names")
-        body = b"".join(_lines_of(part))
-        reasons = []
+        _check_lines(request)
+        if self._is_first:
+            self._is_first = False
+            self._nodes.rotate(-first_reachable([node.address for node in self._nodes]))
+        body, reasons = b"".join(_lines_of(request)), []
         for _ in range(len(self._nodes)):
             try:
                 self._nodes[0].post(body)
                 return
+            except _OutOfScope as error:
+                text, field = error.args
+                scopes = scopes_in_field(field) if field else scopes_in_sentence(request, text)
+                raise Forbidden(text, divide_by_scopes(request, scopes)) from None
             except Unreachable as error:
                 reasons.append(f"{self._nodes[0].name}: {error}")
-                self._nodes.append(self._nodes.pop(0))
+                self._nodes.rotate(-1)
         raise Unreachable("no node takes readings: " + "; ".join(reasons))
 
-    def _keep_the_rest(self) -> None:
-        # Readings in flight can go to the spool, as a repeat counts once. Without a spool, wait for their answer.
-        self._thread.join(0 if self._spool else RESPONSE_TIMEOUT_S)
-        super()._keep_the_rest()
-
-    def _disconnect(self) -> None:
-        for node in self._nodes:
+    def close(self) -> None:
+        for node in list(self._nodes):
             node.close()
 
 
-_open_writers: set[Outbox] = set()
-_terminated_by: list[int] = []
-_inherited: dict[Outbox, tuple[threading.Lock, _Spool | None]] = {}
-"""The outboxes of the parent process, each with a lock for its restart. Their spools are kept from the garbage
-collector, which would roll back a transaction of the parent."""
-
-
-def _end_inherited() -> None:
-    """End the outboxes in a forked child. It has no threads to send with, and their readings are its parent's."""
-    while _open_writers:
-        outbox = _open_writers.pop()
-        outbox._changed, outbox._give_up_s = threading.Condition(), 0.0
-        outbox._is_ended = outbox._is_inherited = True
-        _inherited[outbox] = threading.Lock(), outbox._spool
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_end_inherited)
-
-
-@atexit.register
-def _close_all() -> None:
-    for writer in list(_open_writers):
-        writer.close()
-
-
-def _close_at_end_of_child() -> None:
-    """Close the writers when a child of multiprocessing ends. It skips atexit, but waits for its threads."""
-    name, module = "raftberry-closer", sys.modules.get("multiprocessing")
-
-    def close_last() -> None:
-        # It counts as a daemon if a daemon has forked it, as in a Pool.
-        threading.main_thread().join()
-        while others := [
-            t for t in threading.enumerate() if t.is_alive() and not t.daemon and t.name != name
-        ]:
-            others[0].join()
-        _close_all()
-
-    # A child has no parent_process yet while it imports the main module.
-    is_child = module and (module.parent_process() or hasattr(module.current_process(), "_inheriting"))
-    if is_child and all(thread.name != name for thread in threading.enumerate()):
-        threading.Thread(target=close_last, name=name, daemon=False).start()
-
-
-def _close_on_terminate() -> None:
-    """Close the writers when systemd stops the program or its terminal hangs up. Its handlers and nohup are kept."""
-    for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
-        if (
-            threading.current_thread() is threading.main_thread()
-            and signal.getsignal(number) == signal.SIG_DFL
-        ):
-            signal.signal(number, _terminate)
-
-
-def _terminate(number: int, _frame: FrameType | None) -> None:
-    _terminated_by.append(number)
-    for writer in list(_open_writers):
-        # If the signal interrupted a writer's `close` in this thread, that call continues and ends the process.
-        if not writer.is_closed:
-            # Readings that only wait for their interval get a moment to be sent.
-            writer.close(timeout_s=2 if writer._interval_s else 0)
-    _end_if_terminated()
-
-
-def _end_if_terminated() -> None:
-    if _terminated_by and not _open_writers:
-        # Only the main thread may do this. From another one, the signal brings it here.
-        with contextlib.suppress(ValueError):
-            signal.signal(_terminated_by[0], signal.SIG_DFL)
-        os.kill(os.getpid(), _terminated_by[0])
+def _check_lines(request: list[Column]) -> None:
+    """Raise Forbidden for what line protocol cannot hold. The SDK may have left it in the spool, and can send it."""
+    unsendable, rest = [], []
+    for column in request:
+        if column.series.startswith(b"\0"):
+            unsendable.append(column)
+        elif column.kind == FLOAT and not all(math.isfinite(value) for _, value in column):
+            finite, others = partition([column], math.isfinite)
+            unsendable += others
+            rest += finite
+        else:
+            rest.append(column)
+    if unsendable:
+        raise Forbidden("only raftberry_grpc, which has spooled them, can send these", (unsendable, rest))
 
 
 def first_reachable(addresses: Sequence[tuple[str, int]]) -> int:
@@ -737,12 +1827,16 @@ def first_reachable(addresses: Sequence[tuple[str, int]]) -> int:
     return 0
 
 
+class _OutOfScope(Exception):
+    """The token may write, but only other series. The arguments are the node's text and its field of scopes."""
+
+
 class _Node:
     """One node's web port."""
 
     def __init__(self, text: str, token: str) -> None:
         self.name = text
-        self._fingerprint = _fingerprint(token)
+        self._fingerprint = fingerprint_of(token)
         parts = urlsplit(text if "://" in text else f"//{text}")
         if not parts.hostname or parts.scheme not in ("", "http", "https"):
             raise ValueError(f"{text!r} is no node: HOST, HOST:PORT or http://HOST:PORT")
@@ -759,14 +1853,15 @@ class _Node:
         self._connection: http.client.HTTPConnection | None = None
 
     def post(self, body: bytes) -> None:
-        """Store a body of lines. Raise Unreachable or Refused."""
-        status, text = self._exchange(body)
+        """Store a body of lines. Raise Unreachable, Refused or _OutOfScope."""
+        status, text, scopes_field = self._exchange(body)
         if 200 <= status < 300:
             return
         if status in (400, 413):
             raise Refused(text)
-        if status == 403 and _OUTSIDE_OF_SCOPE.search(text):
-            raise Forbidden(text)
+        # A node up to 0.5.0 says it only in words.
+        if status == 403 and (scopes_field or re.search("may not write .*: it has --write ", text)):
+            raise _OutOfScope(text, scopes_field)
         # This includes a token that is revoked or may write nothing: the readings are kept until it is replaced.
         raise Unreachable(f"{status} {text}")
 
@@ -776,15 +1871,16 @@ class _Node:
         if connection is not None:
             connection.close()
 
-    def _exchange(self, body: bytes) -> tuple[int, str]:
-        """Return status and reason. A kept connection may have ended meanwhile: then try a new one."""
+    def _exchange(self, body: bytes) -> tuple[int, str, str]:
+        """Return status, reason and scopes. A kept connection may have ended meanwhile: then try a new one."""
         for is_last in (self._connection is None, True):
             try:
                 if self._connection is None:
                     self._connection = self._connect()
                 self._connection.request("POST", "/write?precision=ns", body, self._headers)
                 response = self._connection.getresponse()
-                return response.status, _reason(response.read(64 << 10))
+                scopes = response.getheader("X-Raftberry-Write-Scopes", "")
+                return response.status, _reason(response.read(64 << 10)), scopes
             except (OSError, http.client.HTTPException) as error:
                 self.close()
                 if is_last:
@@ -834,239 +1930,50 @@ class _EncryptedConnection(http.client.HTTPConnection):
         self.sock = self._context.wrap_socket(self.sock, server_hostname=_NODE_NAME)
 
 
-class _Spool:
-    """Lines in an SQLite file, oldest first. One thread at a time may use it.
-
-    Held lines have negative ids. They are not counted or sent until the spool is opened again, and are lost first.
-    """
-
-    def __init__(
-        self, path: str | os.PathLike[str], bytes_max: int = 0, *, is_exclusive: bool = False
-    ) -> None:
-        self._path = path = os.path.abspath(os.path.expanduser(path))
-        self.bytes_max = bytes_max or SPOOL_BYTES_MAX
-        self.is_exclusive = is_exclusive
-        self.losses: list[tuple[str, int]] = []
-        """Damage that is not reported yet: a message, and the number of readings."""
-
-        try:
-            os.makedirs(os.path.dirname(path), exist_ok=True)
-            self.open()
-        except (OSError, sqlite3.OperationalError) as error:
-            why = "another client or program is using it" if str(error) == "database is locked" else error
-            # Programs with a Writer may catch SQLite's error.
-            raise (OSError if is_exclusive else sqlite3.OperationalError)(
-                f"the spool {path} cannot be opened: {why}. Name an unused file in a folder that this user may write"
-            ) from error
-
-    def __str__(self) -> str:
-        return self._path
-
-    def open(self) -> None:
-        """Open the file. If it is damaged, put it aside, and begin a new one with its readable lines."""
-        try:
-            self._open()
-        except (sqlite3.DatabaseError, UnicodeError) as error:
-            if isinstance(error, sqlite3.OperationalError):
-                raise
-            self.close()
-            with open(self._path, "rb") as file:
-                # A block that an SD card has lost reads as zeros or ones.
-                is_spool = b"SQLite format 3".startswith(file.read(15).strip(b"\0\xff"))
-            if self.is_exclusive and not is_spool and not any(_readable_rows(self._path)):
-                raise OSError("it is no spool, and was left as it is") from None
-            aside = f"{self._path}.damaged-{time.time_ns()}"
-            os.replace(self._path, aside)
-            log.error("the spool is damaged, or is no spool (%s): the file is now %s", error, aside)
-            self._open()
-            self._salvage(aside)
-
-    def _salvage(self, aside: str) -> None:
-        try:
-            with self._database as database:
-                database.execute("BEGIN IMMEDIATE")
-                database.executemany("INSERT OR IGNORE INTO readings VALUES (?, ?, ?)", _readable_rows(aside))
-                # Ids are consecutive. Only a loss of the very first lines leaves no gap.
-                (lost,) = database.execute(
-                    "SELECT coalesce(max(id) - min(id) + 1 - sum(length(line) > 0), 0) FROM readings WHERE id > 0"
-                ).fetchone()
-                database.execute("DELETE FROM readings WHERE length(line) = 0")
-            outcome = f"at least {lost} readings are lost" if lost else "readings may be lost"
-        except (sqlite3.Error, OSError) as error:
-            lost, outcome = 0, f"its readings cannot be copied ({error})"
-        self.losses.append((f"the spool is damaged: {outcome}. The file is kept as {aside}", lost))
-        self.close()
-        self._open()
-
-    def _open(self) -> None:
-        # Writers take turns with a file, but an exclusive lock is held for as long as its program runs.
-        timeout_s = 0.2 if self.is_exclusive else RESPONSE_TIMEOUT_S
-        self._database = sqlite3.connect(
-            self._path, timeout=timeout_s, check_same_thread=False, isolation_level=None
-        )
-        tables = self._database.execute("SELECT 1 FROM sqlite_master").fetchall()
-        if self.is_exclusive and tables and "line" not in self._column_names():
-            raise OSError("it is no spool, and was left as it is")
-        self._database.execute("PRAGMA auto_vacuum = FULL")
-        # A queue is used at its two ends only, so SQLite's cache of 2 MB would be wasted.
-        self._database.execute("PRAGMA cache_size = 64")
-        if self.is_exclusive:
-            self._database.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT")
-        self._database.execute(
-            "CREATE TABLE IF NOT EXISTS readings (id INTEGER PRIMARY KEY AUTOINCREMENT, line BLOB NOT NULL)"
-        )
-        if self._database.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
-            raise sqlite3.DatabaseError("it fails SQLite's check")
-        with self._database as database:
-            database.execute("BEGIN IMMEDIATE")
-            if self._column_names() == ["id", "line"]:
-                database.execute("ALTER TABLE readings ADD COLUMN crc BLOB")
-            if database.execute("SELECT 1 FROM readings WHERE id < 0").fetchone():
-                database.execute(
-                    "INSERT INTO readings (line, crc) SELECT line, crc FROM readings WHERE id < 0 ORDER BY id DESC"
-                )
-                database.execute("DELETE FROM readings WHERE id < 0")
-        self.count, self.size_bytes = self._measure()
-
-    def _column_names(self) -> list[str]:
-        return [row[1] for row in self._database.execute("PRAGMA table_info(readings)")]
-
-    def _measure(self, first: int = -(2**63), last: int = 2**63 - 1) -> tuple[int, int]:
-        """Return the number of lines between these ids, without held ones, and the bytes of all."""
-        count, size_bytes = self._database.execute(
-            "SELECT total(id > 0), total(length(line)) FROM readings WHERE id BETWEEN ? AND ?", (first, last)
-        ).fetchone()
-        return int(count), int(size_bytes)
-
-    def close(self) -> None:
-        self._database.close()
-
-    def add(self, lines: Iterable[bytes], *, is_held: bool = False) -> tuple[int, int]:
-        """Store lines, durable when this returns. Return the last id, and the number of old lines that gave way."""
-        rows = list(lines)
-        size = sum(map(len, rows))
-        number = "(SELECT min(coalesce(min(id), 0), 0) - 1 FROM readings)" if is_held else "NULL"
-        self._database.execute("BEGIN IMMEDIATE")
-        try:
-            self._database.executemany(
-                f"INSERT INTO readings VALUES ({number}, ?, ?)", zip(rows, map(_crc, rows))
-            )
-            (last,) = self._database.execute("SELECT last_insert_rowid()").fetchone()
-            lost, lost_held, lost_bytes = self._drop_oldest(self.size_bytes + size - self.bytes_max)
-            self._database.execute("COMMIT")
-        except BaseException:
-            if self._database.in_transaction:
-                self._database.execute("ROLLBACK")
-            raise
-        self.count += (0 if is_held else len(rows)) - lost
-        self.size_bytes += size - lost_bytes
-        if lost_held:
-            log.error("the spool is full: %d readings that the token may not write are lost", lost_held)
-        return last, lost
-
-    def first(self, count: int) -> tuple[int, list[bytes]]:
-        """Return the oldest lines, up to about BATCH_BYTES, and the id of the last of them. Damaged ones are empty."""
-        last, lines, size_bytes = 0, [], 0
-        query = (
-            "SELECT id, CAST(coalesce(line, '') AS BLOB), CAST(crc AS BLOB) FROM readings "
-            "WHERE id > 0 ORDER BY id LIMIT ?"
-        )
-        with contextlib.closing(self._database.execute(query, (count,))) as rows:
-            while size_bytes < BATCH_BYTES and (row := rows.fetchone()):
-                last, size_bytes = row[0], size_bytes + len(row[1])
-                lines.append(row[1] if row[2] in (None, _crc(row[1])) else b"")
-        return last, lines
-
-    def remove(self, last: int, *, first: int = 1) -> None:
-        """Remove the lines between these ids, and those with them."""
-        count, size_bytes = self._measure(first, last)
-        self._database.execute("DELETE FROM readings WHERE id BETWEEN ? AND ?", (first, last))
-        self.count -= count
-        self.size_bytes -= size_bytes
-        if self.count <= 0 or not count:
-            # Another writer with the same file may have added or removed lines.
-            self.count, self.size_bytes = self._measure()
-
-    def _drop_oldest(self, too_many_bytes: int) -> tuple[int, int, int]:
-        """Remove lines to free this many bytes. Return the numbers of other lines, held lines and bytes removed."""
-        lost = 0
-        lost_held = 0
-        lost_bytes = 0
-        if too_many_bytes > 0:
-            last = 0
-            for number, size in self._database.execute("SELECT id, length(line) FROM readings ORDER BY id"):
-                if lost_bytes >= too_many_bytes:
-                    break
-                last = number
-                lost += number > 0
-                lost_held += number < 0
-                lost_bytes += size
-            self._database.execute("DELETE FROM readings WHERE id <= ?", (last,))
-        return lost, lost_held, lost_bytes
-
-
-def _crc(line: bytes) -> bytes:
-    return binascii.crc32(line).to_bytes(4, "big")
-
-
-def _readable_rows(path: str) -> Iterator[tuple[int, bytes, bytes | None]]:
-    """Yield id, line and checksum from the leaf pages of a spool, and then the last id ever used with an empty line.
-
-    SQLite itself reads nothing of a file that is cut short, or below a damaged inner page. See "B-tree Pages" in
-    sqlite.org/fileformat2.html. Every valid line fits into a page, and auto_vacuum leaves no stale pages.
-    """
-    page_bytes, table_leaf, last = 4096, 13, 0
-    with open(path, "rb") as file:
-        for offset in range(0, os.path.getsize(path), page_bytes):
-            with contextlib.suppress(OSError, struct.error):
-                file.seek(offset)
-                page = file.read(page_bytes)
-                kind, count = struct.unpack_from(">B2xH", page)
-                for at in struct.unpack_from(f">{count}H", page, 8) if kind == table_leaf else ():
-                    size, at = _varint(page, at)
-                    number, at = _varint(page, at)
-                    record = page[at : at + size]
-                    body = record[_varint(record, 0)[0] :]
-                    line = body[: (_varint(record, 2)[0] - 12) // 2]
-                    if record[1:2] == b"\0" and _LINE.fullmatch(line):
-                        yield number, line, body[len(line) :] or None
-                    elif body.startswith(b"readings") and len(body) < 16:
-                        # The row of sqlite_sequence.
-                        last = int.from_bytes(body[8:], "big")
-    if last:
-        yield last, b"", None
-
-
-def _varint(data: bytes, at: int) -> tuple[int, int]:
-    """Return one of SQLite's signed integers of 1 to 9 bytes, and the offset after it."""
-    number = 0
-    for end, byte in enumerate(data[at : at + 8], at + 1):
-        number = number << 7 | byte & 127
-        if byte < 128:
-            return number, end
-    return int.from_bytes(number.to_bytes(7, "big") + data[at + 8 : at + 9], "big", signed=True), at + 9
-
-
-def _outside_of_scopes(part: list[Column], answer: str) -> set[bytes]:
-    """Return the series that the scopes in a node's refusal rule out, or none if it lists no scopes.
+def divide_by_scopes(
+    request: list[Column], scopes: Sequence[str] | None
+) -> tuple[list[Column], list[Column]] | None:
+    """Return the columns that a token's scopes rule out and the others, or None if that rules out none.
 
     Halving takes two requests for each forbidden series, which would use up the rate of a token.
     """
-    names = {column.series: "/".join(names_of(column.series)) for column in part}
-    lists = (_SCOPES.match(answer.partition(f"may not write {name}: it has ")[2]) for name in names.values())
-    if not (found := next(filter(None, lists), None)):
-        return set()
+    if scopes is None:
+        return None
 
     def spellings(text: str) -> set[str]:
         return {text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text)}
 
-    scopes = [scope for _, scope in re.findall(r"""(['"])(.*?)\1""", found[0])]
     globs = [glob for scope in scopes for glob in spellings(scope if "/" in scope else f"{scope}/*")]
-    return {
-        series
-        for series, name in names.items()
-        if not any(fnmatch.fnmatchcase(one, glob) for one in spellings(name) for glob in globs)
-    }
+    outside, inside = [], []
+    for column in request:
+        names = spellings("/".join(names_of(column.series)))
+        if any(fnmatch.fnmatchcase(name, glob) for name in names for glob in globs):
+            inside.append(column)
+        else:
+            outside.append(column)
+    return (outside, inside) if outside else None
+
+
+def scopes_in_field(field: str) -> list[str] | None:
+    """Return the scopes in the field of a refusal, a list in JSON. It is null if they are too long to be sent."""
+    try:
+        scopes = json.loads(field)
+    except ValueError:
+        return None
+    return scopes if isinstance(scopes, list) and all(isinstance(one, str) for one in scopes) else None
+
+
+def scopes_in_sentence(request: list[Column], answer: str) -> list[str] | None:
+    """Return the scopes that a node up to 0.5.0, which sends no such field, lists in its refusal."""
+    for column in request:
+        listed = answer.partition(f"may not write {'/'.join(names_of(column.series))}: it has ")[2]
+        # A list that is cut short or has an escape does not match.
+        if found := re.match(r"""(?:no --write|(?: ?--write (?:'[^'\\]*'|"[^"\\]*"))+); `""", listed):
+            return [scope for _, scope in re.findall(r"""(['"])(.*?)\1""", found[0])]
+    return None
+
+
+# Names, values and lines.
 
 
 def _lines_of(columns: Iterable[Column]) -> Iterator[bytes]:
@@ -1081,26 +1988,6 @@ def _lines_of(columns: Iterable[Column]) -> Iterator[bytes]:
                 _escaped(value, '"\\').encode() if column.kind == TEXT else value,
                 time_ns,
             )
-
-
-def _columns_of(lines: Iterable[bytes]) -> list[Column]:
-    """Read what `_lines_of` wrote. Damaged lines are left out."""
-    columns: dict[Key, Column] = {}
-    value: float | str
-    for found in filter(None, map(_LINE.fullmatch, lines)):
-        series, text, time_ns = found.groups()
-        try:
-            if text.startswith(b'"'):
-                kind, value = TEXT, _unescaped(text[1:-1].decode(), '"\\')
-            else:
-                kind, value = (INTEGER, int(text[:-1])) if text.endswith(b"i") else (FLOAT, float(text))
-            if (series, kind) not in columns:
-                names_of(series)
-                columns[series, kind] = Column((series, kind))
-            columns[series, kind].append(int(time_ns), value)
-        except (ValueError, struct.error):
-            continue
-    return [column for column in columns.values() if column]
 
 
 def is_given(value: object) -> bool:
@@ -1166,7 +2053,7 @@ def _escaped(name: str, special: str) -> str:
     return "".join(f"\\{letter}" if letter in special else letter for letter in name)
 
 
-def _fingerprint(token: str) -> bytes:
+def fingerprint_of(token: str) -> bytes:
     """Return the prefix of the CA's SHA-256 that a token contains. It is empty for an unencrypted cluster."""
     if not token:
         return b""

@@ -53,7 +53,7 @@ def test_each_value_becomes_a_line_with_one_time_for_the_call():
         ]
         times = {int(line.rpartition(" ")[2]) for line in node.lines}
         assert len(times) == 1
-        assert before <= times.pop() <= time.time_ns()
+        assert before // 1_000 * 1_000 <= times.pop() <= time.time_ns()
 
 
 def test_readings_of_one_moment_have_different_times(monkeypatch):
@@ -63,6 +63,38 @@ def test_readings_of_one_moment_have_different_times(monkeypatch):
             writer.write("door", open=1.0)
         assert writer.flush()
         assert len(node.lines) == 100
+
+
+def test_times_are_whole_microseconds_and_a_repeat_gets_one_more_nanosecond(monkeypatch):
+    clock, first = raftberry_client.Clock(), 1_800_000_000 * 10**9
+    for shown_ns, expected_ns in ((1_400, 1_000), (1_900, 1_001), (1_900, 1_002), (2_001, 2_000), (7, 0)):
+        monkeypatch.setattr(raftberry_client.time, "time_ns", lambda now=first + shown_ns: now)
+        assert clock.now() == (first + expected_ns, False)
+
+
+@pytest.mark.parametrize(("bytes_per_s", "largest"), [(625_000, 128 << 10), (2 * 10**7, 1 << 20)])
+def test_requests_grow_only_on_a_link_that_carries_them_quickly(bytes_per_s, largest):
+    size, now_s, sent = raftberry_client.RequestSize(), 100.0, []
+    for _ in range(20):
+        sent.append(size.limit(now_s))
+        size.note(sent[-1], now_s, now_s := now_s + sent[-1] / bytes_per_s)
+    assert (sent[0], max(sent), sent[-1]) == (128 << 10, largest, largest)
+    assert size.limit(now_s + 60) == 128 << 10
+    size.note(largest, now_s, now_s + largest / 625_000)
+    assert size.limit(now_s + 2) == 128 << 10
+
+
+def test_a_backlog_goes_in_small_bodies(monkeypatch):
+    monkeypatch.setattr(raftberry_client, "REQUEST_S", 0)
+    with fake_node() as node, Writer(node.address) as writer:
+        take, sizes = node.take, []
+        node.take = lambda lines: sizes.append(len("\n".join(lines))) or take(lines)
+        with writer._outbox.backlog.changed:
+            for number in range(9_000):
+                writer.write("greenhouse", temperature=number / 7)
+        assert writer.flush(120)
+        assert len(node.lines) == 9_000
+    assert 100_000 < max(sizes) < 150_000
 
 
 def test_names_keep_their_letters():
@@ -121,8 +153,8 @@ def test_two_writers_with_one_spool_lose_nothing(tmp_path, monkeypatch):
         node.status = 503
         for count in (1, 2, 3):
             for writer in (one, two):
-                writer.write("door", open=1.0)
-                while writer._spool.count < count:
+                writer.write("door", open=count)
+                while writer._outbox.backlog.queue.columns:
                     time.sleep(0.005)
         node.status = 204
         assert one.flush(60)
@@ -206,35 +238,12 @@ def test_a_short_wait_does_not_touch_the_spool_and_a_long_one_does(tmp_path, mon
     with Writer(f"http://127.0.0.1:{port}", spool=tmp_path / "spool.db") as writer:
         writer.write("kitchen", temperature=1.0)
         assert not writer.flush(timeout_s=0.1)
-        assert writer._spool.count == 0
+        assert not writer._outbox.backlog.spool.is_lending
         monkeypatch.setattr(raftberry_client, "SPOOL_AFTER_S", 0)
-        while writer._spool.count == 0:
+        while not writer._outbox.backlog.spool.is_lending:
             time.sleep(0.01)
         assert writer.waiting == 1
         writer.close(timeout_s=0)
-
-
-def test_a_full_spool_loses_the_oldest(tmp_path, monkeypatch):
-    monkeypatch.setattr(raftberry_client, "SPOOL_BYTES_MAX", 1000)
-    spool = raftberry_client._Spool(str(tmp_path / "spool.db"))
-    spool.add([b"%09d\n" % number for number in range(60)])
-    assert spool.add([b"%09d\n" % number for number in range(60, 120)]) == (120, 20)
-    last, lines = spool.first(1000)
-    assert lines == [b"%09d\n" % number for number in range(20, 120)]
-    assert spool.count == 100
-    spool.remove(last)
-    assert spool.count == 0
-    assert spool.size_bytes == 0
-
-
-def test_a_full_spool_loses_forbidden_readings_first(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(raftberry_client, "SPOOL_BYTES_MAX", 100)
-    spool = raftberry_client._Spool(str(tmp_path / "spool.db"))
-    spool.add([b"forbidden\n"] * 5, is_held=True)
-    spool.add([b"permitted\n"] * 8)
-    assert (spool.count, spool.first(100)[1]) == (8, [b"permitted\n"] * 8)
-    assert "3 readings that the token may not write are lost" in caplog.text
-    assert raftberry_client._Spool(str(tmp_path / "spool.db")).count == 10
 
 
 @pytest.mark.parametrize("page", ["README.md", "raftberry_client.py"])
@@ -351,7 +360,7 @@ def test_a_flush_fails_when_full_memory_drops_its_readings(monkeypatch):
         node.status = 503
         writer.write("door", open=1.0)
         flushed = thread.submit(writer.flush, 120)
-        wait_for("the flush", lambda: writer._flush_until or None)
+        wait_for("the flush", lambda: writer._outbox.delivery._flush_until or None)
         for _ in range(200):
             writer.write("door", open=1.0)
         node.status = 204
@@ -374,6 +383,7 @@ def test_readings_that_wait_for_the_clock_are_logged(monkeypatch, caplog):
         ("inherited = make(); in_child(lambda: write(inherited))", 0),
         ("signal(SIGHUP, SIG_DFL); write(make()); raise_signal(SIGHUP)", -signal.SIGHUP),
         ("signal(SIGHUP, SIG_IGN); write(make()); raise_signal(SIGHUP)", 0),
+        ("write(writer := raftberry_client.Writer(node)); raise_signal(SIGTERM)", -signal.SIGTERM),
     ],
 )
 def test_a_child_process_and_a_hangup_lose_nothing(tmp_path, ending, status):
@@ -381,7 +391,8 @@ def test_a_child_process_and_a_hangup_lose_nothing(tmp_path, ending, status):
         program = f"""if True:
             import multiprocessing, threading, raftberry_client
             from signal import *
-            make = lambda: raftberry_client.Writer({node.address!r}, spool={str(tmp_path / "s")!r})
+            node = {node.address!r}
+            make = lambda: raftberry_client.Writer(node, spool={str(tmp_path / "s")!r})
             write = lambda writer: [writer.write("door", open=n) for n in range(10)]
             in_child = lambda run: multiprocessing.get_context("fork").Process(target=run).start()
             {ending}
@@ -416,11 +427,11 @@ def test_a_flush_fails_when_a_full_spool_drops_its_readings(tmp_path, monkeypatc
         node.status = 503
         writer.write("door", open=0)
         wait_for("the outage", lambda: "readings wait" in caplog.text or None)
-        for number in range(200):
+        for number in range(5_000):
             writer.write("door", open=number)
         flushed = thread.submit(writer.flush, 120)
-        wait_for("the flush", lambda: writer._flush_until or None)
-        writer._spool_all()
+        wait_for("the flush", lambda: writer._outbox.delivery._flush_until or None)
+        writer._outbox.backlog.spool_all()
         node.status = 204
         assert not flushed.result()
 
@@ -435,9 +446,9 @@ def test_a_child_that_was_forked_while_its_parent_spooled_can_write(tmp_path):
                 writer.write("door")
                 raftberry_client.RESPONSE_TIMEOUT_S = 60
                 writer.write("door", open=1)
-            writer._spool._database.execute("BEGIN IMMEDIATE")
+            writer._outbox.backlog.spool._file._execute("BEGIN IMMEDIATE")
             multiprocessing.get_context("fork").Process(target=write).start()
-            writer._spool._database.execute("COMMIT")
+            writer._outbox.backlog.spool._file._execute("COMMIT")
         """
         done = subprocess.run(
             [sys.executable, "-c", program], cwd=PACKAGE, check=True, capture_output=True, text=True

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import math
+import pickle
 import random
 import re
 import runpy
+import signal
 import socket
 import sqlite3
 import subprocess
@@ -19,17 +21,19 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from itertools import islice
 from typing import get_args
+from zoneinfo import ZoneInfo
 
 import numpy as np
 import pytest
 
 import raftberry_client as base
 from appliance import errors, limits, model
+from appliance.api.failures import status_of
 from appliance.api.server import ClientServer
 from appliance.node.access.access import TokenCaller
 from raftberry.internal.v1.command_pb2 import CreateToken
 from raftberry.v1 import reading_pb2
-from raftberry_grpc import Client, Reading, channels, connection, endpoints, sending
+from raftberry_grpc import Client, Reading, channels, checks, connection, endpoints, failures
 from raftberry_grpc.client import Aggregate
 from tests.cli.served_node import served_cluster
 from tests.clients.fake_node import fake_node
@@ -44,7 +48,7 @@ NOWHERE = "unix:/dev/null/raftberry.sock"
 def quick_retries(monkeypatch):
     monkeypatch.setattr(base, "RETRY_DELAY_S", 0.01)
     monkeypatch.setattr(base, "RETRY_DELAY_MAX_S", 0.05)
-    monkeypatch.setattr(base, "_close_on_terminate", lambda: None)
+    monkeypatch.setattr(base.hooks, "_close_on_signals", lambda: None)
     # The first node stays the first on a busy machine.
     monkeypatch.setattr(base, "ATTEMPT_DELAY_S", LONG_S)
 
@@ -70,12 +74,21 @@ def values(readings):
     return [one.value for one in readings]
 
 
+def as_sent(error, says_it):
+    """Return a node's error as the client gets it, with only its fields or only its sentence."""
+    if says_it == "in fields":
+        error.args = ("other words",)
+    else:
+        error.fields = {}
+    return failures.from_status(status_of(error), "node")
+
+
 def test_the_sdk_has_the_messages_and_limits_of_the_node():
     made = runpy.run_path(str(ROOT / "packaging/sdk_messages.py"))
     assert made["TARGET"].read_bytes() == made["descriptor_set"](), "run script/generate"
     assert [f"AGGREGATION_{one.upper()}" for one in get_args(Aggregate)] == reading_pb2.Aggregation.keys()[1:]
     assert connection.MESSAGE_BYTES_MAX == limits.MESSAGE_BYTES_MAX
-    assert (sending.NAME_BYTES_MAX, base.TEXT_BYTES_MAX) == (limits.NAME_BYTES_MAX, limits.TEXT_BYTES_MAX)
+    assert (checks.NAME_BYTES_MAX, base.TEXT_BYTES_MAX) == (limits.NAME_BYTES_MAX, limits.TEXT_BYTES_MAX)
     assert channels.NODE_NAME_OPTION[1] == model.NODE_HOST
 
 
@@ -134,6 +147,8 @@ def test_values_of_any_type_come_back(client):
         ("p", "a"),
         ("p", {"a": 1}, 1.7e9),
         ("p", {"a": 1}, 2**63),
+        ("p", {"a": 1}, datetime.fromisoformat("2026-01-01")),
+        ("p", "a", [T, datetime.fromisoformat("2026-01-01")], [1, 2]),
         ("p", "a", [T], [1, 2]),
         ("p", "a", [T], "x"),
         ("p", "a", [T], {T: 1}),
@@ -206,7 +221,19 @@ def test_writes_wait_for_their_interval_and_share_a_request(client, node):
     assert (node.calls.count("Write"), len(node.series["pump", "bar"])) == (2, 501)
 
 
-def test_numbers_take_the_type_of_their_series_and_a_refusal_blocks_no_other(client, node, reported):
+@pytest.mark.parametrize("says_it", ["in fields", "in the words of 0.5.0"])
+def test_numbers_take_the_type_of_their_series_and_a_refusal_blocks_no_other(
+    client, node, reported, monkeypatch, says_it
+):
+    call = connection.Connection.call
+
+    def call_node(*arguments):
+        try:
+            return call(*arguments)
+        except errors.ConditionFailed as error:
+            raise as_sent(error, says_it) from None
+
+    monkeypatch.setattr(connection.Connection, "call", call_node)
     node.store("pump", "starts", {T: 1})
     for offset, value in enumerate((2, 2.5, 3.0), 1):
         client.write("pump", {"starts": value, "bar": value}, T + offset)
@@ -220,6 +247,21 @@ def test_numbers_take_the_type_of_their_series_and_a_refusal_blocks_no_other(cli
     with ThreadPoolExecutor() as other_thread:
         assert not other_thread.submit(client.flush, LONG_S).result()
     assert (client.waiting, client.undelivered) == (0, 1)
+
+
+def test_a_node_names_the_series_at_its_limit_and_the_spool_keeps_its_readings(node, tmp_path, reported):
+    node.store("pump", "old", {T: 1.0})
+    limit = node.node.state.series_limit
+    allowed, limit.series_max, limit.reserve = limit.series_max, 1, 0
+    with Client(node.address, spool=tmp_path / "s", on_error=reported.append) as client:
+        client.write("pump", {"old": 2, "new": 3}, T)
+        assert not client.flush(LONG_S)
+    assert [(one.cause.fields["metric"], values(one.readings)) for one in reported] == [("new", [3])]
+    assert node.calls.count("Write") == 2
+    limit.series_max = allowed
+    with Client(node.address, spool=tmp_path / "s") as client:
+        assert client.flush(LONG_S)
+    assert node.series == {("pump", "old"): {T: 2}, ("pump", "new"): {T: 3}}
 
 
 def test_the_limit_of_series_blocks_no_other_series(client, node, reported):
@@ -314,26 +356,27 @@ def test_any_name_and_value_outlives_a_restart_in_the_spool(node, tmp_path):
 
 def test_the_spool_of_a_writer_is_sent_and_a_damaged_line_is_reported(node, tmp_path, reported):
     with base.Writer(free_address(), spool=tmp_path / "spool.db") as writer:
-        writer.write("pump", bar=3, on=True, spoilt=1.0)
+        writer.write("pump", bar=3, on=True)
         writer.write("pump", bar=3.5)
         writer.close(0)
     with sqlite3.connect(tmp_path / "spool.db") as database:
-        database.execute("UPDATE readings SET line = 'x' WHERE CAST(line AS TEXT) LIKE 'spoilt%'")
+        database.execute("INSERT INTO readings (line) VALUES ('x')")
     with Client(node.address, spool=tmp_path / "spool.db", on_error=reported.append) as client:
         assert not client.flush(LONG_S)
         assert (values(client.query()), [one.count for one in reported]) == ([3, 3.5, 1], [1])
 
 
-def test_a_writer_leaves_names_that_only_the_sdk_can_send_in_the_spool(node, tmp_path):
+def test_a_writer_leaves_what_only_the_sdk_can_send_in_the_spool(node, tmp_path):
     with Client(NOWHERE, spool=tmp_path / "spool.db") as client:
         client.write("#1", {"bar": 1, "#starts": 2}, T)
+        client.write("#1", {"bar": math.inf}, T + 1)
         client.close(0)
     with fake_node() as web, base.Writer(web.address, spool=tmp_path / "spool.db") as writer:
         assert writer.flush(LONG_S)
     assert list(web.lines) == [f"bar,sensor=#1 value=1.0 {T}"]
     with Client(node.address, spool=tmp_path / "spool.db") as client:
         assert client.flush(LONG_S)
-    assert node.series == {("#1", "#starts"): {T: 2}}
+    assert node.series == {("#1", "#starts"): {T: 2}, ("#1", "bar"): {T + 1: math.inf}}
 
 
 def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
@@ -349,6 +392,110 @@ def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
     assert max(needed_bytes_per_s) < 10_000
 
 
+def test_a_slow_cluster_gets_small_requests_without_a_pause(monkeypatch):
+    sizes, is_done = [], threading.Event()
+
+    def call(_self, _method, request):
+        sizes.append(request.ByteSize())
+        if sum(sizes) > 16 * 50_000:
+            is_done.set()
+
+    monkeypatch.setattr(base, "REQUEST_S", 0)
+    monkeypatch.setattr(connection.Connection, "call", call)
+    with Client(NOWHERE, flush_interval_s=3_600) as client:
+        with client._outbox.backlog.changed:
+            client.write_many("pump", "bar", range(T, T + 50_000), range(50_000))
+        assert is_done.wait(LONG_S)
+    assert 100_000 < max(sizes) < 150_000
+
+
+def test_times_may_be_datetimes_with_a_zone(client, node):
+    when = datetime.fromtimestamp(T // 10**9, ZoneInfo("Asia/Tokyo")) + timedelta(microseconds=1)
+    client.write("pump", {"bar": 1}, when)
+    client.write_many("pump", "bar", [when + timedelta(seconds=1), T], [2, 3])
+    assert client.flush(LONG_S)
+    assert node.series["pump", "bar"] == {T + 1_000: 1, T + 10**9 + 1_000: 2, T: 3}
+
+
+def test_a_series_that_is_refused_again_and_again_gets_two_lines_in_the_log(node, caplog, monkeypatch):
+    monkeypatch.setattr(base, "REPEAT_S", 3_600)
+    node.answers["Write"] = errors.PermissionDenied("no right")
+    with Client(node.address) as client:
+        for _ in range(10):
+            client.write("pump", {"bar": 1})
+            assert not client.flush(LONG_S)
+    first, last = (one.getMessage() for one in caplog.records if one.name == "raftberry_grpc")
+    assert first.startswith("refused for now: 1 readings")
+    assert last.startswith("9 more readings are not stored")
+
+
+def test_errors_survive_pickling(reported):
+    with Client(NOWHERE, on_error=reported.append) as client:
+        client.write("pump", {"bar": 1}, T)
+        client.close(0)
+    for error in (
+        errors.InvalidArgument("field", "text"),
+        errors.HistoryGone("text", 7),
+        errors.IndexNotReached("text", 7),
+        errors.PermissionDenied("text").with_fields(sensor="pump"),
+    ):
+        copy = pickle.loads(pickle.dumps(error))  # noqa: S301 - our own bytes
+        assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
+    copy = pickle.loads(pickle.dumps(reported[0]))  # noqa: S301 - our own bytes
+    assert (copy.count, copy.readings) == (1, [Reading("pump", "bar", T, 1)])
+
+
+def test_a_forgotten_client_sends_what_waits_and_then_frees_its_threads_and_its_spool(node, tmp_path):
+    node.answers["Write"] = errors.Unauthenticated("revoked")
+    before = set(threading.enumerate())
+    Client(node.address, spool=tmp_path / "s").write("pump", {"bar": 1}, T)
+    threads = [one for one in set(threading.enumerate()) - before if one.name.startswith("raftberry")]
+    assert len(threads) >= 2
+    node.answers.clear()
+    for thread in threads:
+        thread.join(LONG_S)
+        assert not thread.is_alive()
+    assert node.series == {("pump", "bar"): {T: 1}}
+    Client(NOWHERE, spool=tmp_path / "s").close()
+
+
+@pytest.mark.slow
+def test_sigterm_sends_the_last_readings_without_an_interval_or_a_spool(node):
+    program = f"""if True:
+        import signal, raftberry_grpc
+        client = raftberry_grpc.Client({node.address!r}, flush_interval_s=0)
+        client.write("pump", dict(bar=1))
+        signal.raise_signal(signal.SIGTERM)
+    """
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert done.returncode == -signal.SIGTERM
+    # A machine may be too busy to send it within 2 s.
+    assert node.series or "1 readings are lost" in done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["cat /dev/zero > disk/log", "mount -o remount,ro disk"])
+def test_a_full_or_read_only_disk_gives_up_its_spool_and_stops_no_client(node, tmp_path, fault):
+    apart = ["unshare", "--map-root-user", "--mount"]
+    if subprocess.run([*apart, "true"], check=False).returncode:
+        pytest.skip("no right to make a namespace for a small disk")
+    program = f"""if True:
+        import os, raftberry_grpc
+        assert os.system("mkdir disk && mount -t tmpfs -o size=2m disk disk") == 0
+        with raftberry_grpc.Client({NOWHERE!r}, spool="disk/old") as client:
+            client.write_many("old", "bar", range({T}, {T} + 40_000), range(40_000))
+            client.close(0)
+        os.system({fault!r})
+        for name in ("new", "old"):
+            with raftberry_grpc.Client({node.address!r}, spool="disk/" + name) as client:
+                assert "spool" in str(client.last_error)
+                client.write(name, dict(bar=1))
+                assert client.flush({LONG_S})
+    """
+    subprocess.run([*apart, sys.executable, "-c", program], cwd=tmp_path, check=True)
+    assert {name: len(readings) for (name, _), readings in node.series.items()} == {"old": 40_001, "new": 1}
+
+
 def test_a_spool_serves_one_client(tmp_path):
     with (
         Client(NOWHERE, spool=tmp_path / "s"),
@@ -360,7 +507,7 @@ def test_a_spool_serves_one_client(tmp_path):
 def test_a_hanging_node_does_not_stop_the_spool_and_a_hanging_spool_stops_no_write(
     node, tmp_path, monkeypatch
 ):
-    add, is_adding, may_add = base._Spool.add, threading.Event(), threading.Event()
+    add, is_adding, may_add = base.Spool.add, threading.Event(), threading.Event()
 
     def hang(*arguments, **named):
         is_adding.set()
@@ -368,7 +515,7 @@ def test_a_hanging_node_does_not_stop_the_spool_and_a_hanging_spool_stops_no_wri
         return add(*arguments, **named)
 
     monkeypatch.setattr(base, "SPOOL_AFTER_S", 0)
-    monkeypatch.setattr(base._Spool, "add", hang)
+    monkeypatch.setattr(base.Spool, "add", hang)
     monkeypatch.setattr(connection, "_probe", lambda *_: may_add.wait() and None)
     with Client(node.address, spool=tmp_path / "spool.db") as client:
         client.write("pump", {"bar": 1}, T)
@@ -388,7 +535,7 @@ def test_the_oldest_readings_give_way_and_each_is_reported(node, tmp_path, monke
     path = None if spool == "none" else tmp_path / "spool.db"
     with Client(node.address, spool=path, spool_bytes=100_000, on_error=reported.append) as client:
         if spool == "broken":
-            client._outbox._spool._database.execute("PRAGMA max_page_count = 1")
+            client._outbox.backlog.spool._file._execute("PRAGMA max_page_count = 1")
         client.write_many("pump", "bar", range(T, T + 40_000), range(40_000))
         node.answers.clear()
         assert not client.flush(LONG_S)
@@ -536,7 +683,8 @@ def test_a_task_learns_of_a_refusal_once_and_no_other_task_hides_it(client, node
     "scopes",
     [[], ["a/*"], ["a"], ["*/b"], ["a*"], ["?/[!a]", "it's/*"], ["a/b/*"], ["a/b"], ["*b"], ["[a/b"]],
 )
-def test_one_refusal_finds_all_series_that_the_token_may_not_write(scopes, monkeypatch, reported):
+@pytest.mark.parametrize("says_it", ["in fields", "in the words of 0.5.0"])
+def test_one_refusal_finds_all_series_that_the_token_may_not_write(scopes, says_it, monkeypatch, reported):
     caller = TokenCaller(None, CreateToken(name="pump", write=scopes))
     names = ["a", "b", "ab", "A", "a/b", "it's", ": it has no --write; `"]
     requests = []
@@ -544,10 +692,13 @@ def test_one_refusal_finds_all_series_that_the_token_may_not_write(scopes, monke
     def call(_self, _method, request):
         requests.append(request)
         for one in request.readings:
-            caller.check_write(one.sensor, one.metric)
+            try:
+                caller.check_write(one.sensor, one.metric)
+            except errors.PermissionDenied as error:
+                raise as_sent(error, says_it) from None
 
     monkeypatch.setattr(connection.Connection, "call", call)
-    with Client(NOWHERE, on_error=reported.append) as client, client._outbox._changed:
+    with Client(NOWHERE, on_error=reported.append) as client, client._outbox.backlog.changed:
         for sensor in reversed(names):
             client.write(sensor, dict.fromkeys(names, 1))
     assert {one[:2] for error in reported for one in error.readings} == {
@@ -577,15 +728,15 @@ def test_gaps_labels_and_times_of_pandas_are_not_misread(client):
 def test_a_damaged_spool_gives_what_is_readable_and_reports_the_rest(node, tmp_path, reported, damage):
     path = tmp_path / "spool.db"
     with Client(NOWHERE, spool=path) as client:
-        client.write_many("pump", "bar", range(T, T + 9_000), range(9_000))
+        client.write_many("pump", "bar", range(T, T + 30_000), range(30_000))
         client.close(0)
 
     def spoil():
         data = bytearray(path.read_bytes())
         if damage == "bit":
-            data[data.index(b"%d" % (T + 500)) + 2] ^= 1
+            data[data.index((T + 500).to_bytes(8, "little")) + 2] ^= 1
         else:
-            at = {"header": 0, "root": 2, "end": len(data) // 4096 - 1}.get(damage, 70) * 4096
+            at = {"header": 0, "root": 5, "end": len(data) // 4096 - 1}.get(damage, 90) * 4096
             data[at : at + 4096] = b"" if damage == "end" else bytes(4096)
         with path.open("r+b") as file:
             file.truncate(file.write(data))
@@ -602,7 +753,7 @@ def test_a_damaged_spool_gives_what_is_readable_and_reports_the_rest(node, tmp_p
     stored = node.series["pump", "bar"]
     assert all(time_ns - T == value for time_ns, value in stored.items())
     assert len(reported) == 1
-    assert 9_000 - len(stored) == client.undelivered < 100
+    assert 30_000 - len(stored) == client.undelivered < 250
 
 
 def test_a_file_that_is_no_spool_is_left_alone(tmp_path):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import itertools
 import math
 import os
@@ -17,19 +18,13 @@ from typing import Any, Final, Literal, SupportsFloat, SupportsIndex, Union, get
 
 import raftberry_client as base
 from raftberry_grpc import endpoints, errors, messages
+from raftberry_grpc.checks import checked_series, checked_time, columns_of, duration_ns, typed
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.credentials import ClientCredentials
-from raftberry_grpc.failures import NotServed
+from raftberry_grpc.failures import NotServed, without_command_advice
 from raftberry_grpc.records import EPOCH, Change, Entry, Reading, Undelivered
 from raftberry_grpc.results import KeyWatch, Query, ReadingWatch, Watch, readings_of
-from raftberry_grpc.sending import (
-    GrpcOutbox,
-    checked_series,
-    checked_time,
-    columns_of,
-    typed,
-    without_command_advice,
-)
+from raftberry_grpc.sending import Flushes, GrpcTransport, reports_to
 
 Value = Union[SupportsFloat, str, None]
 Time = Union[int, datetime, timedelta]
@@ -74,7 +69,7 @@ class Client:
                 "timeout_s and spool_bytes are finite numbers above 0, and flush_interval_s may be 0 too"
             )
         token = (os.environ.get("RAFTBERRY_TOKEN", "") if token is None else token).strip()
-        base._fingerprint(token)  # raises for a token that was cut short
+        base.fingerprint_of(token)  # raises for a token that was cut short
         ca = os.environ.get("RAFTBERRY_CA") or b"" if ca is None else ca
         credentials = ClientCredentials(token, ca if isinstance(ca, bytes) else Path(ca).read_bytes())
         self._template = Connection(
@@ -85,13 +80,15 @@ class Client:
         self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._producer_id = f"python-{secrets.token_hex(8)}"
         self._sequences = itertools.count(1)
-        self._outbox = GrpcOutbox(
+        self._outbox = base.Outbox(
+            self,
             # A short timeout is meant for reads. With it, a large batch might never get through.
-            self._template.clone(timeout_s=max(timeout_s, base.RESPONSE_TIMEOUT_S)),
-            base._Spool(spool, spool_bytes, is_exclusive=True) if spool else None,
+            GrpcTransport(self._template.clone(timeout_s=max(timeout_s, base.RESPONSE_TIMEOUT_S))),
+            base.Spool(spool, spool_bytes, is_exclusive=True) if spool else None,
+            reports_to(on_error),
             interval_s=flush_interval_s,
-            on_error=on_error,
         )
+        self._flushes = Flushes(self._outbox)
 
     def __enter__(self) -> Client:
         return self
@@ -108,10 +105,13 @@ class Client:
 
     # Writing readings.
 
-    def write(self, sensor: str, metrics: Mapping[str, Value], time_ns: SupportsIndex | None = None) -> None:
+    def write(
+        self, sensor: str, metrics: Mapping[str, Value], time_ns: SupportsIndex | datetime | None = None
+    ) -> None:
         """Queue numbers and texts by their metrics, and return at once. A value of None is left out.
 
-        They get the time of this call, or `time_ns`. Raises TypeError or ValueError, and then queues none of them.
+        They get the time of this call, or `time_ns`: nanoseconds, or a datetime with a zone. Raises TypeError or
+        ValueError, and then queues none of them.
         """
         if not hasattr(metrics, "items"):
             raise TypeError(f'metrics is a mapping such as {{"temperature": 21.5}}, and not {metrics!r}')
@@ -121,7 +121,7 @@ class Client:
             if base.is_given(value)
         ]
         checked_ns = None if time_ns is None else checked_time(time_ns)
-        self._outbox.note_write()
+        self._flushes.note_write()
         self._outbox.take(values, checked_ns)
 
     def write_many(
@@ -132,7 +132,7 @@ class Client:
         Unlike `write`, it waits while the program is faster than the cluster. Raises as `write` does.
         """
         for column in list(columns_of(checked_series(sensor, metric), times_ns, values)):
-            self._outbox.note_write()
+            self._flushes.note_write()
             self._outbox.take_column(column)
 
     def flush(self, timeout_s: float = 10.0) -> bool:
@@ -141,22 +141,32 @@ class Client:
         Return False after `timeout_s`. Once a reading is refused or dropped, return False until the calling thread or
         task has had that answer and has written again.
         """
-        return self._outbox.flush(timeout_s)
+        return self._flushes.flush(timeout_s)
 
     @property
     def waiting(self) -> int:
         """The number of readings in memory and spool that the cluster has not confirmed yet."""
-        return self._outbox.waiting
+        return self._outbox.backlog.waiting
 
     @property
     def undelivered(self) -> int:
         """The number of readings that were refused or dropped."""
-        return self._outbox.undelivered
+        return self._outbox.reports.readings
 
     @property
     def last_error(self) -> errors.RaftberryError | None:
-        """Why readings are waiting, or None if the cluster has answered the last request."""
-        return self._outbox.last_error
+        """Why readings are waiting, and why the spool does not work. None if the cluster and the disk take them."""
+        failure, spool = self._outbox.delivery.failure, self._outbox.backlog.spool
+        problem = spool.problem if spool else ""
+        if failure is None:
+            return errors.Overloaded(problem) if problem else None
+        error = failure.__cause__
+        if not isinstance(error, errors.RaftberryError):
+            error = errors.OutcomeUnknown(f"sending has failed: {failure!r}")
+        if problem:
+            error = copy.copy(error)
+            error.args = (f"{error}; and {problem}",)
+        return error
 
     # Reading them. `sensor` and `metric` are globs.
 
@@ -219,7 +229,7 @@ class Client:
             start_time_unix_nano=_time_ns(start),
             end_time_unix_nano=_time_ns(end),
             aggregations=[f"AGGREGATION_{aggregate.upper()}"] if aggregate else [],
-            step=f"{_duration_ns(step)}ns" if isinstance(step, timedelta) else step,
+            step=f"{duration_ns(step)}ns" if isinstance(step, timedelta) else step,
             time_zone=time_zone,
             quantile=quantile,
             limit=limit,
@@ -295,7 +305,7 @@ class Client:
 
     def _connect(self, *, may_reuse: bool = False) -> Connection:
         with self._lock:
-            self._outbox._check_open()
+            self._outbox.check_open()
             connection = self._idle.pop() if may_reuse and self._idle else self._template.clone()
             self._connections.add(connection)
             return connection
@@ -333,20 +343,15 @@ def _entry_of(message: Any) -> Entry:
     return Entry(message.key, message.value, message.mod_revision, message.ttl_seconds)
 
 
-def _duration_ns(duration: timedelta) -> int:
-    # Only the Timedelta of pandas has nanoseconds.
-    return duration // timedelta(microseconds=1) * 1_000 + getattr(duration, "nanoseconds", 0)
-
-
 def _time_ns(when: Time | None) -> int | None:
     if isinstance(when, timedelta):
         # Other clients spell "an hour ago" with a minus.
-        return time.time_ns() - abs(_duration_ns(when))
+        return time.time_ns() - abs(duration_ns(when))
     if isinstance(when, datetime):
         # As everywhere in Python, a datetime without a zone is local time.
         # The Timestamp of pandas has another astimezone, and nanoseconds.
         aware = datetime.combine(when.date(), when.timetz()).astimezone() if when.tzinfo is None else when
-        return _duration_ns(aware - EPOCH) + (0 if when.tzinfo else getattr(when, "nanosecond", 0))
+        return duration_ns(aware - EPOCH) + (0 if when.tzinfo else getattr(when, "nanosecond", 0))
     if when is not None and not hasattr(when, "__index__"):
         raise TypeError(
             f"start and end are a datetime, a timedelta before now, or nanoseconds, and not {when!r}"

@@ -6,6 +6,7 @@ expired deadline is OutcomeUnknown. Statuses carry google.rpc.ErrorInfo (reason,
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -115,7 +116,14 @@ def from_call(call: grpc.RpcError, endpoint: str, *, is_read: bool = False) -> e
 
 def from_status(status: Any, endpoint: str) -> errors.RaftberryError:
     """Translate a google.rpc.Status, as in each StreamWrite response, into a Raftberry error."""
-    return _classify(_read(status), endpoint)
+    failure = _read(status)
+    return _classify(failure, endpoint).with_fields(**failure.metadata)
+
+
+def without_command_advice(error: errors.RaftberryError) -> errors.RaftberryError:
+    """Remove the advice about options that only the commands have."""
+    error.args = (re.sub(rf"{ENDPOINT_ADVICE}| \(without --endpoint\)|--ca (or|and) ", "", str(error)),)
+    return error
 
 
 def _read(status: Any) -> Failure:

@@ -27,6 +27,15 @@ def message_class(full_name: str) -> Any:
     return _class_of(_POOL.FindMessageTypeByName(full_name))
 
 
+def packed_field(message: Any, name: str, data: bytes) -> bytes:
+    """Return the wire format of a repeated field of a message, from the little-endian bytes of its numbers."""
+    head, size = bytearray([message.DESCRIPTOR.fields_by_name[name].number << 3 | 2]), len(data)
+    while size > 127:
+        head.append(size & 127 | 128)
+        size >>= 7
+    return bytes([*head, size]) + data
+
+
 class LoadedMethod:
     """The method `Service/Name`. Its messages are called `NameRequest` and `NameResponse`, after a `prefix`."""
 

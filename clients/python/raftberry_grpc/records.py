@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable
 from datetime import datetime, timedelta, timezone
 from functools import cached_property
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from raftberry_grpc.errors import RaftberryError
+
+log: Final = logging.getLogger("raftberry_grpc")
 
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -66,3 +69,6 @@ class Undelivered(RaftberryError):
     def readings(self) -> list[Reading]:
         """The readings, except those that a full or damaged spool has lost."""
         return list(self._readings)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (str(self), self.count, self.readings, self.cause)

@@ -10,8 +10,8 @@ from typing import Any, Final, TypeVar
 
 from raftberry_grpc import errors, messages
 from raftberry_grpc.connection import Connection, may_try_elsewhere
-from raftberry_grpc.records import Caveat, Change, Reading
-from raftberry_grpc.sending import log, without_command_advice
+from raftberry_grpc.failures import without_command_advice
+from raftberry_grpc.records import Caveat, Change, Reading, log
 from raftberry_grpc.watcher import PAUSE_S_MAX, watch_log
 
 Item = TypeVar("Item")

@@ -1,0 +1,149 @@
+"""The spool's format, its limit, and the files of releases."""
+
+from __future__ import annotations
+
+import binascii
+import random
+import sqlite3
+import zlib
+
+import pytest
+
+import raftberry_client as base
+from raftberry_client import FLOAT, INTEGER, TEXT, Column, Spool
+
+T = 1_800_000_000 * 10**9
+BAR = base.series_of("pump", "bar")
+
+
+def floats(first, count, series=BAR):
+    return Column((series, FLOAT), ((T + number, number / 7) for number in range(first, first + count)))
+
+
+def drain(spool):
+    readings = []
+    while columns := spool.lend(base.BATCH_BYTES, base.packed_size):
+        readings += [(column.series, *row) for column in columns for row in column]
+        spool.settle()
+    return readings
+
+
+def old_spool(path, ids):
+    """Write a file as 0.5.0 does, with the id as each line's value."""
+    database = sqlite3.connect(path)
+    database.execute("PRAGMA auto_vacuum = FULL")
+    database.execute(
+        "CREATE TABLE readings (id INTEGER PRIMARY KEY AUTOINCREMENT, line BLOB NOT NULL, crc BLOB)"
+    )
+    for number in ids:
+        line = b"%s%d.0 %d\n" % (BAR, number, T)
+        database.execute(
+            "INSERT INTO readings VALUES (?, ?, ?)", (number, line, binascii.crc32(line).to_bytes(4))
+        )
+    database.commit()
+    database.close()
+
+
+def test_a_row_has_these_bytes():
+    columns = [Column((BAR, FLOAT), [(1, 0.5)]), Column((BAR, TEXT), [(2, "ü")])]
+    checked = (
+        b"\1\0"
+        b"\0\x16\0\0\0\1\0bar,sensor=pump value=\1\0\0\0\0\0\0\0\0\0\0\0\0\0\xe0\x3f"
+        b"\3\x16\0\0\0\1\0bar,sensor=pump value=\2\0\0\0\0\0\0\0\2\0\xc3\xbc"
+    )
+    golden = binascii.crc32(checked).to_bytes(4) + checked
+    assert list(base._pack(columns, 0)) == [(2, golden)]
+    assert [list(column) for column in base._unpack(golden)] == [[(1, 0.5)], [(2, "ü")]]
+    checked = b"\1\1" + zlib.compress(checked[2:])
+    assert [len(column) for column in base._unpack(binascii.crc32(checked).to_bytes(4) + checked)] == [1, 1]
+
+
+def test_a_row_with_any_bytes_and_a_right_checksum_is_read_or_passed_over():
+    draw = random.Random(1)
+    columns = [floats(0, 3), Column((BAR, TEXT), [(2, "on")]), Column((BAR, INTEGER), [(3, 4)])]
+    rows = [next(base._pack(columns, flags))[1] for flags in (0, 1)]
+    outcomes = set()
+    for _ in range(3_000):
+        data = bytearray(draw.choice(rows)[4:])
+        at = draw.randrange(len(data))
+        data[at : at + draw.randint(0, 3)] = draw.randbytes(draw.randint(0, 3))
+        found = base._unpack(base._crc(data) + bytes(data))
+        assert all(len(list(column)) == len(column) > 0 for column in found)
+        outcomes.add(bool(found))
+    assert outcomes == {False, True}
+
+
+@pytest.mark.parametrize(
+    ("series", "each"), [(1, 25), (1, 250), (1, 500), (1, 5_000), (3, 500), (70, 65), (20, 5), (1_000, 1)]
+)
+def test_a_full_spool_holds_five_million_numbers_in_100_mib_and_keeps_its_limit(tmp_path, series, each):
+    draw, limit = random.Random(1), 200_000
+    spool = Spool(tmp_path / "s", limit, is_exclusive=True)
+    spool._file._execute("PRAGMA synchronous = OFF")
+    names = [base.series_of(f"greenhouse-{number}", "temperature") for number in range(series)]
+    written = 0
+    while not spool.losses:
+        columns = [Column((name, FLOAT)) for name in names]
+        for column in columns:
+            for number in range(each):
+                time_ns = T + (written // series + number) * 10**9 + draw.randrange(1_000) * 1_000
+                column.append(time_ns, round(draw.gauss(20, 3), 2))
+        spool.add(columns)
+        written += series * each
+    assert sum(path.stat().st_size for path in tmp_path.iterdir()) <= limit
+    assert spool.count + spool.losses[0].readings == written
+    assert (limit - 6 * 4_096) / spool.count <= base.SPOOL_BYTES_MAX / 5e6
+
+
+def test_a_full_spool_loses_refused_readings_first_and_then_the_oldest(tmp_path, caplog):
+    spool = Spool(tmp_path / "s", 100_000)
+    spool.hold([floats(0, 3_000, base.series_of("barn", "level"))])
+    spool.close()
+    spool = Spool(tmp_path / "s", 100_000)
+    spool.hold(spool.lend(base.BATCH_BYTES, base.packed_size))
+    spool.settle()
+    spool.add([floats(0, 4_100)])
+    assert (spool.count, spool.losses) == (4_100, [])
+    assert "refused readings are lost" in caplog.text
+    spool.add([floats(4_100, 3_900)])
+    (loss,) = spool.losses
+    assert [time_ns - T for _, time_ns, _ in drain(spool)] == list(range(loss.readings, 8_000))
+
+
+def test_refused_readings_are_written_once_a_minute(tmp_path, monkeypatch):
+    spool = Spool(tmp_path / "s")
+    before = (tmp_path / "s").read_bytes()
+    monkeypatch.setattr(base, "REPEAT_S", 3_600)
+    for number in range(60):
+        spool.hold([floats(number, 1)])
+        spool.maintain()
+    assert (tmp_path / "s").read_bytes() == before
+    monkeypatch.setattr(base, "REPEAT_S", 0)
+    spool.maintain()
+    assert (spool.count, Spool(tmp_path / "s").count) == (0, 60)
+
+
+def test_the_lines_of_a_release_are_sent_first_and_stay_as_they_are_until_then(tmp_path):
+    old_spool(tmp_path / "s", [-2, -1, *range(1, 3_000)])
+    # The file is larger than this limit, which 0.5.0 applied to the lines alone.
+    assert (tmp_path / "s").stat().st_size > 170_000
+    spool = Spool(tmp_path / "s", 170_000)
+    spool.add([Column((BAR, FLOAT), [(T, 0.5)])])
+    with sqlite3.connect(tmp_path / "s") as database:
+        assert database.execute("SELECT count(*) FROM readings").fetchone() == (3_001,)
+    assert [value for _, _, value in drain(spool)] == [*range(1, 3_000), -1, -2, 0.5]
+
+
+def test_lines_are_salvaged_from_the_damaged_file_of_a_release(tmp_path):
+    old_spool(tmp_path / "s", range(1, 3_000))
+    with (tmp_path / "s").open("r+b") as file:
+        file.seek(20 * 4_096)
+        file.write(bytes(4_096))
+    spool = Spool(tmp_path / "s", is_exclusive=True)
+    assert 0 < spool.losses[0].readings == 2_999 - len(drain(spool)) < 100
+
+
+def test_the_longest_text_and_name_fit_into_a_page():
+    series = b"\0" + b"%C3" * 200 + b" " + b"%C3" * 200 + b"="
+    rows = base._pack([Column((series, TEXT), [(T, "x" * 1_024)] * 3)], 0)
+    assert max(len(data) for _, data in rows) < 4_000
