@@ -111,6 +111,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "copy_off": _public(WARNING, _IN_LOG),
     "copy_behind": _public(WARNING, _IN_LOG),
     "snapshot_failed": _public(WARNING, Notify(NODE, "it no longer waits for a snapshot", CHORE_NS)),
+    "snapshot_room_low": _public(WARNING, Notify(NODE, "its disk has room for a snapshot again", CHORE_NS)),
     "board_changed": _public(WARNING),
     "no_copy": _public(HINT),
     "two_voters": _public(HINT),

@@ -342,6 +342,7 @@ def node_options(config: Config) -> NodeOptions:
         scrub_interval_ns=config.storage.scrub_interval_ns,
         scrub_bytes_per_second=config.storage.scrub_bytes_per_second,
         own_command=own_command(),
+        data_path=str(config.data),
     )
 
 

@@ -57,6 +57,9 @@ class NodeOptions(Struct, frozen=True):
     own_command: str = "sudo raftberry"
     """The words that begin a command for this node, at its machine's shell. A container has others."""
 
+    data_path: str = ""
+    """The data directory, for advice that names its files."""
+
 
 WRITE_LIMIT_PERCENT = 85
 """Part of the quota for writes. The rest is a reserve for elections, deletes and the checkpoint that frees space."""

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from appliance.consensus import ConsensusOptions
 from appliance.errors import NotApplied
 from appliance.node.options import NodeOptions
+from appliance.node.space.quota import Space
 from appliance.node.writes.next_entry import NextEntry
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult, StateOptions
@@ -361,6 +362,9 @@ def stage(
             state=state or StateOptions(),
         )
     with calm(world), closing(world.cards), pytest.MonkeyPatch.context() as patch:
+        if node is not None and not node.watch_keep_bytes:
+            # Such a script wants a snapshot after a few entries.
+            patch.setattr(Space, "log_bytes_for_absent", lambda _: 0)
         made = Stage(world, patch)
         made.start(*made.nodes)
         yield made

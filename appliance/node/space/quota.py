@@ -94,6 +94,11 @@ class Space:
         """Size without the pages that can be reused. The size of the journal excludes them too."""
 
         self.journal_bytes = 0
+        """Size without the log that is kept only for members that are behind, which must stop no writes."""
+
+        self.observed_journal_bytes = 0
+        """Size of the whole log when the disk's free space was last observed."""
+
         self.disk = DiskSpace(options, self.high_watermark_bytes)
         self.disk_quotas_bytes: Collection[int] = ()
         """The quotas that the disks of the other members allow, as far as the leader knows them. Empty on followers."""
@@ -310,23 +315,37 @@ class Space:
         percent = WRITE_LIMIT_PERCENT if self.is_tight else DROP_AT_PERCENT
         return percent * self.quota_bytes // 100 - self.used_bytes
 
-    @property
-    def must_give_up_log(self) -> bool:
-        """Whether the log must be trimmed even if a follower needs it, because only the log overfills the quota.
+    # the log ---------------------------------------------------------------------------------------------
 
-        `drop_oldest` drops no readings for a slow follower.
+    def log_bytes_max(self) -> int:
+        """Return the most log to keep for members that are behind: `journal.size_max`, or what the quota leaves."""
+        return max(min(self._options().journal_bytes_max, self.quota_bytes - self.store_bytes), 0)
+
+    def log_bytes_for_absent(self) -> int:
+        """Return the most log to keep for a member that is not connected, and may never return.
+
+        The journal's file never shrinks. So the log leaves the store what its quota allows, up to 7/8 of the disk.
         """
-        return self.drops_oldest and self.is_quota_full and not self.own_excess_bytes
+        if (store_bytes_max := self.disk.store_bytes_max) is None:
+            return self.log_bytes_max()
+        shared_bytes = store_bytes_max + self.observed_journal_bytes
+        store_share_bytes = min(self.limit_bytes, shared_bytes - shared_bytes // LOG_PART)
+        room_bytes = shared_bytes - max(store_share_bytes, self.disk.pages.file_bytes)
+        return max(min(self.log_bytes_max(), room_bytes), 0)
+
+    def usual_log_bytes(self) -> int:
+        """Return the size of the log beside a nearly full quota, while no member is behind."""
+        return min(self._options().watch_keep_bytes, self.quota_bytes // LOG_PART)
 
     def log_bytes_kept(self) -> int:
         """Return how much log to keep after a checkpoint, for watches and followers."""
         options = self._options()
-        keep = 0 if self.must_give_up_log else options.watch_keep_bytes
+        keep = options.watch_keep_bytes
         # The store cannot use pages that the journal has once had, so the log must stay short from the beginning.
         if (bytes_max := self.disk.store_bytes_max) is not None:
             share_bytes = max(bytes_max, self.disk.pages.file_bytes) // LOG_PART
             keep = min(keep, max(share_bytes, options.checkpoint_bytes_min))
-        return min(keep, self.quota_bytes // LOG_PART) if self.is_tight else keep
+        return min(keep, self.usual_log_bytes()) if self.is_tight else keep
 
     def log_slack_bytes(self) -> int:
         """Return the growth of the log after which a checkpoint is due while the quota is nearly used up."""

@@ -12,6 +12,7 @@ from appliance.node.clocks.problems import clock_problems
 from appliance.node.core import NodeCore
 from appliance.node.reads.watches import Watches
 from appliance.node.retention.lag import lag_problem
+from appliance.node.space.snapshot_room import snapshot_failed_problem, snapshot_room_problem
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.device_problems import device_problems
 from appliance.node.status.origin_problems import OriginProblems
@@ -149,7 +150,9 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     if not core.quarantine_reason:
         yield from _absences(core, has_quorum=running.has_quorum())
         yield from core.replicas.problems()
-    yield Problem("snapshot_failed", core.receiver.obstacle)
+    yield Problem("snapshot_failed", snapshot_failed_problem(core.receiver.obstacle, core.options.data_path))
+    if len(core.members) > 1 and not core.receiver.obstacle:
+        yield Problem("snapshot_room_low", snapshot_room_problem(house.space))
     yield Problem("no_space", house.space_problem())
     yield Problem("disk_low", house.space.low_disk_problem())
     if core.me.member_id in core.state.configuration.voters:

@@ -1,8 +1,8 @@
 """The job that bounds a node's disk use: it drives checkpoints, trims the log, and decides when writes are refused.
 
-Invariant: the log is trimmed only up to the last durable checkpoint. Entries that a running snapshot or a slow follower
-needs are kept, but never more than journal_bytes_max. Time alone starts nothing here: an idle node writes nothing. Loop
-thread only.
+Invariant: the log is trimmed only up to the last durable checkpoint. Entries that a running snapshot, a slow follower
+or an absent member needs are kept, but never more than journal_bytes_max. Time alone starts nothing here: an idle node
+writes nothing. Loop thread only.
 """
 
 from __future__ import annotations
@@ -79,8 +79,12 @@ class Housekeeping:
         self._next_limit_bytes = 0
         """The size of the log at which the job must run again."""
 
+        self._held_bytes = 0
+        """The log beyond its usual size that the last trim kept for members that are behind."""
+
         self._job = node.scheduler.add(
-            self._step, on=(Event.LEADERSHIP, Event.MEMBERS, Event.ADMINISTERED, Event.STORAGE, Event.SPACE)
+            self._step,
+            on=(Event.LEADERSHIP, Event.LINKS, Event.MEMBERS, Event.ADMINISTERED, Event.STORAGE, Event.SPACE),
         )
         self.members_with_space = MembersWithSpace(node.clock)
         self._refusals = SpaceRefusals(node.clock)
@@ -92,6 +96,10 @@ class Housekeeping:
         self.space = Space(lambda: node.options, kept)
         self.budget = WriteBudget(node.clock, lambda: node.options.write_budget_bytes)
         self.checkpoints = Checkpoints(node, checkpoint, self.space, self._own_records)
+        # Until its links are up, all members are absent to a node.
+        self._note_held_log(
+            node.log.anchor.index if len(node.state.configuration.members) > 1 else checkpoint.index
+        )
         self._evaluate_space()
 
     # events ----------------------------------------------------------------------------------------------
@@ -113,6 +121,7 @@ class Housekeeping:
         self.growth.restart()
         self.space.disk.observe(None, self._node.store.pages())
         self.sizes = LogSizes(first_index=1, last_index=0, size_bytes=0)
+        self._held_bytes = 0
 
     # the job ---------------------------------------------------------------------------------------------
 
@@ -138,7 +147,9 @@ class Housekeeping:
         if self.sizes.total_bytes <= keep_bytes:
             limits_bytes.append(keep_bytes + 1)
         else:
-            limits_bytes.append(self.sizes.next_trim_bytes(self._node.options.journal_bytes_max))
+            limits_bytes += map(
+                self.sizes.next_trim_bytes, (space.log_bytes_max(), space.log_bytes_for_absent())
+            )
         if not space.is_quota_full:
             limits_bytes.append(self.sizes.total_bytes + space.bytes_to_next_limit())
         self._next_limit_bytes = min(limits_bytes)
@@ -188,6 +199,7 @@ class Housekeeping:
         # The copy that a snapshot brings takes space only for a while.
         if not self._node.receiver.is_receiving:
             self.space.disk.observe(free_bytes, self._node.store.pages())
+            self.space.observed_journal_bytes = self.sizes.total_bytes
         self.growth.observe(self.checkpoints.store_bytes)
         self._evaluate_space()
 
@@ -240,7 +252,7 @@ class Housekeeping:
     def _measure(self) -> None:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
-        self.space.journal_bytes = self.sizes.total_bytes
+        self.space.journal_bytes = self.sizes.total_bytes - self._held_bytes
         self.space.disk.pages = self._node.store.pages()
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
@@ -257,7 +269,7 @@ class Housekeeping:
         keep_bytes = self.space.log_bytes_kept()
         slack_bytes = self.space.log_slack_bytes()
         return (
-            self.sizes.total_bytes > keep_bytes + slack_bytes
+            self.space.journal_bytes > keep_bytes + slack_bytes
             and (self.checkpoints.applied_bytes > slack_bytes or self.checkpoints.run is not None)
             and self.sizes.index_to_trim_to(keep_bytes) > self.checkpoints.latest.index
         )
@@ -265,28 +277,50 @@ class Housekeeping:
     def _trim(self) -> None:
         """Trim the log to watch_keep_bytes, or to less if the store is nearly full.
 
-        More is kept for followers that are behind, up to journal_bytes_max.
+        More is kept for members that are behind or absent, as far as there is room.
         """
-        options = self._node.options
         node = self._node
         keep_bytes = self.space.log_bytes_kept()
-        if self.sizes.total_bytes <= keep_bytes:
-            return
-        index = wanted_index = min(self.sizes.index_to_trim_to(keep_bytes), self.checkpoints.latest.index)
-        if node.engine.is_leader:
-            for member in node.engine.connected_members:
-                index = min(index, max(node.engine.match_index(member), 0))
-        oldest = node.sender.oldest_index()
-        if oldest is not None:
-            index = min(index, oldest)
-        # Followers and snapshots hold the log back only up to this size, but nothing overrides the checkpoint.
-        bytes_max = 0 if self.space.must_give_up_log else options.journal_bytes_max
-        index = max(index, self.sizes.index_to_trim_to(bytes_max))
+        wanted_index = min(self.sizes.index_to_trim_to(keep_bytes), self.checkpoints.latest.index)
+        followers_index = self._index_for_followers()
+        needed_index = min(followers_index, self._index_for_absent())
+        # Members and snapshots hold the log back only up to this size, but nothing overrides the checkpoint.
+        bytes_max = max(self.space.log_bytes_max(), keep_bytes)
+        index = max(min(wanted_index, needed_index), self.sizes.index_to_trim_to(bytes_max))
         index = min(index, self.checkpoints.latest.index, node.log.durable_index)
-        if max(index, node.log.anchor.index) < wanted_index:
+        if max(min(followers_index, node.log.durable_index), index, node.log.anchor.index) < wanted_index:
             self._job.poll_in(PROGRESS_POLL_NS)
         if index > node.log.anchor.index:
             node.log.trim_to(index)
             self.sizes.trimmed_to(index)
             node.state.forget_outcomes_to(index)
             node.events.record("trimmed", node.log.term, index)
+        self._note_held_log(needed_index)
+
+    def _index_for_followers(self) -> int:
+        """Return the index after which a connected follower or a running snapshot needs the log."""
+        engine = self._node.engine
+        indexes = [self._node.log.last_index]
+        if engine.is_leader:
+            indexes += [max(engine.match_index(member), 0) for member in engine.connected_members]
+        if (oldest := self._node.sender.oldest_index()) is not None:
+            indexes.append(oldest)
+        return min(indexes)
+
+    def _index_for_absent(self) -> int:
+        """Return the index after which the log is kept for members that are not connected.
+
+        It spares them a snapshot, for which their disk may have no room. Every node keeps it, because any may lead when
+        the member returns. Only the leader of the time knows how far that member got, so all that fits is kept.
+        """
+        node = self._node
+        if all(member == node.me.member_id or node.engine.is_connected(member) for member in node.members):
+            return node.log.last_index
+        return self.sizes.index_to_trim_to(self.space.log_bytes_for_absent())
+
+    def _note_held_log(self, needed_index: int) -> None:
+        """Measure the log that only the members which need it after `needed_index` keep from being trimmed."""
+        usual_index = self.sizes.index_to_trim_to(self.space.usual_log_bytes())
+        self._held_bytes = self.sizes.bytes_between(
+            needed_index, min(usual_index, self.checkpoints.latest.index)
+        )

@@ -53,6 +53,10 @@ class LogSizes:
             index = last_index
         return index
 
+    def bytes_between(self, after_index: int, last_index: int) -> int:
+        """Return the size of the full buckets that end after one index, and up to another."""
+        return sum(size for end, size in self._buckets if after_index < end <= last_index)
+
     def next_trim_bytes(self, keep_bytes: int) -> int:
         """Return the log size at which more could next be trimmed while leaving `keep_bytes`."""
         next_bucket_bytes = self.total_bytes - self._open_bytes + BUCKET_BYTES

@@ -72,7 +72,7 @@ def space_with(store=0, kept=0, free=None, free_pages=0, held=0, options=None, *
         ("may_free_soon", {"free": 1_000, "held": 600, "options": REFUSING}, True),
         ("may_free_soon", {"store": 1, "free": 1_000, "held": 599, "options": REFUSING}, False),
         ("log_bytes_kept", {"store": 2_560}, 400),
-        ("log_bytes_kept", {"journal_bytes": 2_720}, 0),
+        ("log_bytes_kept", {"journal_bytes": 2_720}, 400),
         ("log_bytes_kept", {"journal_bytes": 2_720, "options": REFUSING}, 400),
         ("log_bytes_kept", {"store": 2_720}, 400),
         ("log_bytes_kept", {"store": 800, "free": 1_000}, 100),

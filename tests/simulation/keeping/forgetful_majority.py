@@ -13,9 +13,11 @@ import random
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
+from unittest.mock import patch
 
 from appliance.errors import NotApplied
 from appliance.node.recovery.stored_backup import state_with_log
+from appliance.node.space.quota import Space
 from appliance.node.writes.outcome import Outcome
 from appliance.state.operations import put_key
 from tests.simulation.failure import require
@@ -109,8 +111,10 @@ class ForgetfulMajority:
         process = machine.process
         assert process is not None
         self._world.run_for(SECOND_NS)
-        process.call(partial(process.core.checkpoint, lambda _: None))
-        self._world.run_for(SECOND_NS)
+        # The log is otherwise kept for the node that is away.
+        with patch.object(Space, "log_bytes_for_absent", lambda _: 0):
+            process.call(partial(process.core.checkpoint, lambda _: None))
+            self._world.run_for(SECOND_NS)
 
     def _check(self, keys: list[str]) -> None:
         world, sound = self._world, self._sound

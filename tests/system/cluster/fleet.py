@@ -13,7 +13,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from tests.process.support.nodes import Cluster, Node, wait_for
+from tests.process.support.nodes import THIS_TREE, Cluster, Node, Program, wait_for
 from tests.system.cluster.network import Network, is_mountable
 from tests.system.commands import run
 
@@ -79,6 +79,7 @@ class Fleet(Cluster):
                 peer_address=self.network.peer_address(name),
                 web_address=self.network.web_address(name),
                 prefix=self.network.prefix(name),
+                program=Program.variant("short_log") if configuration is _TRIMS else THIS_TREE,
             )
         )
 

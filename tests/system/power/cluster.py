@@ -25,6 +25,7 @@ from raftberry.v1 import (
     maintenance_pb2_grpc,
     reading_pb2_grpc,
 )
+from tests.process.support import short_log
 from tests.process.support.client import readings_of, write_request
 from tests.process.support.mqtt import ACCEPTED, Device, answer_to_connect
 from tests.process.support.nodes import CHANNEL_OPTIONS, wait_for
@@ -136,7 +137,7 @@ class Others:
             environment |= {"RAFTBERRY_BROKER__ADDRESS": "", "RAFTBERRY_BROKER__TLS_ADDRESS": ""}
             log = (self._logs / f"{name}.log").open("ab")
             self._processes[name] = subprocess.Popen(
-                [sys.executable, "-m", "appliance", "serve", "--name", name, "--data", str(self._folder / name),
+                [sys.executable, "-P", short_log.__file__, "serve", "--name", name, "--data", str(self._folder / name),
                  "--client-address", f"127.0.0.1:{client}", "--peer-address", f"0.0.0.0:{peer}",
                  "--web-address", f"127.0.0.1:{web}", "--initial-members", members()],
                 stdout=log, stderr=log, cwd=self._folder,
