@@ -66,7 +66,7 @@ from appliance.state.retention.policies import PolicyTable
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from appliance.tsdb.query.spec import PERCENTILES, QueryChunk, QuerySpec
 from appliance.util.capture import CAPTURED_PER_STEP
 from raftberry.internal.v1 import backup_pb2, command_pb2
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
@@ -425,12 +425,14 @@ class Node:
             give_back = held.pop_all().close
         # Reading ahead takes some megabytes, and several queries use several cores without it.
         is_alone = self._scan_capacity.taken_count == 1
+        task = self._workers.queries.new_task(is_large=not PERCENTILES.isdisjoint(spec.aggregations))
         return RunningScan(
-            prepared.run(self._workers.begin_beside if is_alone else None),
+            prepared.run(self._workers.begin_beside if is_alone else None, task.check),
             prepared.reader,
             self._workers,
             position=prepared.position,
             at_once=QUERY_READINGS_AT_ONCE,
+            task=task,
             size_of=lambda chunk: len(chunk.times) + CHUNK_OVERHEAD,
             abandon=prepared.abandon,
             on_close=give_back,
@@ -491,7 +493,8 @@ class Node:
         with await self._scan_capacity.take():
             prepared = self.state.begin_hash(self._core.store.snapshot())
             await capture(prepared)
-            digest = await self._workers.in_pool(prepared.run)
+            task = self._workers.queries.new_task()
+            digest = await self._workers.in_pool(partial(prepared.run, lambda _: task.check()), task)
         return prepared.position, digest
 
     async def verify(
@@ -638,7 +641,7 @@ class Node:
                 if with_spool and self._data is not None:
                     # This precedes the checkpoint, which then has what leaves the spool in between.
                     taking = partial(opened.enter_context, spooled_records(self._data))
-                    spool = await self._workers.in_pool(taking)
+                    spool = await self._workers.in_upkeep(taking)
                 # A node in quarantine writes no checkpoint, so its own copy is the last one and the log.
                 if consistency != LOCAL or not self._core.quarantine_reason:
                     await self.read_barrier(consistency, deadline_ns=deadline_ns)

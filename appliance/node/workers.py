@@ -17,12 +17,18 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from appliance.errors import CorruptData, Quarantined
+from appliance.limits import SCANS_MAX
 from appliance.node.failpoints import Failpoints
+from appliance.node.query_pool import SLOTS, QueryPool, QueryTask
 
 Result = TypeVar("Result")
+
+UPKEEP_THREADS: Final = 8
+"""One thread for each of the node's own jobs that read, so that none waits for another: a checkpoint or compaction,
+retention, a hash, the scrub, a backup, and snapshots. A thread starts only when all others are busy."""
 
 _Job = tuple[str, Callable[[], object], Callable[..., None]]
 """The arguments of `write`."""
@@ -36,11 +42,11 @@ class Workers(Protocol):
         """
 
     def read(self, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
-        """Run `work` in the pool of reader threads, in any order, then `done` with its result on the loop."""
+        """Run `work` in a thread that no query uses, in any order, then `done` with its result on the loop."""
 
 
 class ThreadWorkers:
-    """One committer thread, a second thread to which it passes writes of the store, and a small pool for reads."""
+    """A committer thread, a second one to which it passes writes of the store, and pools for upkeep and queries."""
 
     def __init__(
         self,
@@ -62,7 +68,10 @@ class ThreadWorkers:
 
         self._thread = threading.Thread(target=self._run, name="committer", daemon=True)
         self._thread.start()
-        self.pool = ThreadPoolExecutor(max_workers=2, thread_name_prefix="reader")
+        self.pool = ThreadPoolExecutor(max_workers=UPKEEP_THREADS, thread_name_prefix="upkeep")
+        self.queries = QueryPool(
+            ThreadPoolExecutor(max_workers=SCANS_MAX + SLOTS, thread_name_prefix="query")
+        )
         self._helper = ThreadPoolExecutor(max_workers=1, thread_name_prefix="decoder")
 
     def write(self, name: str, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
@@ -77,11 +86,16 @@ class ThreadWorkers:
     def read(self, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
         self.pool.submit(self._execute, work, done)
 
-    async def in_pool(self, work: Callable[[], Result]) -> Result:
-        """Run `work` in the pool of reader threads and return its result.
+    async def in_pool(self, work: Callable[[], Result], task: QueryTask | None = None) -> Result:
+        """Run a client's `work` in the pool of queries, as part of `task` or by itself, and return its result.
 
         If it finds damage, the node enters quarantine, and the caller gets Quarantined.
         """
+        with self.reporting_damage():
+            return await asyncio.wrap_future((task or self.queries.new_task()).submit(work), loop=self._loop)
+
+    async def in_upkeep(self, work: Callable[[], Result]) -> Result:
+        """Run `work` like `in_pool`, but in a thread that waits for no query. Few callers may do so at once."""
         with self.reporting_damage():
             return await self._loop.run_in_executor(self.pool, work)
 
@@ -104,6 +118,7 @@ class ThreadWorkers:
         self._thread.join()
         self._store_writer.shutdown()
         self.pool.shutdown()
+        self.queries.stop()
         self._helper.shutdown()
 
     def _with_failpoints(

@@ -174,7 +174,14 @@ async def test_a_query_cancelled_before_a_thread_is_free_computes_nothing(node: 
     await asyncio.sleep(0)
     begun: list[int] = []
     reader = node.core.store.snapshot()
-    running = RunningScan(map(begun.append, [1]), reader, node.workers, position=reader.position, at_once=8)
+    running = RunningScan(
+        map(begun.append, [1]),
+        reader,
+        node.workers,
+        position=reader.position,
+        at_once=8,
+        task=node.workers.queries.new_task(),
+    )
     reading = asyncio.ensure_future(anext(aiter(running)))
     await asyncio.sleep(0)
     reading.cancel()
@@ -235,13 +242,13 @@ async def test_a_query_returns_the_index_of_its_state_not_of_the_last_checkpoint
 
 async def test_a_short_scan_takes_a_thread_once(node: MemoryNode, monkeypatch: pytest.MonkeyPatch) -> None:
     hops = []
-    real = node.workers.in_pool
+    real = node.workers.in_upkeep
 
     async def counted(work: Callable[[], object]) -> object:
         hops.append(work)
         return await real(work)
 
-    monkeypatch.setattr(node.workers, "in_pool", counted)
+    monkeypatch.setattr(node.workers, "in_upkeep", counted)
     reader = node.core.store.snapshot()
     running = RunningScan(iter("abc"), reader, node.workers, position=reader.position, at_once=8)
     assert [batch async for batch in running] == [["a", "b", "c"]]
@@ -429,3 +436,30 @@ async def test_a_job_that_nothing_wakes_still_runs(monkeypatch):
             task.cancel()
         node.start()
         await until(lambda: len(runs) > 3)
+
+
+async def test_a_checkpoint_and_a_backup_wait_for_no_query(node: MemoryNode) -> None:
+    may_end = threading.Event()
+    queries = [asyncio.create_task(node.workers.in_pool(may_end.wait)) for _ in range(SCANS_MAX)]
+    try:
+        async with asyncio.timeout(60):
+            await node.store("hall", "temperature", {1: 21.5})
+            backup = await node.backup(runtime.LOCAL, deadline_ns=None)
+            assert [chunk async for chunk in backup]
+            assert backup.position == node.state.position
+            await backup.aclose()
+    finally:
+        may_end.set()
+        await asyncio.gather(*queries)
+
+
+async def test_a_query_lets_others_go_first_while_it_reads(
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = []
+    monkeypatch.setattr(node.workers.queries, "give_way", asked.append)
+    await node.store("hall", "temperature", {1: 21.5})
+    result = await node.query(QuerySpec("hall", "temperature"))
+    assert [batch async for batch in result]
+    await result.aclose()
+    assert asked

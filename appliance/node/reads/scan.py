@@ -14,7 +14,8 @@ from typing import Generic, Protocol, Self, TypeVar
 
 from appliance.errors import Overloaded
 from appliance.model import Position
-from appliance.node.workers import ThreadWorkers
+from appliance.node.query_pool import QueryTask
+from appliance.node.workers import Result, ThreadWorkers
 from appliance.node.yielding import maybe_yield
 from appliance.storage.store import StoreReader
 
@@ -118,6 +119,7 @@ class RunningScan(Generic[Item]):
         *,
         position: Position,
         at_once: int,
+        task: QueryTask | None = None,
         size_of: Callable[[Item], int] = lambda _: 1,
         abandon: Callable[[], None] = lambda: None,
         on_close: Callable[[], None] = lambda: None,
@@ -126,12 +128,14 @@ class RunningScan(Generic[Item]):
 
         No item is None, and all show the state at `position`. at_once: a batch ends with the item that brings its size
         to this. abandon: makes `items` end soon, while another thread computes one. on_close: called once, on the loop.
+        task: its place among the queries. Without one, it is the node's own work, which waits for no query.
         """
         self.position = position
         self.is_closed = False
         self._is_read = False
         self._items = items
         self._reader = reader
+        self._task = task
         self._workers = workers
         self._at_once = at_once
         self._size_of = size_of
@@ -153,6 +157,8 @@ class RunningScan(Generic[Item]):
         if not self.is_closed:
             self.is_closed = True
             self._abandon()
+            if self._task is not None:
+                self._task.end_soon()
             if self._is_read:
                 self._on_close()
             else:
@@ -166,15 +172,20 @@ class RunningScan(Generic[Item]):
             if self._batch is not None:
                 await asyncio.wait([self._batch])
             if not self._is_read:
-                await self._workers.in_pool(self._close_in_thread)
+                await self._in_thread(self._close_in_thread)
         finally:
             self._on_close()
 
     async def _batches(self) -> AsyncIterator[Sequence[Item]]:
         while not self._is_read and not self.is_closed:
-            self._batch = asyncio.create_task(self._workers.in_pool(self._next_batch))
+            self._batch = asyncio.create_task(self._in_thread(self._next_batch))
             if batch := await asyncio.shield(self._batch):
                 yield batch
+
+    async def _in_thread(self, work: Callable[[], Result]) -> Result:
+        if self._task is None:
+            return await self._workers.in_upkeep(work)
+        return await self._workers.in_pool(work, self._task)
 
     def _next_batch(self) -> list[Item]:
         """Return the next batch.

@@ -12,7 +12,8 @@ import logging
 import traceback
 from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent import futures
-from contextlib import nullcontext, suppress
+from contextlib import suppress
+from functools import partial
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -33,11 +34,7 @@ from appliance.query.influxql.lexer import StatementError, UnfitStatement
 from appliance.query.influxql.parser import parse_query
 from appliance.query.influxql.select import answer
 from appliance.query.influxql.statements import CreateDatabase, ShowDatabases, Statement
-
-QUERIES_AT_ONCE: Final = 2
-"""The number of slots. With two, one long query does not stop a dashboard, and writes keep most of the CPU."""
-WAIT_S: Final = 10
-"""The longest wait for a slot, and for the body of a request."""
+from appliance.query.slots import WAIT_S, Slots
 
 SEND_S: Final = 60
 """The time that a client may take to accept its answer."""
@@ -81,8 +78,10 @@ class Queries:
         self._authorization_of = authorization_of
         self._headers = headers
         self._wall_ns = wall_ns
-        self._slots = asyncio.Semaphore(QUERIES_AT_ONCE)
+        self._slots = Slots()
         self._memory = MemoryPool(costs.MEMORY_BYTES, "queries", give_back)
+        # A pool of its own, so that a trial takes nothing from the requests that have a slot.
+        self._trial_memory = MemoryPool(costs.MEMORY_BYTES // 2, "queries", give_back)
         self._streaming: Budget | None = None
         """The request whose answer is sent while it is computed."""
 
@@ -174,12 +173,20 @@ class Queries:
         is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
         # A node that stands by knows no series, and would answer that nothing is stored.
         self._node.check_in_service()
-        await self._take_slot()
+
+        async def compute(own: Budget, into: AnswerBuffer) -> None:
+            parsed = statements or await own.in_thread(lambda: parse_query(query, now_ns, parameters))
+            await answer(self._node, is_visible, own, parsed, fields, now_ns, into)
+
+        async def trial() -> None:
+            with Budget(memory=self._trial_memory) as own:
+                await compute(own, tried := AnswerBuffer(own))
+                whole = b"".join(tried.take())
+            buffer.add(whole)
+
         try:
-            statements = statements or await budget.in_thread(lambda: parse_query(query, now_ns, parameters))
-            return await answer(self._node, is_visible, budget, statements, fields, now_ns, buffer)
+            await self._slots.run(partial(compute, budget, buffer), trial)
         finally:
-            self._slots.release()
             if self._streaming is budget:
                 self._streaming = None
 
@@ -189,15 +196,6 @@ class Queries:
             if self._node.state.settings.separated:
                 return self._access.authorize(self._authorization_of(request)).check_read("*", "*")
         return lambda _sensor, _metric: False
-
-    async def _take_slot(self) -> None:
-        try:
-            async with asyncio.timeout(WAIT_S) if self._slots.locked() else nullcontext():
-                await self._slots.acquire()
-        except TimeoutError as error:
-            raise Overloaded(
-                f"{QUERIES_AT_ONCE} queries run on this node already; ask again, or another node"
-            ) from error
 
     def _refusal(self, status: int, error: str) -> Response:
         return JSONResponse({"error": error}, status, dict(self._headers))

@@ -97,17 +97,22 @@ class PreparedQuery(Struct, eq=False):
     """Returns the stored series and roll-ups of a name, if the query goes on with roll-ups."""
 
     _is_abandoned: bool = False
+    _give_way: Callable[[], None] = lambda: None
 
     def capture_some(self) -> bool:
         """Copy the stats of another slice of the series. Return True when all are copied, and the query can run."""
         return self.views.capture_some()
 
-    def run(self, helper: Helper | None = None) -> Iterator[QueryChunk]:
+    def run(
+        self, helper: Helper | None = None, give_way: Callable[[], None] = lambda: None
+    ) -> Iterator[QueryChunk]:
         """Yield chunks in order of (sensor, metric), and for each aggregation in order of time (or reverse).
 
         A series' aggregations are interleaved. Closes the reader at the end, or if the query is closed or abandoned.
-        helper: decodes the next readings of long series meanwhile.
+        helper: decodes the next readings of long series meanwhile. give_way: called some milliseconds apart. It may
+        block while other queries run.
         """
+        self._give_way = give_way
         if self.spec.descending or not (self.spec.aggregations and self.spec.has_steps):
             helper = None
         try:
@@ -128,6 +133,7 @@ class PreparedQuery(Struct, eq=False):
 
     def check_wanted(self) -> None:
         """Raise _Abandoned if the query was abandoned. `run` calls it between pieces and series."""
+        self._give_way()
         if self._is_abandoned:
             raise _Abandoned
 

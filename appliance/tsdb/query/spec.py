@@ -46,6 +46,9 @@ class Aggregation(IntEnum):
     TIME_MEAN = 14
 
 
+PERCENTILES: Final = frozenset({Aggregation.PERCENTILE, Aggregation.MEDIAN})
+"""The aggregations that hold all values of a window."""
+
 HELD_AGGREGATIONS: Final = frozenset({Aggregation.INTEGRAL, Aggregation.TIME_MEAN})
 """The aggregations for which a value holds until the next reading."""
 

@@ -1,11 +1,11 @@
-"""Reads from the store for the pages: a few at once, because clients need the readers' pool too, and into lists."""
+"""Reads from the store for the pages: one chart after the other, and into lists."""
 
 from __future__ import annotations
 
 import asyncio
 import math
 from collections.abc import AsyncIterator, Iterator
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from typing import Final
 
@@ -19,7 +19,10 @@ from appliance.tsdb.query.caveats import Caveats
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec, Report
 
 CHARTS_AT_ONCE: Final = 1
-"""The number of charts that are read at once. The readers' pool has two threads."""
+"""The number of charts that are begun at once. In a row, short ones need the memory of one, and share caches."""
+
+OVERTAKEN_AFTER_S: Final = 0.05
+"""The time after which a chart lets the next one begin. The pool of queries then prefers the shorter of them."""
 
 CHARTS_WAITING_MAX: Final = 24
 """The most charts that wait: six for each of four pages. Further requests are refused."""
@@ -48,27 +51,27 @@ def as_previewed(spec: QuerySpec) -> QuerySpec:
 
 
 class ReadSlots:
-    """A queue of charts, of which CHARTS_AT_ONCE are read at once. `taken` raises Overloaded if the queue is full."""
+    """A queue of charts, which long ones do not hold up. `taken` raises Overloaded if the queue is full."""
 
     def __init__(self) -> None:
         self._free = asyncio.Semaphore(CHARTS_AT_ONCE)
-        self._waiting_count = 0
+        self._count = 0
 
     @asynccontextmanager
     async def taken(self) -> AsyncIterator[None]:
-        if self._waiting_count >= CHARTS_WAITING_MAX:
+        if self._count >= CHARTS_AT_ONCE + CHARTS_WAITING_MAX:
             raise Overloaded(
                 f"{CHARTS_WAITING_MAX} charts wait on this node already; ask again, or another node"
             )
-        self._waiting_count += 1
+        self._count += 1
         try:
             await self._free.acquire()
+            with ExitStack() as slot:
+                slot.callback(self._free.release)
+                slot.callback(asyncio.get_running_loop().call_later(OVERTAKEN_AFTER_S, slot.close).cancel)
+                yield
         finally:
-            self._waiting_count -= 1
-        try:
-            yield
-        finally:
-            self._free.release()
+            self._count -= 1
 
 
 Columns = dict[Aggregation, tuple[list[float], list[float | None]]]

@@ -18,9 +18,9 @@ from starlette.requests import ClientDisconnect, Request
 from appliance.node.budget import Budget, Limit, OverBudget
 from appliance.query import texts
 from appliance.query.influxql import costs, finding, select, show_rows
-from appliance.query.influxql.handler import QUERIES_AT_ONCE
 from appliance.query.influxql.lexer import StatementError
 from appliance.query.influxql.patterns import WEIGHT_MAX, compile_pattern, weight_of
+from appliance.query.slots import QUERIES_AT_ONCE
 from appliance.state.operations import delete_series
 from appliance.tsdb.index.search import Search
 from tests.memory_node import NOW_NS
@@ -180,7 +180,7 @@ async def test_answers_that_are_not_read_keep_no_other_query_out(server) -> None
 async def test_a_client_without_a_token_waits_for_no_turn(server) -> None:
     server = Server(server.node, is_token_required=True)
     for _ in range(QUERIES_AT_ONCE):
-        await server.queries._slots.acquire()
+        await server.queries._slots._free.acquire()
     assert (await server.ask("SHOW DATABASES")).status_code == 200
     assert (await server.ask("SHOW DATABASES;" * 100)).status_code == 401
     assert (await server.ask("SHOW MEASUREMENTS")).status_code == 401
@@ -242,3 +242,11 @@ async def test_a_refreshed_panel_takes_one_job_and_sees_changed_series(server) -
     assert await total(2) == 1
     await server.node.commit(delete_series("b", "panel"))
     assert await server.tables("SELECT sum(value) FROM panel") == []
+
+
+async def test_a_small_query_has_its_usual_answer_while_all_slots_are_taken(server, monkeypatch) -> None:
+    monkeypatch.setattr("appliance.query.slots.TRIAL_S", 60)
+    usual = await server.rows("SELECT count(value) FROM level")
+    for _ in range(QUERIES_AT_ONCE):
+        await server.queries._slots._free.acquire()
+    assert await server.rows("SELECT count(value) FROM level") == usual

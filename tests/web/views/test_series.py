@@ -68,3 +68,18 @@ async def test_the_list_shows_and_sorts_by_the_reading_that_came_after_a_clock_w
     rows = (await get(http, "series", sort="value"))["series"]
     assert [row.get("value", row.get("text")) for row in rows] == [0.0, 1.0, "open"]
     assert {row["time_ms"] for row in rows} == {NOW_NS / MS}
+
+
+async def test_a_short_chart_overtakes_long_ones() -> None:
+    charts, may_end = store_reads.ReadSlots(), asyncio.Event()
+
+    async def draw_long() -> None:
+        async with charts.taken():
+            await may_end.wait()
+
+    drawing = [asyncio.create_task(draw_long()) for _ in range(3)]
+    await asyncio.sleep(0)
+    async with asyncio.timeout(60), charts.taken():
+        assert not any(task.done() for task in drawing)
+    may_end.set()
+    await asyncio.gather(*drawing)
