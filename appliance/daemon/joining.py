@@ -196,15 +196,14 @@ class Joiner:
 
         The result is written on the loop, so that it cannot race with a replacement of the intent.
         """
-        if not self._intent.authority_pem:
+        fingerprint = parse_invite(self._intent.invite).fingerprint
+        authority = _stored_authority(self._intent)
+        if authority is None or authority.fingerprint != fingerprint:
             self._report_progress(f"asking {self._endpoint} for its CA")
-            fingerprint = parse_invite(self._intent.invite).fingerprint
             authority_pem = await asyncio.to_thread(fetch_authority, self._endpoint, fingerprint)
             self._update_intent(authority_pem=authority_pem.decode())
             return
         self._report_progress(f"asking {self._endpoint} to be taken in as {self._config.node.name}")
-        # Only the first certificate was checked. An intent of 0.5.0 or older may hold further ones.
-        authority = Authority.parse(self._intent.authority_pem.encode())
         request = self._request(authority)
         response = await asyncio.to_thread(exchange.join, self._endpoint, authority.pem, request)
         self._update_intent(answer=base64.b64encode(response.SerializeToString()).decode())
@@ -245,6 +244,17 @@ class Joiner:
         """Log a step of the join, and show it to `raftberry join`."""
         self.progress = replace(self.progress, state=state)
         log.info("%s", state)
+
+
+def _stored_authority(intent: Intent) -> Authority | None:
+    """Return the first certificate in the intent, or None if there is none.
+
+    Check it before use: 0.5.0 and older stored the whole text that a node had sent, of which they had hashed a part.
+    """
+    try:
+        return Authority.parse(intent.authority_pem.encode())
+    except ValueError:
+        return None
 
 
 def save_wired_readings(config: Config, intent: Intent, machine_id: str) -> None:

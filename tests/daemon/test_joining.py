@@ -97,13 +97,16 @@ def test_a_late_answer_to_a_replaced_intent_changes_nothing(
     assert read_intent(tmp_path) == right
 
 
-def test_a_second_certificate_in_a_stored_intent_is_not_trusted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("is_own_first", [True, False])
+def test_only_the_invites_ca_is_trusted_whatever_a_stored_intent_holds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_own_first: bool
 ) -> None:
     """Up to 0.5.0, the intent got the whole text that the other node had sent."""
     config = load(path=None, environment={}, flags={"storage.data": str(tmp_path), "node.name": "pi-2"})
     own, other = Authority.create(ClusterId(1)), Authority.create(ClusterId(2))
-    intent = replace(JOINING, authority_pem=(own.pem + other.pem).decode(), request_der="")
+    text = own.pem + other.pem if is_own_first else other.pem + own.pem
+    invite = format_invite(Secret(own.fingerprint, bytes(32)))
+    intent = replace(JOINING, invite=invite, authority_pem=text.decode(), request_der="")
     write_intent(tmp_path, intent)
     trusted = []
 
@@ -111,6 +114,7 @@ def test_a_second_certificate_in_a_stored_intent_is_not_trusted(
         trusted.append(authority_pem)
         raise NotFound("no such invite")
 
+    monkeypatch.setattr(joining, "fetch_authority", lambda *_: own.pem)
     monkeypatch.setattr(joining.exchange, "join", join)
     asyncio.run(Joiner(config, intent, random.Random(1)).run())
     assert trusted == [own.pem]
