@@ -89,7 +89,7 @@ class Engine:
         )
         self._election = Election(self._replica, self._core)
         self._reads = Reads(self._replica, self._core, on_confirmed)
-        self._flow = Flow(self._core, self._replica.now_ns, self._reschedule)
+        self._flow = Flow(self._core, self._reschedule, self._guard.send_probe)
         self._guard.attach(self._core, self._election, self._reads, self._flow)
         self._deferral = Deferral(self._replica, self._core, self._guard.watching, self._guard.up_to_date)
         self.led_before = log.term if log.vote == self_id else log.term - 1
@@ -441,8 +441,9 @@ class Engine:
             )
 
     def admit_snapshot(self, member: MemberId, frame: peer_pb2.Frame) -> None:
-        """Adopt the term of a chunk, which may be the first frame of a new leader. The caller must then `tick`.
+        """Follow the sender of a chunk, which may be the first frame of a new leader. The caller must then `tick`.
 
+        A candidate gives up (H50): the snapshot may bring members with which its votes would be a majority.
         Raises Diverged if the snapshot lacks an entry that is committed here.
         """
         chunk = frame.snapshot_chunk
@@ -450,6 +451,8 @@ class Engine:
             ends = [Position(end.index, end.term) for end in chunk.term_ends]
             self._guard.check_history(member, Position(chunk.snapshot_index, chunk.snapshot_term), ends)
         self._guard.follow_term(member, frame.term)
+        self._core.follow(member)
+        self._election.heard_leader()
 
     def install(self, position: Position, configuration: Configuration) -> None:
         """Move log and indexes to a snapshot that the store now holds, which ends at `position`.
@@ -473,6 +476,9 @@ class Engine:
         configuration = self._replica.log.configuration
         for member in self._replica.adopt(configuration):
             self._guard.forget_member(member)
+        if not self._replica.is_voter:
+            # H51: a request to take over may have come just before. PySyncObj always counts this node's own vote.
+            self._core.call_off_election()
         self._election.shorten_if_alone()
         self._core.set_members(self._replica.others, self._replica.learners)
         self._flow.set_members(self._replica.others + self._replica.learners)

@@ -2,9 +2,9 @@
 
 Invariant: the bytes sent and not yet acknowledged stay below the bound plus one slice of the log. A follower at the
 bound is paused until it has acknowledged enough: PySyncObj skips it, because it is reported as disconnected. No
-follower stays paused for ever: entries that its send queue refused, or that it did not acknowledge for ACK_TIMEOUT_NS,
-are sent again, without those that follow them. So a follower with a stalled disk holds no more than the bound in
-memory.
+follower stays paused for ever: entries that its send queue refused are offered again, and one at the bound is probed by
+an AppendEntries without entries. Its ack resumes it, and its rejection shows what is missing. So no entry is sent twice
+because a link or a disk is slow, and a follower with a stalled disk holds no more than the bound in memory (H45).
 """
 
 from __future__ import annotations
@@ -16,34 +16,28 @@ from msgspec import Struct, field
 
 from appliance.consensus.core import Core
 from appliance.limits import PEER_IN_FLIGHT_BYTES_MAX
-from appliance.model import MemberId
-
-ACK_TIMEOUT_NS = 2_000_000_000
-"""The time without an acknowledgement after which a paused follower's entries are sent again.
-
-An ack can be lost while the connection stays (a full send queue), and a follower that is sent a snapshot only rejects.
-"""
+from appliance.model import MemberId, Position
 
 
 class _Window(Struct):
     """The unacknowledged frames of one follower."""
 
-    sent: deque[tuple[int, int]] = field(default_factory=deque)
-    """The last index and the size of each frame, oldest first."""
+    sent: deque[tuple[Position, int]] = field(default_factory=deque)
+    """The last entry and the size of each frame, oldest first."""
 
     bytes: int = 0
     is_refused: bool = False
-    progress_ns: int = 0
-    """When an ack last shrank the window, or when its first frame was sent."""
 
 
 class Flow:
     """Pauses replication to followers that have too many unacknowledged bytes."""
 
-    def __init__(self, core: Core, now_ns: Callable[[], int], on_paused: Callable[[], None]) -> None:
+    def __init__(
+        self, core: Core, on_paused: Callable[[], None], send_probe: Callable[[MemberId, Position], None]
+    ) -> None:
         self._core = core
         self._on_paused = on_paused
-        self._now_ns = now_ns
+        self._send_probe = send_probe
         self._windows: dict[MemberId, _Window] = {}
         self.paused: set[MemberId] = set()
         """The followers that are hidden from PySyncObj."""
@@ -59,12 +53,10 @@ class Flow:
             self._core.connect(member)
         self._windows = {member: self._windows.get(member, _Window()) for member in members}
 
-    def sent(self, member: MemberId, last_index: int, size: int) -> None:
-        """Count a frame with `size` bytes of entries up to `last_index`, and pause the follower at the bound."""
+    def sent(self, member: MemberId, last: Position, size: int) -> None:
+        """Count a frame with `size` bytes of entries up to `last`, and pause the follower at the bound."""
         window = self._windows[member]
-        if not window.sent:
-            window.progress_ns = self._now_ns()
-        window.sent.append((last_index, size))
+        window.sent.append((last, size))
         window.bytes += size
         if window.bytes >= PEER_IN_FLIGHT_BYTES_MAX:
             self._pause(member)
@@ -79,14 +71,17 @@ class Flow:
         self._pause(member)
 
     def retry(self, connected: Set[MemberId]) -> None:
-        """Resume followers whose queue was full or whose acknowledgement is overdue. Call once per heartbeat."""
+        """Resume the followers whose queue was full, and probe those at the bound. Call once per heartbeat.
+
+        Entries can be lost while the connection stays: a follower drops them while it installs a snapshot.
+        """
         for member in sorted(connected & self.paused):
             window = self._windows[member]
             if window.is_refused and window.bytes < PEER_IN_FLIGHT_BYTES_MAX:
                 self._resume(member, window)
-            elif self._now_ns() - window.progress_ns >= ACK_TIMEOUT_NS:
-                self._core.set_next_index(member, self._core.match_index(member) + 1)
-                self.forget(member, is_connected=True)
+            else:
+                last_sent, _ = window.sent[-1]
+                self._send_probe(member, last_sent)
 
     def _pause(self, member: MemberId) -> None:
         if member not in self.paused:
@@ -102,9 +97,8 @@ class Flow:
     def acknowledged(self, member: MemberId, index: int) -> bool:
         """Remove the frames up to `index` from a follower's window. Return True if that has resumed the follower."""
         window = self._windows[member]
-        while window.sent and window.sent[0][0] <= index:
+        while window.sent and window.sent[0][0].index <= index:
             window.bytes -= window.sent.popleft()[1]
-            window.progress_ns = self._now_ns()
         # Half the bound, so that a slow follower is not paused and resumed at every frame.
         if member in self.paused and window.bytes < PEER_IN_FLIGHT_BYTES_MAX // 2:
             self._resume(member, window)

@@ -156,9 +156,15 @@ class Guard:
             self.flow.refused(member, entries[0][1])
             return
         if self._replica.send(member, self._entries_frame(message)):
-            self.flow.sent(member, entries[-1][1], sum([len(entry[0]) for entry in entries]))
+            self.flow.sent(member, Position(*entries[-1][1:]), sum([len(entry[0]) for entry in entries]))
         else:
             self.flow.refused(member, message["prevLogIdx"] + 1)
+
+    def send_probe(self, member: MemberId, last_sent: Position) -> None:
+        """Ask a paused follower whether it holds the entries up to `last_sent`, by AppendEntries without entries."""
+        message: Message = {"term": self._replica.log.term, "commit_index": self.core.raftCommitIndex}
+        message.update(prevLogIdx=last_sent.index, prevLogTerm=last_sent.term, entries=[])
+        self._replica.send(member, self._entries_frame(message))
 
     def _entries_frame(self, message: Message) -> peer_pb2.Frame:
         frame = self._replica.frame(message["term"])

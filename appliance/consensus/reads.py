@@ -25,6 +25,11 @@ class _Read(Struct):
     done: ReadDone
 
 
+class _Round(Struct, frozen=True):
+    number: int
+    begun_ns: int
+
+
 class Reads:
     """The leader's ReadIndex rounds. A round is a number that heartbeats carry and followers echo."""
 
@@ -37,8 +42,8 @@ class Reads:
         """The reads that arrived before this term's NO_OP was committed."""
 
         self._echoed: dict[MemberId, int] = {}
-        self._echoed_ns: dict[MemberId, int] = {}
-        """When each member first echoed its latest round."""
+        self._unconfirmed: deque[_Round] = deque()
+        """The rounds of this term that were sent out, and that no majority has echoed yet. The oldest is first."""
 
         self._term = 0
         self._round = 0
@@ -49,7 +54,10 @@ class Reads:
         self._begun_ns = 0
         self._confirmed = 0
         self.confirmed_ns: int | None = None
-        """The time when a majority last confirmed this leader. It may be long past when `on_confirmed` is called."""
+        """The start of the last round that a majority has echoed. It may be long past when `on_confirmed` is called.
+
+        An echo shows only that its sender followed this leader at some time after that start (H52).
+        """
 
         self.regained_ns = 0
         """The last confirmation that was the first of its term, or the first for an election timeout."""
@@ -81,7 +89,7 @@ class Reads:
             self._fail_all()
             self._term = self._replica.log.term
             self._echoed.clear()
-            self._echoed_ns.clear()
+            self._unconfirmed.clear()
             self._confirmed = self.begun
         if self._early and self._core.raftCommitIndex >= self._core.noop_index:
             early = self._early
@@ -123,6 +131,7 @@ class Reads:
         if self._round > self.begun:
             self.begun = self._round
             self._begun_ns = self._replica.now_ns()
+            self._unconfirmed.append(_Round(self.begun, self._begun_ns))
 
     def confirmed_ms_ago(self) -> int | None:
         """Return the milliseconds since a majority last confirmed this leader in its term, or None if none has."""
@@ -137,7 +146,6 @@ class Reads:
         """Record that a follower has echoed a round in this term, and complete the reads that are now confirmed."""
         if round_number > self._echoed.get(member, 0):
             self._echoed[member] = round_number
-            self._echoed_ns[member] = self._replica.now_ns()
             if round_number > self._confirmed:
                 self._confirm()
 
@@ -146,34 +154,24 @@ class Reads:
         rounds = sorted((self._echoed.get(member, 0) for member in self._replica.others), reverse=True)
         needed = self._replica.majority - 1
         confirmed = self.begun if needed == 0 else rounds[needed - 1]
-        if confirmed > self._confirmed:
-            self._confirmed = confirmed
-            before_ns = self.confirmed_in_term_ns()
-            # A stale echo may have counted as fresh for the round before.
-            self.confirmed_ns = max(self._confirmation_time_ns(), before_ns or 0)
-            if (
-                before_ns is None
-                or self.confirmed_ns - before_ns > self._replica.options.election_timeout_min_ns
-            ):
-                self.regained_ns = self.confirmed_ns
-            self._confirmed_term = self._term
-            self._replica.confirmations.note(self._term, self.confirmed_ns)
-            self._on_confirmed()
+        latest: _Round | None = None
+        while self._unconfirmed and self._unconfirmed[0].number <= confirmed:
+            latest = self._unconfirmed.popleft()
+        if latest is not None:
+            self._note_confirmed(latest)
         while self._waiting and self._waiting[0].round <= confirmed:
             read = self._waiting.popleft()
             read.done(read.index)
 
-    def _confirmation_time_ns(self) -> int:
-        """Return the time of the confirmation that has just come: now, unless it rests on a stale echo.
-
-        With four voters or more, a late echo may complete a round long after the others were cut off. Within an
-        election timeout of its echo, a follower is only waiting for the next round.
-        """
-        replica = self._replica
-        now_ns = replica.now_ns()
-        times_ns = sorted((self._echoed_ns.get(member, 0) for member in replica.others), reverse=True)
-        oldest_ns = min(times_ns[: replica.majority - 1], default=now_ns)
-        return oldest_ns if now_ns - oldest_ns > replica.options.election_timeout_min_ns else now_ns
+    def _note_confirmed(self, confirmed: _Round) -> None:
+        before_ns = self.confirmed_in_term_ns()
+        self._confirmed = confirmed.number
+        self.confirmed_ns = confirmed.begun_ns
+        if before_ns is None or self.confirmed_ns - before_ns > self._replica.options.election_timeout_min_ns:
+            self.regained_ns = self.confirmed_ns
+        self._confirmed_term = self._term
+        self._replica.confirmations.note(self._term, self.confirmed_ns)
+        self._on_confirmed()
 
     @property
     def has_waiting(self) -> bool:

@@ -8,10 +8,12 @@ from appliance.consensus import flow, log
 from appliance.limits import ENTRY_BYTES_MAX
 from appliance.state.membership import RemoveMember
 from appliance.state.operations import put_key
+from raftberry.internal.v1 import peer_pb2
 from tests.simulation.ablation.log import frame_of
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import process_of, stage
+from tests.simulation.script import Stage, process_of, stage
+from tests.simulation.test_installs import KEEPS_NO_LOG
 
 
 def remove_by_force(asked: Machine, gone: Machine) -> None:
@@ -68,6 +70,54 @@ def test_a_follower_with_a_stalled_card_holds_a_bounded_number_of_entries(second
             s.wait(20)
         held = process_of(f).core.log
         s.expect(held.last_index - held.durable_index <= 6, "under_way_is_bounded")
+        s.finish()
+
+
+def entries_sent(s: Stage, source: Machine, target: Machine) -> int:
+    frames = map(peer_pb2.Frame.FromString, s.links.delivered[source.member_id, target.member_id])
+    return sum(len(frame.append_entries.entries) for frame in frames)
+
+
+def test_a_stall_during_a_catch_up_causes_no_snapshot_and_no_repetition() -> None:
+    """A new leader's match index of the follower is 0, which lies before the start of its log."""
+    with stage(node=KEEPS_NO_LOG) as s:
+        old, new, _ = s.nodes
+        s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
+        s.patch.setattr(log, "LOG_SLICE_BYTES_MAX", 1_200)
+        s.elect(old)
+        s.propose(old, 5)
+        s.wait(300)
+        s.checkpoint(new)
+        s.crash(old)
+        s.elect(new)
+        s.propose(new, 30, size=1_000)
+        s.wait(300)
+        s.start(old)
+        s.stall(old, 5_000)
+        leader, returned = process_of(new).core, process_of(old).core
+        s.wait(1_000)
+        assert old.member_id in leader.engine._flow.paused
+        assert leader.engine.match_index(old.member_id) < leader.log.anchor.index < returned.log.last_index
+        sent_count = entries_sent(s, new, old)
+        s.wait(3_500)
+        assert entries_sent(s, new, old) == sent_count
+        assert not leader.engine.snapshot_targets()
+        s.until(lambda: returned.log.last_index == leader.log.last_index, "converged")
+        s.finish()
+
+
+def test_a_paused_follower_that_has_dropped_its_entries_gets_them_again() -> None:
+    with stage() as s:
+        a, _, f = s.nodes
+        s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
+        s.elect(a)
+        leader, follower = process_of(a).core, process_of(f).core
+        follower.receiver.is_finishing = True
+        s.propose(a, 10, size=1_000)
+        s.wait(100)
+        assert f.member_id in leader.engine._flow.paused
+        follower.receiver.is_finishing = False
+        s.until(lambda: follower.log.last_index == leader.log.last_index, "converged", within_ms=500)
         s.finish()
 
 
