@@ -16,12 +16,12 @@ from typing import Final
 import numpy as np
 
 from appliance import features
-from appliance.errors import ConditionFailed, InvalidArgument, SequenceTooOld, SeriesGone
+from appliance.errors import ConditionFailed, InvalidArgument, SequenceReused, SequenceTooOld, SeriesGone
 from appliance.model import IMPORT_PRODUCER_PREFIX, Verdict
 from appliance.state.alarms.instances import Now
 from appliance.state.broker.latest_times import latest_checksum
 from appliance.state.broker.stamps import LAST_ORDERED
-from appliance.state.legacy_operations import batch_by_ref
+from appliance.state.legacy_operations import batch_by_ref, batch_of
 from appliance.state.producers import Subject, check_sequence
 from appliance.state.results import OperationResult
 from appliance.state.tables import Tables
@@ -35,6 +35,7 @@ from appliance.tsdb.series.batch_writes import (
     RowReadings,
     append,
     find_rows,
+    follows_last_readings,
     kept_chunks,
     key_of_id,
     keys_of,
@@ -268,6 +269,10 @@ class ReadingWrites:
             if not is_idempotent:
                 raise
             first_time = None
+        except SequenceReused:
+            if not self._is_of_restarted_producer(operation):
+                raise
+            first_time = None
         if first_time is not None and not self._has_other_times(operation, first_time.result):
             return OperationResult(Verdict.DUPLICATE, first_time.index, plain.term)
         apply()
@@ -282,6 +287,15 @@ class ReadingWrites:
         )
         return plain
 
+    def _is_of_restarted_producer(self, operation: command_pb2.Operation) -> bool:
+        """Return whether a write with a used sequence only appends, as after a sensor has begun at 1 again.
+
+        It is then no retry, and replaces no reading.
+        """
+        if self.tables.feature_level < features.V0_6 or not operation.has_own_times:
+            return False
+        return follows_last_readings(self.tables.series, _batch_in(operation))
+
     def _has_other_times(self, operation: command_pb2.Operation, first_checksum: int) -> bool:
         """Return whether a write repeats only the values of an earlier one, as of a door that is still closed."""
         if not self.tables.producers.requires_comparison or operation.times_checksum == first_checksum:
@@ -292,10 +306,16 @@ class ReadingWrites:
         # decide: a reading after their last one cannot have been stored.
         if operation.HasField("write") or operation.write_batch.names:
             return True
-        is_batch = operation.HasField("write_batch")
-        batch = decode_batch(operation.write_batch).batch if is_batch else batch_by_ref(operation)
+        batch = _batch_in(operation)
         stats = self.tables.series.stats
         return bool((batch.times > stats.array[LAST_TIME].take(rows_by_ref(stats, batch.series))).any())
+
+
+def _batch_in(operation: command_pb2.Operation) -> Batch:
+    """Return the readings of a write in any form. Raises InvalidArgument."""
+    if operation.HasField("write_batch"):
+        return decode_batch(operation.write_batch).batch
+    return batch_of(operation.write) if operation.HasField("write") else batch_by_ref(operation)
 
 
 def _origin_positions(batch: Batch) -> list[int]:

@@ -9,9 +9,9 @@ import pytest
 
 from appliance import features, limits
 from appliance.errors import SequenceReused, SequenceTooOld
-from appliance.model import Verdict
+from appliance.model import ValueType, Verdict
 from appliance.state import OperationResult, StateOptions, layouts, write_operations
-from appliance.state.operations import put_key, write_readings
+from appliance.state.operations import delete_series, put_key, write_readings
 from appliance.state.producers import DETAILS_MAX, Producer
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, write
@@ -243,3 +243,65 @@ def test_a_write_from_before_the_upgrade_is_told_from_a_later_reading_with_its_v
     partly_timed.times_checksum = 7
     writes = [partly_timed, *(numbered(1, time, 1.0, has_own_times=True) for time in (10, 11, 11, 9))]
     assert [node.result(one).is_duplicate for one in writes] == [True, True, False, True, False]
+
+
+def restarted(level=features.LEVEL):
+    """Return a cluster whose producer has used sequence 1, and whose series s/m and s/n end at the time 20."""
+    node = Cluster(level=level)
+    node.apply(numbered(1, 10, 1.0, has_own_times=True), write([20], [1.0]), write([20], [1.0], metric="n"))
+    return node
+
+
+def reusing(*written, has_own_times=True):
+    operation = write_readings(written, producer_id="p", sequence=1)
+    operation.has_own_times = has_own_times
+    operation.times_checksum = 7
+    return operation
+
+
+@pytest.mark.parametrize("is_by_ref", [True, False])
+@pytest.mark.parametrize(
+    "written",
+    [[columns([21], [2.0])], [columns([22, 21], [2.0, 3.0]), columns([21], [4.0], metric="n")]],
+    ids=["one", "several"],
+)
+def test_a_reused_sequence_stores_readings_after_the_last_of_their_series_once(written, is_by_ref):
+    node = restarted()
+    apply = node.apply if is_by_ref else node.apply_unchanged
+    assert apply(reusing(*written)).results[0].verdict is Verdict.APPLIED
+    node.reopen()
+    assert node.result(reusing(*written)).verdict is Verdict.DUPLICATE
+    assert node.state.reading_count == 3 + sum(one.count for one in written)
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        reusing(columns([21], [2.0]), has_own_times=False),
+        reusing(columns([20], [2.0])),
+        reusing(columns([21, 19], [2.0, 2.0])),
+        reusing(columns([21], [2.0]), columns([20], [2.0], metric="n")),
+        reusing(columns([21], [2.0]), columns([21], [2.0], metric="new")),
+        reusing(columns([21], [2], value_type=ValueType.INTEGER)),
+    ],
+    ids=[
+        "no own time",
+        "the last time",
+        "one is older",
+        "another series is newer",
+        "a new series",
+        "other type",
+    ],
+)
+def test_a_reused_sequence_refuses_all_other_readings(operation):
+    assert isinstance(restarted().refusal(operation), SequenceReused)
+
+
+def test_a_reused_sequence_refuses_newer_readings_beside_a_member_of_0_5():
+    assert isinstance(restarted(features.V0_5).refusal(reusing(columns([21], [2.0]))), SequenceReused)
+
+
+def test_a_reused_sequence_refuses_readings_of_a_deleted_series():
+    node = restarted()
+    node.commit(delete_series("s", "m"))
+    assert isinstance(node.refusal(reusing(columns([21], [2.0]))), SequenceReused)

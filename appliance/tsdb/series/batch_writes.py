@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from appliance.errors import InvalidArgument, SeriesGone
 from appliance.names.globs import check_name
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
-from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, SeriesIds
+from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, Batch, SeriesIds
 from appliance.tsdb.encoding.batch_codec import DecodedBatch
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Chunk, Times
@@ -56,6 +56,17 @@ def ids_of(table: SeriesTable, keys: Sequence[SeriesKey]) -> SeriesIds:
     array = table.stats.array
     kinds = array[KIND][rows]
     return np.where((rows >= 0) & (kinds != NO_KIND), array[REF][rows] << KIND_BITS | kinds, 0)
+
+
+def follows_last_readings(table: SeriesTable, batch: Batch) -> bool:
+    """Return whether each reading has a series of its type, and is later than that series' last. It reads no block."""
+    refs = batch.series >> KIND_BITS
+    is_named = refs < 0
+    refs[is_named] = ids_of(table, batch.names)[~refs[is_named]] >> KIND_BITS
+    rows, is_known = table.stats.rows_of(refs)
+    array = table.stats.array
+    has_series = is_known & (array[KIND].take(rows) == batch.series & KIND_MASK)
+    return bool((has_series & (batch.times > array[LAST_TIME].take(rows))).all())
 
 
 def find_rows(table: SeriesTable, decoded: DecodedBatch) -> Rows:
