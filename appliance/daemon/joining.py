@@ -30,6 +30,7 @@ from appliance.api.services.local import JoinProgress
 from appliance.client import joining as exchange
 from appliance.config.load import Config
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
+from appliance.host.daemon_threads import in_daemon_thread
 from appliance.ingest.wired import carried
 from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
 from appliance.node.access.tokens import parse_invite
@@ -200,12 +201,12 @@ class Joiner:
         authority = _stored_authority(self._intent)
         if authority is None or authority.fingerprint != fingerprint:
             self._report_progress(f"asking {self._endpoint} for its CA")
-            authority_pem = await asyncio.to_thread(fetch_authority, self._endpoint, fingerprint)
+            authority_pem = await in_daemon_thread(fetch_authority, self._endpoint, fingerprint)
             self._update_intent(authority_pem=authority_pem.decode())
             return
         self._report_progress(f"asking {self._endpoint} to be taken in as {self._config.node.name}")
         request = self._request(authority)
-        response = await asyncio.to_thread(exchange.join, self._endpoint, authority.pem, request)
+        response = await in_daemon_thread(exchange.join, self._endpoint, authority.pem, request)
         self._update_intent(answer=base64.b64encode(response.SerializeToString()).decode())
 
     def _request(self, authority: Authority) -> join_pb2.JoinRequest:

@@ -28,6 +28,7 @@ from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent, rebu
 from appliance.daemon.standby_notes import notify_stored_targets
 from appliance.errors import ConditionFailed, ConfigurationError, CorruptData, InvalidArgument
 from appliance.host import manual
+from appliance.host.daemon_threads import in_daemon_thread
 from appliance.host.machine_id import advertised_host, machine_id, present_host, primary_address
 from appliance.host.networks import own_addresses
 from appliance.host.notify import Notifier
@@ -177,7 +178,7 @@ class Lifecycle:
         known = keyring.advertised_host
         try:
             async with asyncio.timeout(HOST_TIMEOUT_S):
-                host = await asyncio.to_thread(present_host, known)
+                host = await in_daemon_thread(present_host, known)
         except TimeoutError:
             # No machine answers for the old name, and no other name is known.
             return
@@ -543,7 +544,7 @@ class Lifecycle:
         """
         try:
             async with asyncio.timeout(HOST_TIMEOUT_S):
-                host = await asyncio.to_thread(advertised_host)
+                host = await in_daemon_thread(advertised_host)
         except TimeoutError:
             # No resolver answers. A network without one still has addresses.
             host = primary_address()

@@ -15,12 +15,12 @@ from typing import Any, Final
 
 from appliance.peers.credentials import PeerCredentials
 from appliance.peers.length_framing import MessageStream
+from appliance.peers.lookups import addresses_of
 from appliance.peers.wire import (
     PRELUDE_BYTES,
     Lane,
     PeerAddress,
     PeerOptions,
-    addresses_of,
     prelude_of,
 )
 from appliance.util.addresses import read_address

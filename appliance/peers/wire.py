@@ -10,7 +10,7 @@ import asyncio
 import socket
 from collections.abc import Callable
 from enum import StrEnum
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 import grpc
 import grpc.aio
@@ -20,6 +20,7 @@ from msgspec import Struct
 from appliance.limits import ENTRY_BYTES_MAX, KIB, MESSAGE_BYTES_MAX, MIB, PEER_IN_FLIGHT_BYTES_MAX
 from appliance.model import MemberId
 from appliance.peers.credentials import PeerCredentials
+from appliance.peers.lookups import addresses_of
 from appliance.util.addresses import join_address, read_address
 from raftberry.internal.v1 import peer_pb2
 from raftberry_grpc.channels import Option, connect_timeout, keepalive, open_aio_channel
@@ -42,7 +43,8 @@ R = TypeVar("R")
 class Lane(StrEnum):
     """One of the two connections to a peer.
 
-    LIVE carries Raft, and BULK snapshots, so no heartbeat waits for a chunk.
+    LIVE carries Raft, and BULK snapshots, so no heartbeat waits for a chunk. While a large frame occupies LIVE,
+    heartbeats overtake it on BULK.
     """
 
     LIVE = "live"
@@ -178,23 +180,6 @@ async def _open_channel(
         return open_aio_channel(target, options=arguments)
     arguments.append(("grpc.ssl_target_name_override", credentials.host_of(member_id)))
     return open_aio_channel(target, credentials.channel(), arguments)
-
-
-async def addresses_of(host: str, port: int) -> list[tuple[socket.AddressFamily, tuple[Any, ...]]]:
-    """Resolve a host to its socket addresses, IPv4 first. Raises OSError if there is none.
-
-    The system's resolver looks the name up, because it knows mDNS (`pi-1.local`).
-    """
-    try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except UnicodeError as error:
-        raise OSError(f"{host!r} is no host name") from error
-    resolved: list[tuple[socket.AddressFamily, tuple[Any, ...]]] = [
-        (item[0], item[4]) for item in found if item[0] in (socket.AF_INET, socket.AF_INET6)
-    ]
-    if not resolved:
-        raise OSError(f"{host} has neither an IPv4 nor an IPv6 address")
-    return sorted(resolved, key=lambda target: target[0] is not socket.AF_INET)
 
 
 async def _resolve(host: str, port: int) -> str:

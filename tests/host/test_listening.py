@@ -11,7 +11,7 @@ import pytest
 
 from appliance.host import listening
 from appliance.host.listening import listening_sockets
-from appliance.peers.wire import addresses_of
+from appliance.peers.lookups import addresses_of
 
 Place = tuple[socket.AddressFamily, socket.SocketKind, int, str, tuple[Any, ...]]
 
