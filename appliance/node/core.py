@@ -142,13 +142,14 @@ class NodeCore:
             on_committed=self._on_durable,
         )
         self.writes = self._new_write_path()
+        # Higher than any number of an earlier boot, whose reply may still arrive.
+        first_request_number = self.boot_count << 32
         self.barriers = Barriers(
             self.engine,
             self.scheduler,
             self._ask_read_index,
             consensus_options.election_timeout_min_ns,
-            # Higher than any number of an earlier boot, whose reply may still arrive.
-            first_number=self.boot_count << 32,
+            first_number=first_request_number,
         )
         self.sender = SnapshotSender(
             self.engine,
@@ -184,7 +185,7 @@ class NodeCore:
         self.retention: RetentionKeeper = RetentionKeeper(self, self.housekeeping.space)
         self.handover = Handover(self, self.housekeeping)
         self.levels = Levels(self, state_options.feature_level_max)
-        self.changes = Changes(self, self.handover.begin, self.levels)
+        self.changes = Changes(self, self.handover.begin, self.levels, first_number=first_request_number)
         self.replicas = Replicas(self)
         self.superseding = Superseding(self, hooks)
         self.shared_settings = SharedSettings(me.shared_settings)
@@ -454,7 +455,7 @@ class NodeCore:
             case "clock_sample":
                 self.on_clock_sample(member, frame.clock_sample)
             case "membership_request":
-                self.changes.on_request(member, frame.membership_request)
+                self.changes.on_request(member, frame.term, frame.membership_request)
             case "membership_reply":
                 self.changes.on_reply(frame.membership_reply)
             case "state_hash":

@@ -3,7 +3,11 @@
 Invariant: the leader begins a change only when an entry of its term is committed and no other change is uncommitted
 (H13), and only if a majority stays connected. The node that was asked repeats the request until the leader answers
 that the change is committed. Changes are idempotent, so nothing more is needed for a lost answer, a new leader, or a
-leader that is asked to remove itself (it transfers leadership first). Sans-IO; loop thread only.
+leader that is asked to remove itself (it transfers leadership first).
+
+A caller hears that nothing was changed only if no attempt can still take effect (H53). A leader takes an attempt only
+in the term in which it was sent, and a link keeps their order. So a refusal of the latest attempt settles the earlier
+ones. Sans-IO; loop thread only.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ ASK_AGAIN_NS: Final = 50_000_000
 catch up, and is asked about as often."""
 
 RESPONSE_NS_MAX: Final = 500_000_000
-"""The time after which a request or its answer counts as lost."""
+"""The time after which an attempt or its answer counts as lost. It doubles with each such loss, for slow links."""
 
 ANNOUNCE_AGAIN_NS: Final = 30_000_000_000
 """The time between two attempts to replicate a new address. It is not urgent: hellos carry the address too."""
@@ -56,30 +60,42 @@ ANNOUNCE_AGAIN_NS: Final = 30_000_000_000
 ChangeDone = Callable[[Configuration | NotApplied | OutcomeUnknown], None]
 
 
-class _Request(Struct):
+class _Request(Struct, eq=False):
     """A change that a caller on this node waits for.
 
-    ask_ns: when to ask the leader next. is_begun: a leader has logged it. reason: why it is not done yet.
+    ask_ns: when to ask the leader next. awaited: the number of the latest attempt, or None once it is answered.
+    may_be_logged: a leader has logged it, or has not answered an earlier attempt. reason: why it is not done yet.
     """
 
     change: Change
     deadline_ns: int
     done: ChangeDone
     ask_ns: int
-    is_begun: bool = False
+    awaited: int | None = None
+    response_ns: int = RESPONSE_NS_MAX
+    may_be_logged: bool = False
     reason: str = "no leader is known here"
+
+    @property
+    def may_take_effect(self) -> bool:
+        return self.may_be_logged or self.awaited is not None
 
 
 class Changes:
     """Both sides of a membership change: the node that repeats a request, and the leader that carries it out."""
 
-    def __init__(self, node: NodeParts, begin_transfer: Callable[[str], MemberId], levels: Levels) -> None:
-        """Take begin_transfer, with which a leader that is to be removed first gives up leadership."""
+    def __init__(
+        self, node: NodeParts, begin_transfer: Callable[[str], MemberId], levels: Levels, *, first_number: int
+    ) -> None:
+        """Take begin_transfer, with which a leader that is to be removed first gives up leadership.
+
+        first_number: of the attempts. It is above those of earlier boots, whose answers may still arrive.
+        """
         self._node = node
         self._begin_transfer = begin_transfer
         self._levels = levels
-        self._requests: dict[int, _Request] = {}
-        self._number = 0
+        self._requests: list[_Request] = []
+        self._number = first_number
         self._promotion = Promotion(node.engine, node.log, node.consensus_options)
         self._announce_ns = 0
         events = Event.LEADERSHIP, Event.LINKS, Event.MEMBERS, Event.ADMINISTERED
@@ -89,20 +105,19 @@ class Changes:
         """Ask the leader for a change. done is called once. Raises Overloaded."""
         if len(self._requests) >= CHANGES_PENDING_MAX:
             raise Overloaded(f"{CHANGES_PENDING_MAX} membership changes wait on this node: retry later")
-        self._number += 1
-        self._requests[self._number] = _Request(change, deadline_ns, done, self._node.clock.monotonic_ns())
+        self._requests.append(_Request(change, deadline_ns, done, self._node.clock.monotonic_ns()))
         self._job.wake()
 
     def _step(self) -> None:
         now_ns = self._node.clock.monotonic_ns()
         self._promote(now_ns)
         self._announce_address(now_ns)
-        for number, pending in list(self._requests.items()):
+        for pending in list(self._requests):
             if pending.deadline_ns <= now_ns:
-                self._finish(number, _timeout_error(pending))
+                self._finish(pending, _timeout_error(pending))
             elif pending.ask_ns <= now_ns:
-                self._ask_leader(number, pending, now_ns)
-        for pending in self._requests.values():
+                self._ask_leader(pending, now_ns)
+        for pending in self._requests:
             self._job.wake_at(min(pending.ask_ns, pending.deadline_ns))
 
     def _promote(self, now_ns: int) -> None:
@@ -124,51 +139,62 @@ class Changes:
         The leader's answer finds no connection any more.
         """
         mine = RemoveMember(self._node.me.member_id)
-        for number, pending in list(self._requests.items()):
+        for pending in list(self._requests):
             if isinstance(pending.change, RemoveMember) and pending.change.member_id == mine.member_id:
                 with suppress(NotApplied):
-                    self._finish(number, next_configuration(self._node.log.configuration, mine))
+                    self._finish(pending, next_configuration(self._node.log.configuration, mine))
 
     def fail_all(self, error: NotApplied) -> None:
-        """Fail all pending requests, as this node has left consensus. Those that a leader has logged get
-        OutcomeUnknown.
-        """
-        for number, pending in list(self._requests.items()):
+        """Fail all requests, as this node has left consensus. Those that may take effect get OutcomeUnknown."""
+        for pending in list(self._requests):
             unknown = OutcomeUnknown("this node has stopped serving; the change may be made")
-            self._finish(number, unknown if pending.is_begun else error)
+            self._finish(pending, unknown if pending.may_take_effect else error)
 
     # asking ----------------------------------------------------------------------------------------------
 
-    def _ask_leader(self, number: int, pending: _Request, now_ns: int) -> None:
+    def _ask_leader(self, pending: _Request, now_ns: int) -> None:
+        """Make the next attempt, and give up waiting for the answer to the last one."""
         node = self._node
-        leader = self._node.engine.leader
+        leader = node.engine.leader
+        if pending.awaited is not None:
+            pending.awaited = None
+            pending.may_be_logged = True
+            pending.response_ns *= 2
         pending.ask_ns = now_ns + ASK_AGAIN_NS
+        self._number += 1
         if node.engine.is_leader:
-            self._answered(number, self._try_change(pending.change))
+            self._answered(pending, self._try_change(pending.change))
         elif leader is not None and node.send_frame(
-            leader, lambda frame: write_request(frame, number, pending.change)
+            leader, lambda frame: write_request(frame, self._number, pending.change)
         ):
-            pending.ask_ns = now_ns + RESPONSE_NS_MAX
+            pending.awaited = self._number
+            pending.ask_ns = now_ns + pending.response_ns
 
     def on_reply(self, reply: peer_pb2.MembershipReply) -> None:
-        pending = self._requests.get(reply.request)
-        if pending is not None:
-            pending.ask_ns = self._node.clock.monotonic_ns() + ASK_AGAIN_NS
-            self._job.wake_at(pending.ask_ns)
-            self._answered(reply.request, read_reply(reply))
+        """Process the answer to a request's latest attempt, and ignore others."""
+        pending = next((one for one in self._requests if one.awaited == reply.request), None)
+        if pending is None:
+            return
+        pending.awaited = None
+        self._answered(pending, read_reply(reply))
+        pending.ask_ns = self._node.clock.monotonic_ns() + ASK_AGAIN_NS
+        if pending.ask_ns + pending.response_ns > pending.deadline_ns and not pending.may_be_logged:
+            # An attempt that the deadline cuts off would make a known outcome unknown.
+            pending.ask_ns = pending.deadline_ns
+        self._job.wake_at(pending.ask_ns)
 
-    def _answered(self, number: int, reply: Reply) -> None:
-        pending = self._requests[number]
+    def _answered(self, pending: _Request, reply: Reply) -> None:
         if reply.error is not None:
-            self._finish(number, reply.error)
+            self._finish(pending, reply.error)
         elif reply.configuration is not None:
-            self._finish(number, reply.configuration)
+            self._finish(pending, reply.configuration)
         else:
-            pending.is_begun |= reply.is_begun
+            pending.may_be_logged |= reply.is_begun
             pending.reason = reply.reason
 
-    def _finish(self, number: int, outcome: Configuration | NotApplied | OutcomeUnknown) -> None:
-        self._requests.pop(number).done(outcome)
+    def _finish(self, pending: _Request, outcome: Configuration | NotApplied | OutcomeUnknown) -> None:
+        self._requests.remove(pending)
+        pending.done(outcome)
 
     def _announce_address(self, now_ns: int) -> None:
         """Ask the leader to update a member's address that differs from the one in the configuration."""
@@ -204,10 +230,16 @@ class Changes:
 
     # the leader ------------------------------------------------------------------------------------------
 
-    def on_request(self, member: MemberId, request: peer_pb2.MembershipRequest) -> None:
+    def on_request(self, member: MemberId, term: int, request: peer_pb2.MembershipRequest) -> None:
+        """Answer another node's attempt, which it has sent in `term`."""
         change = read_request(request)
-        unknown = ConditionFailed("the leader's version does not know this change: upgrade it, and ask again")
-        reply = Reply(error=unknown) if change is None else self._try_change(change)
+        if term != self._node.engine.term:
+            reply = Reply(reason="the leader has changed")
+        elif change is None:
+            text = "the leader's version does not know this change: upgrade it, and ask again"
+            reply = Reply(error=ConditionFailed(text))
+        else:
+            reply = self._try_change(change)
         self._node.send_frame(member, lambda frame: write_reply(frame, request.request, reply))
 
     def _try_change(self, change: Change) -> Reply:
@@ -302,10 +334,10 @@ class Changes:
 
 
 def _timeout_error(pending: _Request) -> NotApplied | OutcomeUnknown:
-    """Return the error for a request past its deadline: OutcomeUnknown if a leader has logged it, else NoLeader."""
-    if pending.is_begun:
+    """Return the error for a request past its deadline: OutcomeUnknown if it may take effect, else NoLeader."""
+    if pending.may_take_effect:
         return OutcomeUnknown(
-            "the change is in the log of a leader, and no majority confirmed it in time: it may still be made; "
+            "the change may be in the log of a leader, and no majority confirmed it in time: it may still be made; "
             "`raftberry members` shows what is, and asking again does no harm"
         )
     return NoLeader(f"the membership was not changed in time: {pending.reason}; nothing was changed")

@@ -144,13 +144,13 @@ class Handover:
         )
         return bool(target) and target not in names
 
-    def ask(self, leader: MemberId, target: str) -> None:
-        """Ask the leader for a transfer that a caller of this node wants."""
+    def ask(self, leader: MemberId, target: str) -> bool:
+        """Ask the leader for a transfer that a caller of this node wants. Return whether the request has left."""
 
         def fill(frame: peer_pb2.Frame) -> None:
             frame.transfer_request.target = target
 
-        self._node.send_frame(leader, fill)
+        return self._node.send_frame(leader, fill)
 
     def on_request(self, target: str) -> None:
         """Begin a transfer for a caller of another node, which repeats its request until it sees a new leader."""

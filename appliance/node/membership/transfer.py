@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 
-from appliance.errors import ConditionFailed, NoLeader
+from appliance.errors import ConditionFailed, NoLeader, OutcomeUnknown
 from appliance.model import MemberId
 from appliance.node.core import NodeCore
 
@@ -23,38 +23,45 @@ async def transfer_leadership(
 ) -> tuple[str, int]:
     """Transfer leadership, and return the new leader's name and term. A follower passes the request to the leader.
 
-    Raises NotApplied. is_leaving: this node stops, so it does not wait for a cluster that is going down as a whole.
+    Raises NotApplied, or OutcomeUnknown once another node has been asked (H53). is_leaving: this node stops, so it does
+    not wait for a cluster that is going down as a whole.
     """
     before = (core.engine.leader, core.engine.term)
     if core.leader_name() == target and target:
         return target, core.engine.term
     if not is_leaving:
         core.handover.check_target(target)
-    reason = "no leader is known here"
+    obstacle = "its deadline had passed"
+    has_asked = False
     try:
         while core.clock.monotonic_ns() < deadline_ns:
             if core.engine.leader not in (None, before[0]) and core.engine.term > before[1]:
                 return core.leader_name(), core.engine.term
             if is_leaving and not core.engine.connected:
                 raise NoLeader("every other node is gone")
-            reason = _ask(core, target) or reason
+            obstacle = _ask(core, target)
+            has_asked = has_asked or not obstacle
             await asyncio.sleep(POLL_S)
     finally:
         core.handover.end()
-    raise NoLeader(f"leadership was not taken over in time: {reason}; the old leader goes on where it can")
+    if has_asked:
+        raise OutcomeUnknown(
+            "leadership was not taken over in time, but it was asked for, and may still move; `raftberry status` "
+            "shows who leads"
+        )
+    raise NoLeader(f"leadership was not taken over in time: {obstacle}; the old leader goes on where it can")
 
 
 def _ask(core: NodeCore, target: str) -> str:
-    """Begin or repeat the transfer, here or by a request to the leader. Return its status, for a timeout's error."""
+    """Begin or repeat the transfer, here or by a request to the leader. Return why it could not, or ""."""
     leader: MemberId | None = core.engine.leader
     if not core.engine.is_leader:
-        if leader is not None:
-            core.handover.ask(leader, target)
-        return "the leader was asked"
+        has_left = leader is not None and core.handover.ask(leader, target)
+        return "" if has_left else "no leader is reached from here"
     try:
         core.handover.begin(target)
     except ConditionFailed as error:
         if core.handover.is_invalid_target(target):
             raise
         return str(error)
-    return "the follower was asked to take over"
+    return ""

@@ -1,0 +1,105 @@
+"""A change of members that was asked of a follower ends as "nothing was changed" only if it never happens (H53)."""
+
+import pytest
+
+from appliance.errors import ConditionFailed, NoLeader, OutcomeUnknown, Quarantined
+from appliance.model import Configuration, MemberId
+from appliance.state.membership import AddLearner, DemoteMember, PromoteMember, RemoveMember
+from tests.simulation.node import Machine
+from tests.simulation.schedule import MILLISECOND_NS
+from tests.simulation.script import process_of, stage
+from tests.simulation.test_membership import ask, change
+
+NEW = AddLearner(MemberId(99), "new", "new:7441", promote=False)
+
+
+def has_member(machine: Machine, member_id: MemberId) -> bool:
+    return process_of(machine).core.state.configuration.member(member_id) is not None
+
+
+@pytest.mark.parametrize("end", ["deadline", "stop"])
+def test_a_request_without_an_answer_has_an_unknown_outcome(end: str) -> None:
+    with stage() as s:
+        leader, asked, _ = s.nodes
+        s.elect(leader)
+        s.hold(asked, leader)
+        heard = ask(s.world, asked, NEW, patience_s=1)
+        s.wait(100)
+        if end == "stop":
+            process = process_of(asked)
+            process.call(lambda: process.core.changes.fail_all(Quarantined("it stops")))
+        s.wait(1_000)
+        assert [type(outcome) for outcome in heard] == [OutcomeUnknown]
+        s.release(asked, leader)
+        s.until(lambda: has_member(leader, NEW.member_id), "changed")
+
+
+def test_a_request_that_never_left_has_changed_nothing() -> None:
+    with stage() as s:
+        leader, asked, _ = s.nodes
+        s.elect(leader)
+        s.cut(asked)
+        heard = ask(s.world, asked, NEW, patience_s=1)
+        s.wait(1_100)
+        assert [type(outcome) for outcome in heard] == [NoLeader]
+
+
+@pytest.mark.parametrize("delay_ms", [1, 20, 40, 90])
+def test_a_request_that_the_leader_keeps_putting_off_has_changed_nothing(delay_ms: int) -> None:
+    with stage() as s:
+        leader, asked, _ = s.nodes
+        s.elect(leader)
+        change(s.world, leader, NEW)
+        s.links.delay_ns = delay_ms * MILLISECOND_NS
+        heard = ask(s.world, asked, PromoteMember(NEW.member_id), patience_s=2)
+        s.wait(2_100)
+        assert [type(outcome) for outcome in heard] == [NoLeader]
+
+
+def test_a_late_refusal_does_not_count_while_a_later_attempt_is_on_its_way() -> None:
+    with stage() as s:
+        leader, asked, other = s.nodes
+        s.elect(leader)
+        s.cut(leader, other)
+        s.hold(leader, asked)
+        heard = ask(s.world, asked, DemoteMember(asked.member_id))
+        s.wait(100)
+        s.hold(asked, leader)
+        s.wait(500)
+        s.release(leader, asked)
+        s.connect(leader, other)
+        assert not heard, "the first attempt was refused, since the other voter was not connected"
+        s.release(asked, leader)
+        s.until(lambda: bool(heard), "answered_in_time")
+        assert isinstance(heard[0], Configuration)
+
+
+def test_a_leader_that_is_elected_again_ignores_an_attempt_of_its_earlier_term() -> None:
+    with stage() as s:
+        first, asked, second = s.nodes
+        s.elect(first)
+        s.hold(asked, first)
+        wanted = DemoteMember(asked.member_id)
+        heard = ask(s.world, asked, wanted)
+        s.wait(10)
+        s.hand_over(first, second)
+        s.wait(100)
+        s.cut(second, first)
+        s.until(lambda: bool(heard), "answered_in_time")
+        assert isinstance(heard[0], ConditionFailed)
+        s.connect(second, first)
+        s.wait(200)
+        s.hand_over(second, first)
+        s.until(lambda: process_of(first).core.engine.has_committed_in_term, "elected")
+        s.release(asked, first)
+        s.wait(500)
+        assert asked.member_id in process_of(first).core.log.configuration.voters
+
+
+def test_a_change_succeeds_although_each_answer_takes_longer_than_the_first_timeout() -> None:
+    with stage() as s:
+        leader, asked, gone = s.nodes
+        s.elect(leader)
+        s.links.delay_ns = 400 * MILLISECOND_NS
+        change(s.world, asked, RemoveMember(gone.member_id))
+        assert not has_member(leader, gone.member_id)
