@@ -16,6 +16,7 @@ from appliance.consensus.flow import Flow
 from appliance.consensus.guard import Guard
 from appliance.consensus.log import LogImage
 from appliance.consensus.options import ConsensusOptions
+from appliance.consensus.overtaking import Overtaking
 from appliance.consensus.plausible import implausible
 from appliance.consensus.promises import Promises
 from appliance.consensus.reads import ReadDone, Reads
@@ -53,6 +54,7 @@ class Engine:
         applied: Position,
         apply: Callable[[int, int, bytes], None],
         send: Send,
+        send_bulk: Send,
         on_snapshot_needed: Callable[[MemberId], None],
         on_configured: Callable[[], None],
         on_confirmed: Callable[[], None],
@@ -90,7 +92,8 @@ class Engine:
         self._election = Election(self._replica, self._core)
         self._reads = Reads(self._replica, self._core, on_confirmed)
         self._flow = Flow(self._core, self._reschedule, self._guard.send_probe)
-        self._guard.attach(self._core, self._election, self._reads, self._flow)
+        self._overtaking = Overtaking(self._replica, self._reads, send_bulk)
+        self._guard.attach(self._core, self._election, self._reads, self._flow, self._overtaking)
         self._deferral = Deferral(self._replica, self._core, self._guard.watching, self._guard.up_to_date)
         self.led_before = log.term if log.vote == self_id else log.term - 1
         """The last term that this node may have led before it started."""
@@ -181,6 +184,8 @@ class Engine:
         elif not core.is_leader:
             self._election.tick()
         if core.is_leader:
+            if core.heartbeat_due_in_s() < 0:
+                self._overtaking.send_heartbeats()
             self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
         if not core.is_idle:
             committed = core.raftCommitIndex
@@ -281,6 +286,12 @@ class Engine:
             self._promises.release()
             self._reschedule()
         return self._guard.needs_tick
+
+    def on_receiving(self, member: MemberId) -> None:
+        """Handle a part of a frame that has arrived on a peer's live lane."""
+        self._guard.on_receiving(member)
+        if not self.is_leader:
+            self._reschedule()
 
     def peer_up(self, member: MemberId) -> None:
         self._replica.connected.add(member)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from appliance.consensus.core import Core, Message
 from appliance.consensus.election import Election
 from appliance.consensus.flow import Flow
+from appliance.consensus.overtaking import Overtaking
 from appliance.consensus.promises import Promises
 from appliance.consensus.reads import Reads
 from appliance.consensus.reconcile import Accepted, Rejected, contradicts, reconcile
@@ -44,6 +45,7 @@ class Guard:
     election: Election
     reads: Reads
     flow: Flow
+    overtaking: Overtaking
 
     def __init__(
         self, replica: Replica, promises: Promises, on_snapshot_needed: Callable[[MemberId], None]
@@ -102,11 +104,14 @@ class Guard:
         self.snapshot_targets: set[MemberId] = set()
         """Followers that are being sent a snapshot. Their rejections say nothing new."""
 
-    def attach(self, core: Core, election: Election, reads: Reads, flow: Flow) -> None:
+    def attach(
+        self, core: Core, election: Election, reads: Reads, flow: Flow, overtaking: Overtaking
+    ) -> None:
         self.core = core
         self.election = election
         self.reads = reads
         self.flow = flow
+        self.overtaking = overtaking
 
     # outgoing messages of PySyncObj ----------------------------------------------------------------------
 
@@ -259,6 +264,14 @@ class Guard:
             case _:
                 self._replica.drop(f"unknown_kind_{kind}", member)
 
+    def on_receiving(self, member: MemberId) -> None:
+        """Take a part of a peer's frame as a sign of life, since its heartbeats or answers wait behind it (H54)."""
+        if self.core.leader == member:
+            self.election.heard_leader()
+            self._answer_at_once(member, 0)
+        elif self.core.is_leader and member in self._replica.others:
+            self.core.heard(member)
+
     def _answer_older_term(self, member: MemberId, kind: str | None) -> None:
         """Drop a frame of an older term, or send the current term if it came from a leader.
 
@@ -363,18 +376,20 @@ class Guard:
         if frame.term > self._replica.log.term:
             return  # the entries of the new term follow at once, and announce the term
         body = frame.heartbeat
-        is_leader_idle = body.HasField("confirmed_ms_ago")
-        if is_leader_idle and self.core.leader is None:
-            # This node has timed out meanwhile, and an idle leader sends no AppendEntries that would announce it again.
+        is_confirmed = body.HasField("confirmed_ms_ago")
+        if is_confirmed and self.core.leader is None:
+            # This node has timed out meanwhile, and no AppendEntries may come soon to announce the leader again.
             self.core.follow(member)
             self.needs_tick = True
         if self.core.leader == member:
             self.election.heard_leader()
-            if is_leader_idle:
+            if is_confirmed:
                 self._note_confirmation(frame.term, body.confirmed_ms_ago)
-                if (frame.term, body.round) <= self._echoed:
-                    return
-        self._reply_alive(member, body.round)
+        is_repeated = is_confirmed and self.core.leader == member and (frame.term, body.round) <= self._echoed
+        if body.is_overtaking:
+            self.overtaking.answer(member, body.round)
+        elif not is_repeated:
+            self._reply_alive(member, body.round)
 
     def _note_confirmation(self, term: int, confirmed_ms_ago: int) -> None:
         """Record when a majority last confirmed the leader of `term`, as the leader's frame says."""
@@ -430,9 +445,12 @@ class Guard:
         if frame.term > self._replica.log.term:
             self.follow_term(member, frame.term)
         elif self.core.is_leader:
+            answer = frame.heartbeat_reply
             self.core.heard(member)
-            self.follower_commits[member] = frame.heartbeat_reply.commit_index
-            self.reads.echoed(member, frame.heartbeat_reply.round)
+            if not answer.is_overtaking:
+                self.follower_commits[member] = answer.commit_index
+                self.overtaking.note_live_echo(member, answer.round)
+            self.reads.echoed(member, answer.round)
 
     def _on_append_entries_reply(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.term > self._replica.log.term:
@@ -446,6 +464,7 @@ class Guard:
             self._replica.drop("ack_beyond_log", member)
             return
         self.follower_commits[member] = answer.commit_index
+        self.overtaking.note_live_echo(member, answer.round)
         self.reads.echoed(member, answer.round)
         if answer.success:
             self._note_watchers(member, has_watchers=answer.wants_news)
@@ -559,6 +578,7 @@ class Guard:
         self.watching.discard(member)
         self.follower_commits.pop(member, None)
         self.snapshot_targets.discard(member)
+        self.overtaking.forget_member(member)
 
     def on_disconnected(self, member: MemberId) -> None:
         self._promises.withdraw(member)

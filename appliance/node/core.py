@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from appliance import features
 from appliance.consensus import ConsensusOptions, Engine, EventLog
+from appliance.consensus.overtaking import is_overtaking
 from appliance.errors import CorruptData, Diverged, NotApplied, Quarantined
 from appliance.model import Member, MemberId, Position, Role
 from appliance.node.alarms.heartbeats import Heartbeats
@@ -223,7 +224,7 @@ class NodeCore:
         """Callbacks for the moment when the state is replaced, or the node stops serving."""
 
         self.heard_ns: dict[MemberId, int] = {}
-        """Time of the last message from each peer."""
+        """Time of the last message, or part of one, from each peer. Overtaking heartbeats do not count."""
 
     def _new_engine(self, applied: Position, rng: random.Random) -> Engine:
         return Engine(
@@ -233,6 +234,7 @@ class NodeCore:
             applied=applied,
             apply=self._apply,
             send=self._send,
+            send_bulk=partial(self._send, is_bulk=True),
             on_snapshot_needed=self._on_snapshot_needed,
             on_configured=partial(self.scheduler.emit, Event.MEMBERS),
             on_confirmed=partial(self.scheduler.emit, Event.CONFIRMED),
@@ -357,6 +359,13 @@ class NodeCore:
         self.serving.on_up()
         self.scheduler.emit(Event.LINKS)
 
+    def on_receiving(self, member: MemberId) -> None:
+        """Note that a part of a frame has arrived on a peer's live lane. A large one takes seconds on a slow link."""
+        if not self.quarantine_reason:
+            self.heard_ns[member] = self.clock.monotonic_ns()
+            self.engine.on_receiving(member)
+            self.serving.on_receiving(member)
+
     def on_down(self, member: MemberId) -> None:
         self.engine.peer_down(member)
         self.sender.on_peer_down(member)
@@ -435,7 +444,10 @@ class NodeCore:
         if self.peer_history.observe(frame):
             # No entry of a peer's new boot may reach the disk before the memory of that boot.
             self.log.remember_peers(self.peer_history.memory())
-        self.heard_ns[member] = self.clock.monotonic_ns()
+        if not is_overtaking(frame):
+            self.heard_ns[member] = self.clock.monotonic_ns()
+        elif self._is_live_lane_stuck(member):
+            return
         match kind:
             case "forward":
                 self.engine.keep_followers_current()
@@ -473,6 +485,11 @@ class NodeCore:
                 needs_tick = self.engine.receive(member, frame)
                 if needs_tick and not (kind == "append_entries" and self._may_write_first()):
                     self._consensus_job.wake()
+
+    def _is_live_lane_stuck(self, member: MemberId) -> bool:
+        """Return whether only overtaking frames have come from a peer for as long as a leader waits for answers."""
+        silence_ns = self.clock.monotonic_ns() - self.heard_ns.get(member, 0)
+        return silence_ns > self.consensus_options.leader_fallback_ns
 
     def on_clock_sample(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
         """Process a peer's report on its clock and disk. The disk comes first, so that the reply reflects it."""

@@ -1,8 +1,8 @@
 """The interface between a peer link and its node.
 
-Invariant: on_frame is called for a peer only between its on_up and on_down, in the order sent on each lane. Every
-call comes on the loop and returns at once. An exception from one of them is a bug: it goes to the loop's exception
-handler.
+Invariant: on_frame and on_receiving are called for a peer only between its on_up and on_down, in the order sent on each
+lane. Every call comes on the loop and returns at once. An exception from one of them is a bug: it goes to the loop's
+exception handler.
 """
 
 from __future__ import annotations
@@ -28,6 +28,10 @@ class LinkEvents(Protocol):
         ...
 
     def on_frame(self, member_id: MemberId, frame: peer_pb2.Frame) -> None: ...
+
+    def on_receiving(self, member_id: MemberId) -> None:
+        """Handle bytes on the peer's live lane that complete no frame yet."""
+        ...
 
     def on_up(self, member_id: MemberId) -> None:
         """Handle a link that is up: the live streams in both directions are accepted."""

@@ -63,6 +63,15 @@ class InboundLane:
             return self.end_reason
         return self._receiver.result()
 
+    def report_parts(self, up: asyncio.Event, on_part: Callable[[], None]) -> None:
+        """Call `on_part` for bytes that complete no frame, under the conditions on which frames are delivered."""
+
+        def report() -> None:
+            if up.is_set() and not self.end_reason:
+                on_part()
+
+        self._stream.call_at_part(report)
+
     def end(self, reason: str) -> None:
         """Stop delivering frames, and make `receive` return `reason`."""
         self.end_reason = reason

@@ -20,6 +20,7 @@ class IncomingLane:
         self.auth_context = stream.auth_context
         self.read = stream.read
         self.call_at_end = stream.call_at_end
+        self.call_at_part = stream.call_at_part
 
     def answer(self, response: peer_pb2.ExchangeResponse) -> None:
         self._stream.send(response.SerializeToString())

@@ -45,6 +45,7 @@ class MessageStream(asyncio.Protocol):
         self._reader: asyncio.Future[None] | None = None
         self._take: Callable[[bytes], bool] | None = None
         self._on_end: Callable[[], None] | None = None
+        self._on_part: Callable[[], None] | None = None
         self._abort_timer: asyncio.TimerHandle | None = None
         self.end_reason = "the peer closed the connection"
         """The reason of the end, once `read` has returned None."""
@@ -83,6 +84,10 @@ class MessageStream(asyncio.Protocol):
             callback()
         else:
             self._on_end = callback
+
+    def call_at_part(self, callback: Callable[[], None]) -> None:
+        """Register a callback for each arrival of bytes that complete no message."""
+        self._on_part = callback
 
     def send(self, message: bytes) -> None:
         """Write a length-prefixed message, or drop it if the connection has ended. The caller does flow control."""
@@ -145,6 +150,8 @@ class MessageStream(asyncio.Protocol):
             self._buffer += data[offset:]
         if offset:
             self._wake()
+        elif self._on_part is not None:
+            self._on_part()
         if self._held_bytes > HELD_BYTES_MAX and not self._is_reading_paused:
             self._is_reading_paused = True
             assert self._transport is not None

@@ -174,6 +174,8 @@ class PeerLinks:
         link.claim(inbound)
         inbound.answer(None)
         link.attach(inbound)
+        if inbound.lane is Lane.LIVE:
+            inbound.report_parts(link.up, partial(call_node, self._events.on_receiving, member_id))
         return await inbound.receive(link.up, partial(call_node, self._events.on_frame, member_id))
 
 

@@ -30,6 +30,7 @@ class RecordingNode:
         self.member_id = member_id
         self.boot_nonce = boot_nonce
         self.log: list[tuple[str, int, object]] = []
+        self.part_count = 0
         self.refuse: peer_pb2.Refusal | None = None
         self.changed = asyncio.Event()
 
@@ -45,6 +46,10 @@ class RecordingNode:
 
     def on_frame(self, member_id: MemberId, frame: peer_pb2.Frame) -> None:
         self._note("frame", member_id, frame)
+
+    def on_receiving(self, member_id: MemberId) -> None:
+        self.part_count += 1
+        self.changed.set()
 
     def on_up(self, member_id: MemberId) -> None:
         self._note("up", member_id, None)

@@ -165,6 +165,23 @@ async def test_a_newer_stream_replaces_the_older_one_whose_frames_are_dropped() 
         writer.close()
 
 
+async def test_a_part_of_a_frame_is_reported_before_the_frame_is_whole() -> None:
+    patient = replace(QUICK, reconnect_delay_s_min=600.0, reconnect_delay_s_max=600.0)
+    async with pair(patient) as linked:
+        _, writer = await dial(linked.ports[1])
+        writer.write(framed(RecordingNode(1).hello(TWO).SerializeToString()))
+        node = linked.nodes[1]
+        await node.until(lambda: node.count("up") == 2)
+        data = framed(numbered(1, 7).SerializeToString())
+        writer.write(data[:-1])
+        await node.until(lambda: node.part_count == 1)
+        assert node.count("frame") == 0
+        writer.write(data[-1:])
+        await node.until(lambda: node.terms() == [7])
+        assert node.part_count == 1
+        writer.close()
+
+
 async def test_a_link_whose_peer_cannot_be_dialled_holds_frames_back() -> None:
     server = await serve(2)
     node = RecordingNode(2)

@@ -14,7 +14,7 @@ from msgspec import Struct, field
 
 from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
-from tests.simulation.network import Endpoint
+from tests.simulation.network import LANES, Endpoint
 from tests.simulation.schedule import MILLISECOND_NS, Schedule
 from tests.simulation.uplinks import Uplinks
 
@@ -37,7 +37,7 @@ class HandLinks:
         self._cut: set[frozenset[MemberId]] = set()
         self._up: set[frozenset[MemberId]] = set()
         self._lanes: defaultdict[tuple[Way, str], _Lane] = defaultdict(_Lane)
-        self._held: set[Way] = set()
+        self._held: set[tuple[Way, str]] = set()
         self.delivered: defaultdict[Way, list[bytes]] = defaultdict(list)
         self.bytes_max: Counter[tuple[Way, str]] = Counter()
         """The highest number of bytes that were under way on each lane."""
@@ -69,21 +69,22 @@ class HandLinks:
             return False
         queue.bytes += len(data)
         self.bytes_max[(source, target), lane] = max(queue.bytes, self.bytes_max[(source, target), lane])
+        on_sent = partial(self._travel, (source, target), lane, data)
         self.uplinks.send(
-            source, (target, lane), len(data), partial(self._travel, (source, target), lane, data)
+            source, (target, lane), len(data), on_sent, partial(self._pass_part, (source, target), lane)
         )
         return True
 
     # called by scripts -----------------------------------------------------------------------------------
 
-    def hold(self, source: MemberId, target: MemberId) -> None:
+    def hold(self, source: MemberId, target: MemberId, lanes: tuple[str, ...] = LANES) -> None:
         """Keep all frames of this direction in the queue."""
-        self._held.add((source, target))
+        self._held.update(((source, target), lane) for lane in lanes)
 
     def release(self, source: MemberId, target: MemberId) -> None:
         """Deliver the held frames in order, and hold no more."""
-        self._held.discard((source, target))
-        for lane in ("live", "bulk"):
+        for lane in LANES:
+            self._held.discard(((source, target), lane))
             while self._deliver((source, target), lane):
                 pass
 
@@ -94,6 +95,17 @@ class HandLinks:
 
     def under_way(self, source: MemberId, target: MemberId, lane: str) -> list[peer_pb2.Frame]:
         return [peer_pb2.Frame.FromString(data) for data in self._lanes[(source, target), lane].frames]
+
+    def chunks_under_way(self, source: MemberId, target: MemberId) -> list[peer_pb2.Frame]:
+        """Return the held chunks of snapshots. Lose the heartbeats among them, so that a chunk is delivered next."""
+        queue = self._lanes[(source, target), "bulk"]
+        chunks = [
+            frame for frame in self.under_way(source, target, "bulk") if frame.HasField("snapshot_chunk")
+        ]
+        kept = deque(frame.SerializeToString() for frame in chunks)
+        queue.bytes -= sum(map(len, queue.frames)) - sum(map(len, kept))
+        queue.frames = kept
+        return chunks
 
     def replace(self, source: MemberId, target: MemberId, lane: str, data: bytes) -> None:
         """Replace the next frame to be delivered by other bytes."""
@@ -147,8 +159,8 @@ class HandLinks:
     def _disconnect(self, one: MemberId, other: MemberId) -> None:
         self._up.discard(frozenset((one, other)))
         for way in ((one, other), (other, one)):
-            self._held.discard(way)
-            for lane in ("live", "bulk"):
+            for lane in LANES:
+                self._held.discard((way, lane))
                 self._lanes.pop((way, lane), None)
                 self.uplinks.drop(way[0], (way[1], lane))
         for member, peer in ((one, other), (other, one)):
@@ -162,8 +174,13 @@ class HandLinks:
         self._lanes[way, lane].frames.append(data)
         self._schedule.after(self.delay_ns, partial(self._flow, way, lane))
 
+    def _pass_part(self, way: Way, lane: str) -> None:
+        process = self._processes.get(way[1])
+        if lane == "live" and (way, lane) not in self._held and process is not None:
+            process.call(partial(process.on_receiving, way[0]))
+
     def _flow(self, way: Way, lane: str) -> None:
-        if way not in self._held:
+        if (way, lane) not in self._held:
             self._deliver(way, lane)
 
     def _deliver(self, way: Way, lane: str) -> bool:

@@ -46,6 +46,8 @@ class Endpoint(Protocol):
 
     def on_frame(self, member: MemberId, data: bytes) -> None: ...
 
+    def on_receiving(self, member: MemberId) -> None: ...
+
     def on_caller(self, member: MemberId, host: str) -> None: ...
 
     def on_reached(self, member: MemberId, address: str) -> None: ...
@@ -216,8 +218,23 @@ class Network:
         if stream.is_broken:
             return True
         stream.bytes += len(data)
-        self.uplinks.send(source, stream, len(data), partial(self._travel, stream, data))
+        on_sent, on_part = partial(self._travel, stream, data), partial(self._pass_part, stream)
+        self.uplinks.send(source, stream, len(data), on_sent, on_part)
         return True
+
+    def _pass_part(self, stream: Stream) -> None:
+        """Tell the target of a part of a frame, unless the stream is held up."""
+        end = stream.target
+        way = stream.source.process.station, stream.source.peer
+        is_slow = self._slow_until.get(way, 0) > self._schedule.now_ns
+        if is_slow or self.is_blocked(end.peer, end.process.member):
+            return
+
+        def report() -> None:
+            if end.is_up and end.claimed.get("live") is stream:
+                end.process.on_receiving(end.peer)
+
+        end.process.call(report)
 
     def _travel(self, stream: Stream, data: bytes) -> None:
         """Put a frame on its way that has left its machine."""

@@ -183,6 +183,17 @@ class Stage:
             process.core.engine._election.deadline_ns = 0
             process.call(process.core.scheduler.wake_all)
 
+    def start_election_timers(self) -> None:
+        """Let the nodes stand for election by themselves from now on."""
+        self._is_timid = False
+        for machine in self.nodes:
+            if machine.process is not None:
+                election = machine.process.core.engine._election
+                for name in ("postpone", "lost_leader", "_stand_in"):
+                    election.__dict__.pop(name, None)
+                machine.process.call(election.postpone)
+                machine.process.call(machine.process.core.scheduler.wake_all)
+
     def elect(self, machine: Machine) -> None:
         """Let the machine stand, win, and commit the NO_OP of its term."""
         engine = process_of(machine).core.engine
@@ -302,16 +313,10 @@ class Stage:
 
     def finish(self) -> None:
         """Repair everything, wait until the cluster has a leader, is at rest and takes a write, and run all checks."""
-        self._is_timid = False
+        self.start_election_timers()
         for machine in self.nodes:
             self.release(machine, *self._others(machine))
             machine.speed.stalled_until_ns = 0
-            if machine.process is not None:
-                election = machine.process.core.engine._election
-                for name in ("postpone", "lost_leader", "_stand_in"):
-                    election.__dict__.pop(name, None)
-                machine.process.call(election.postpone)
-                machine.process.call(machine.process.core.scheduler.wake_all)
             self.connect(machine)
         self.world.heal()
         self.world.check_end()

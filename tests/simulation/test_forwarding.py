@@ -61,7 +61,11 @@ def requests_refused_on_second_delivery(fall: Deposal) -> set[int]:
         def sending(process: Process, member: MemberId, frame: peer_pb2.Frame, *, is_bulk: bool) -> bool:
             if frame.HasField("forward") and process.machine is follower and member == leader.member_id:
                 forwarded.append(frame)
-            if frame.HasField("forward_refused") and process.machine is leader:
+            if (
+                frame.HasField("forward_refused")
+                and process.machine is leader
+                and member == follower.member_id
+            ):
                 refused.append(frame.forward_refused)
             return send(process, member, frame, is_bulk=is_bulk)
 

@@ -112,7 +112,7 @@ class Install:
         s.wait(300)
         s.release(f, a)
         s.hold(f, a)
-        self.chunks = len(s.links.under_way(a.member_id, f.member_id, "bulk"))
+        self.chunks = len(s.links.chunks_under_way(a.member_id, f.member_id))
         assert self.chunks
 
     def deliver(self) -> None:
@@ -219,7 +219,7 @@ def test_a_deposed_leader_steps_down_for_the_snapshot_of_its_successor() -> None
         s.hold(new, old)
         s.connect(old, new)
         way = new.member_id, old.member_id
-        s.until(lambda: bool(s.links.under_way(*way, "bulk")), "snapshot")
+        s.until(lambda: bool(s.links.chunks_under_way(*way)), "snapshot")
         core = process_of(old).core
         assert core.engine.is_leader
         s.links.deliver(*way, 1, "bulk")
@@ -252,5 +252,5 @@ def test_a_deposed_leader_sends_no_chunk_in_the_term_of_its_successor(
             patch.setattr(core.sender, "_was_read", depose_during_the_read)
             s.connect(old, behind)
             s.until(lambda: not core.engine.is_leader, "deposed")
-        assert not s.links.under_way(old.member_id, behind.member_id, "bulk")
+        assert not s.links.chunks_under_way(old.member_id, behind.member_id)
         s.finish()

@@ -21,6 +21,7 @@ TURN_NS = 5 * MILLISECOND_NS
 class _Frame(Struct):
     remaining_ns: int
     on_sent: Action
+    on_part: Action
 
 
 class Uplinks:
@@ -34,14 +35,16 @@ class Uplinks:
 
         self._busy: set[int] = set()
 
-    def send(self, station: int, stream: Hashable, size: int, on_sent: Action) -> None:
-        """Queue a frame of `size` bytes, and call `on_sent` when its last byte has left."""
+    def send(
+        self, station: int, stream: Hashable, size: int, on_sent: Action, on_part: Action = lambda: None
+    ) -> None:
+        """Queue a frame of `size` bytes. Call `on_sent` after its last turn, and `on_part` after the others."""
         waiting = self._waiting[station]
         if self.bits_per_second is None and stream not in waiting:
             on_sent()
             return
         duration_ns = 8 * size * SECOND_NS // self.bits_per_second if self.bits_per_second else 0
-        waiting.setdefault(stream, deque()).append(_Frame(duration_ns, on_sent))
+        waiting.setdefault(stream, deque()).append(_Frame(duration_ns, on_sent, on_part))
         if station not in self._busy:
             self._begin_turn(station)
 
@@ -63,7 +66,9 @@ class Uplinks:
     def _end_turn(self, station: int, stream: Hashable, frames: deque[_Frame]) -> None:
         waiting = self._waiting[station]
         if waiting.get(stream) is frames:
-            if not frames[0].remaining_ns:
+            if frames[0].remaining_ns:
+                frames[0].on_part()
+            else:
                 frames.popleft().on_sent()
             del waiting[stream]
             if frames:

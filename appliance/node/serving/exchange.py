@@ -63,6 +63,13 @@ class ClaimExchange:
         self._received[member_id] = (claim, self._node.clock.monotonic_ns())
         return claim != before
 
+    def prolong(self, member_id: MemberId) -> None:
+        """Count a peer's claim as repeated now, unless it has lapsed."""
+        now_ns = self._node.clock.monotonic_ns()
+        claim, received_ns = self._received.get(member_id, (None, 0))
+        if claim is not None and now_ns - received_ns < SILENCE_NS:
+            self._received[member_id] = (claim, now_ns)
+
     def repeat_soon(self) -> None:
         """Make the next `broadcast` send this node's claim even if it is unchanged."""
         self.due_ns = 0

@@ -234,6 +234,10 @@ class ServingKeeper:
         if self._claims.receive(member_id, frame):
             self._job.wake()
 
+    def on_receiving(self, member_id: MemberId) -> None:
+        """Keep a peer's claim valid, because its next one waits behind a large frame that is arriving."""
+        self._claims.prolong(member_id)
+
     def on_up(self) -> None:
         """Send a claim at once, because a peer has connected."""
         if self._node.state.settings.needs_serving_node:

@@ -44,7 +44,7 @@ def fall_behind_the_log(s: Stage) -> tuple[Machine, Machine]:
     s.hold(follower, leader)
     s.connect(leader, follower)
     s.wait(300)
-    chunks = s.links.under_way(leader.member_id, follower.member_id, "bulk")
+    chunks = s.links.chunks_under_way(leader.member_id, follower.member_id)
     assert len(chunks) >= 4, "there is no snapshot under way"
     return leader, follower
 
@@ -95,7 +95,7 @@ def a_bit_flips_in_a_chunk() -> None:
     """Flip a bit within the value of a key, so that the stream of records can still be decoded."""
     with stage(node=SMALL) as s:
         leader, follower = fall_behind_the_log(s)
-        frame = s.links.under_way(leader.member_id, follower.member_id, "bulk")[0]
+        frame = s.links.chunks_under_way(leader.member_id, follower.member_id)[0]
         position = frame.snapshot_chunk.data.index(b"....") + 2
         data = bytearray(frame.snapshot_chunk.data)
         data[position] ^= 1
@@ -127,7 +127,7 @@ def a_follower_takes_nothing() -> None:
 def a_follower_takes_no_chunk() -> None:
     with stage(node=SMALL) as s:
         leader, follower = fall_behind_the_log(s)
-        chunks = s.links.under_way(leader.member_id, follower.member_id, "bulk")
+        chunks = s.links.chunks_under_way(leader.member_id, follower.member_id)
         s.expect(len(chunks) <= sender.WINDOW <= 8, "under_way_is_bounded")
         s.finish()
 

@@ -1,0 +1,60 @@
+"""Heartbeats that overtake a large frame, on the bulk lane (H54).
+
+On a slow link, one entry or forwarded write can occupy the live lane for many election timeouts. Its bytes show the
+receiver that the sender lives. But ReadIndex's rounds wait behind it, and so would reads, alarms and the broker.
+
+Invariant: an overtaking frame counts only while its sender's live lane delivers too. So a leader whose entries or acks
+are stuck is replaced. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from appliance.consensus.reads import Reads
+from appliance.consensus.replica import Replica, Send
+from appliance.model import MemberId
+from raftberry.internal.v1 import peer_pb2
+
+
+def is_overtaking(frame: peer_pb2.Frame) -> bool:
+    return frame.heartbeat.is_overtaking or frame.heartbeat_reply.is_overtaking
+
+
+class Overtaking:
+    """Sends a leader's overtaking heartbeats, and a follower's answers to them."""
+
+    def __init__(self, replica: Replica, reads: Reads, send_bulk: Send) -> None:
+        self._replica = replica
+        self._reads = reads
+        self._send_bulk = send_bulk
+        self._live_echoes: dict[MemberId, int] = {}
+        """The latest round that each follower has echoed on the live lane."""
+
+    def note_live_echo(self, member: MemberId, round_number: int) -> None:
+        self._live_echoes[member] = max(round_number, self._live_echoes.get(member, 0))
+
+    def send_heartbeats(self) -> None:
+        """Begin a round, and send it to the followers that have not echoed the last one on the live lane.
+
+        Call it when the leader's heartbeat is due. It has then sent nothing for a period, so an echo is overdue.
+        """
+        replica, reads = self._replica, self._reads
+        followers = replica.others + replica.learners
+        overdue = [member for member in followers if self._live_echoes.get(member, 0) < reads.begun]
+        reads.begin_silent_round(replica.options.heartbeat_ns)
+        for member in overdue:
+            frame = replica.frame(replica.log.term)
+            frame.heartbeat.is_overtaking = True
+            frame.heartbeat.round = reads.begun
+            if (confirmed_ms_ago := reads.confirmed_ms_ago()) is not None:
+                frame.heartbeat.confirmed_ms_ago = confirmed_ms_ago
+            self._send_bulk(member, frame)
+
+    def answer(self, leader: MemberId, round_number: int) -> None:
+        """Echo an overtaking heartbeat on the bulk lane, since a forwarded write may occupy the live one."""
+        frame = self._replica.frame(self._replica.log.term)
+        frame.heartbeat_reply.is_overtaking = True
+        frame.heartbeat_reply.round = round_number
+        self._send_bulk(leader, frame)
+
+    def forget_member(self, member: MemberId) -> None:
+        self._live_echoes.pop(member, None)
