@@ -11,7 +11,7 @@ from unittest.mock import patch
 import pytest
 
 from appliance.config.load import Config, load
-from appliance.daemon.founding.preparing import give_up_if_expendable, take_secret
+from appliance.daemon.founding.preparing import give_up_if_expendable, secret_authority, take_secret
 from appliance.errors import ConfigurationError
 from appliance.ingest.wired import carried
 from appliance.model import ClusterId, HardState, Member, MemberId
@@ -19,7 +19,7 @@ from appliance.security.cluster_secret import create_secret
 from appliance.security.keyring import Keyring
 from appliance.state.membership import AddLearner, RemoveMember
 from appliance.state.operations import delete_key, put_key
-from appliance.storage.batch import Append, SetHardState
+from appliance.storage.batch import Append, SetHardState, TrimTo
 from appliance.storage.directory import DataDirectory, stored_name
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.memory_node import MemoryNode, memory_node
@@ -106,6 +106,25 @@ async def test_a_used_node_keeps_its_data_and_its_ca_and_says_what_to_type(tmp_p
     assert Keyring(config.data).authority.is_of(ClusterId(7))
 
 
+async def test_a_use_that_only_the_first_entry_after_a_trim_shows_is_found(tmp_path: Path) -> None:
+    config = configured(tmp_path)
+    create, revoke = USES["a revoked token"]
+    async with memory_node() as node:
+        await node.commit(create)
+        position = await node.checkpoint()
+        with node.core.store.snapshot() as checkpoint:
+            records = list(checkpoint.records())
+        await node.commit(revoke)
+        assert node.core.log.last_index == position.index + 1
+        store(node, config)
+    with opened(config) as directory:
+        installer = directory.store.begin_install(position)
+        installer.add(records)
+        directory.replace_store(installer.finish())
+        directory.journal.commit([TrimTo(position.index, position.term)])
+    assert is_kept(config)
+
+
 def flip_a_bit_of_the_last_entry(node: MemoryNode, config: Config) -> None:
     entry, _, _ = node.core.log.read(node.core.log.last_index)[0]
     file = config.data / "journal/data.mdb"
@@ -142,6 +161,27 @@ async def test_nothing_is_given_up_for_a_secret_that_cannot_be_used(tmp_path: Pa
     with pytest.raises(ConfigurationError, match="everybody"):
         is_kept(config)
     assert stored_name(config.data)
+
+
+async def test_a_member_starts_with_its_ca_and_a_problem_if_the_secret_cannot_be_used(tmp_path: Path) -> None:
+    config = configured(tmp_path)
+    async with memory_node() as node:
+        store(node, config)
+    (tmp_path / "secret").unlink()
+    with opened(config) as directory:
+        (problem,) = take_secret(config, directory.identity)
+    assert "goes on with the CA that it has" in problem.text
+    assert Keyring(config.data).authority.is_of(ClusterId(7))
+
+
+def test_a_member_of_two_with_the_secrets_ca_awaits_no_founding(tmp_path: Path) -> None:
+    config = configured(tmp_path)
+    with DataDirectory.open(
+        config.data, name=ME.name, machine_id="pi", founders=[], draw_member_id=lambda: 1
+    ) as directory:
+        directory.set_cluster(ClusterId(7), [ME, Member(MemberId(2), "node-2", 2, "b:1")])
+        Keyring(config.data).set_authority(secret_authority(config))
+        assert take_secret(config, directory.identity) == []
 
 
 @pytest.mark.parametrize(
