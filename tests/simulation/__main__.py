@@ -10,15 +10,15 @@ import os
 import pkgutil
 import secrets
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
 from tests.simulation.failure import CheckFailed
-from tests.simulation.keeping.world import world_of
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.swarm import Summary, run_swarm, shrink
 from tests.simulation.world import MODES, Mode, Plan
+from tests.simulation.worlds import world_of
 
 SWARM_MIN = 200
 """The smallest number of seeds for which every kind of event must have happened."""
@@ -28,6 +28,8 @@ FURTHER_SEEDS_MAX = 800
 
 NEW_SEEDS = 10**9
 EXPLORED_SEEDS_MAX = 100_000
+SHORT_SCHEDULES_PER_SEED = 100
+"""So many cost as much CPU as a few seeds of the other modes."""
 
 HELP = {
     Mode.CHANGING: "the membership changes, whatever the seed draws",
@@ -36,6 +38,7 @@ HELP = {
     Mode.ALARMS: "with a household that has alarms",
     Mode.BROKER: "with the MQTT broker and its clients",
     Mode.UPGRADING: "from an earlier version, node by node",
+    Mode.SHORT: "schedules of a few seconds, with faults that are aimed at votes, chunks and changes of members",
 }
 
 
@@ -77,6 +80,8 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     arguments.mode = Mode(sum(mode.value for mode in set(arguments.modes or ())))
     if Mode.KEEPING in arguments.mode and arguments.mode not in Mode.KEEPING | Mode.BROKER:
         parser.error("--keeping goes only with --size, --seconds and --broker")
+    if Mode.SHORT in arguments.mode and arguments.mode is not Mode.SHORT:
+        parser.error("--short goes only with --size")
     return arguments
 
 
@@ -100,7 +105,8 @@ def _replay_of(plan: Plan) -> str:
 
 def _run(arguments: argparse.Namespace) -> int:
     first, end = map(int, arguments.seeds.split(".."))
-    is_default = arguments.size is None and not arguments.mode & (Mode.CHANGING | Mode.YEARS | Mode.KEEPING)
+    with_other_faults = Mode.CHANGING | Mode.YEARS | Mode.KEEPING | Mode.SHORT
+    is_default = arguments.size is None and not arguments.mode & with_other_faults
     needs_all_events = end - first >= SWARM_MIN and is_default
     last_end = end + FURTHER_SEEDS_MAX if needs_all_events else end
     plans = [replace(plan_of(arguments), seed=seed) for seed in range(first, last_end)]
@@ -115,13 +121,21 @@ def _explore(arguments: argparse.Namespace) -> int:
     """Run each seed in every mode, from a random one on, until the time is over."""
     first = secrets.randbelow(NEW_SEEDS)
     _print(f"seeds from {first} on, in each mode")
-    plans = (Plan(seed, mode) for seed in range(first, first + EXPLORED_SEEDS_MAX) for mode in MODES)
+    plans = (plan for seed in range(first, first + EXPLORED_SEEDS_MAX) for plan in _round_of(seed))
     summary = _swarm(
         arguments,
         plans,
         lambda plan, so_far: plan.mode is MODES[-1] and so_far.wall_s >= 60 * arguments.minutes,
     )
     return 1 if summary.failures else 0
+
+
+def _round_of(seed: int) -> Iterator[Plan]:
+    """Yield this seed in every mode. The short mode gets many."""
+    first = seed * SHORT_SCHEDULES_PER_SEED
+    for mode in MODES:
+        seeds = range(first, first + SHORT_SCHEDULES_PER_SEED) if mode is Mode.SHORT else [seed]
+        yield from (Plan(one, mode) for one in seeds)
 
 
 def _swarm(

@@ -22,22 +22,21 @@ from tests.simulation.world import Plan
 Plant = Callable[[Patch], None]
 Script = Callable[[], None]
 
-SEEDS_MAX = 20
-"""Many more than a search needs, so that it succeeds whichever course the seeds take."""
-
 
 class Search(Struct, frozen=True):
     """Random seeds, for a bug that has no script. `plan_of` returns None for a seed that cannot find it."""
 
     plan_of: Callable[[int], Plan | None]
+    seeds_max: int = 20
+    """Many more than the search needs, so that it succeeds whichever course the seeds take."""
 
     def __call__(self, checks: str) -> None:
         failures = []
-        for plan in islice(filter(None, map(self.plan_of, count())), SEEDS_MAX):
+        for plan in islice(filter(None, map(self.plan_of, count())), self.seeds_max):
             failures.append(run_seed(plan).failure)
             if re.match(checks, failures[-1] or ""):
                 return
-        pytest.fail(f"no seed has failed by {checks}: {failures}")
+        pytest.fail(f"no seed has failed by {checks}: {list(filter(None, failures))}")
 
 
 class Bug(Struct, frozen=True):

@@ -22,6 +22,8 @@ from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, Schedule
 Result = TypeVar("Result")
 
 SLOW_NS_MAX = 5_000 * MILLISECOND_NS
+STALL_POLL_NS = 20 * MILLISECOND_NS
+"""How often a stalled job looks whether its stall was ended early."""
 
 
 class Host(Protocol):
@@ -44,10 +46,11 @@ class Host(Protocol):
 
 
 class DiskSpeed(Struct):
-    """How fast a card commits. Nothing finishes before `stalled_until_ns`."""
+    """How fast a card commits. No write ends before `stalled_until_ns`, no read before `reads_stalled_until_ns`."""
 
     commit_ns_median: int
     stalled_until_ns: int = 0
+    reads_stalled_until_ns: int = 0
     slow_until_ns: int = 0
     slow_factor: int = 1
 
@@ -95,8 +98,18 @@ class SimWorkers:
                 self._rng.randint(1, 100) * MICROSECOND_NS, lambda: self._host.call(lambda: done(result))
             )
 
-        delay_ns = self._rng.randint(50, 3_000) * MICROSECOND_NS
-        self._schedule.after(delay_ns, lambda: self._host.call(run))
+        def begin() -> None:
+            if self._host.is_alive and not self._waits(self._speed.reads_stalled_until_ns, begin):
+                self._host.call(run)
+
+        self._schedule.after(self._rng.randint(50, 3_000) * MICROSECOND_NS, begin)
+
+    def _waits(self, stalled_until_ns: int, retry: Callable[[], None]) -> bool:
+        """Return whether a stall lasts. If so, `retry` is called later."""
+        now_ns = self._schedule.now_ns
+        if now_ns < stalled_until_ns:
+            self._schedule.at(min(stalled_until_ns, now_ns + STALL_POLL_NS), retry)
+        return now_ns < stalled_until_ns
 
     def start_next(self) -> None:
         """Begin the next jobs, as far as they need not wait. A paused or dead process begins none."""
@@ -127,11 +140,7 @@ class SimWorkers:
             tear(self.finish_in_kernel)
 
     def _finish(self, job: _Job) -> None:
-        if not self._host.is_alive:
-            return
-        stalled_until = self._speed.stalled_until_ns
-        if self._schedule.now_ns < stalled_until:
-            self._schedule.at(stalled_until, partial(self._finish, job))
+        if not self._host.is_alive or self._waits(self._speed.stalled_until_ns, partial(self._finish, job)):
             return
         self._host.on_job(job.name, "before")
         if not self._host.is_alive:

@@ -297,6 +297,9 @@ class Site:
     def address_setter(self, process: Process) -> AddressSetter:
         return NoSetter()
 
+    def deliver(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
+        process.core.on_frame(member, frame)
+
     def stepped(self, process: Process) -> None: ...
 
     def passing_job(self, process: Process, name: str, phase: str) -> None: ...

@@ -1,4 +1,4 @@
-"""Temporary faults: slow and full cards, wrong clocks, split networks, long absences, altered and repeated frames.
+"""Temporary faults: slow and full cards, wrong clocks, slow and split networks, absences, altered and repeated frames.
 
 Invariant: each of them repairs itself after a while, and no node is lost by it.
 """
@@ -35,11 +35,13 @@ class Mishaps:
             "wall_jump": (5 * SECOND_NS, self._wall_jump),
             "clock_drift": (6 * SECOND_NS, self._clock_drift),
             "split": (8 * SECOND_NS, self._split),
+            "slow_links": (12 * SECOND_NS, self._slow_links),
             "absence": (15 * SECOND_NS, self._absence),
         }
 
     def end(self) -> None:
         self.maul_rate = self._scene.network.repeat_rate = 0.0
+        self._set_rate(None)
         for machine in self._scene.machines:
             machine.disk.is_full = False
             machine.speed.slow_until_ns = 0
@@ -116,6 +118,16 @@ class Mishaps:
         return True
 
     # cables and power ------------------------------------------------------------------------------------
+
+    def _slow_links(self) -> bool:
+        """Limit the rate of all machines for some seconds. At the lowest, they cannot keep up with the clients."""
+        self._set_rate(self._rng.choice((50_000, 300_000, 2_000_000)))
+        delay_ns = self._rng.randint(1_000, 10_000) * MILLISECOND_NS
+        self._scene.schedule.after(delay_ns, partial(self._set_rate, None))
+        return True
+
+    def _set_rate(self, bits_per_second: int | None) -> None:
+        self._scene.network.uplinks.bits_per_second = bits_per_second
 
     def _split(self) -> bool:
         """Split the cluster into two or three groups that cannot reach each other: 2/1, 2/2/1, 3/2/2."""

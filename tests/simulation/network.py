@@ -99,6 +99,10 @@ class Network:
         self._addresses: dict[int, str] = {}
         self._blocked: dict[tuple[MemberId, MemberId], int] = {}
         self._slow_until: dict[tuple[int, MemberId], int] = {}
+        self._held_lanes: set[tuple[MemberId, MemberId, str]] = set()
+        self.full_queues: set[tuple[int, MemberId]] = set()
+        """The directions in which the sender's queues refuse every frame."""
+
         self.uplinks = Uplinks(schedule)
         self.lane_bytes_max = LANE_BYTES_MAX
         self.delay_ns_max = 5 * MILLISECOND_NS
@@ -173,6 +177,15 @@ class Network:
         for stream in self._streams(source, target):
             self._pump_at(stream, self._schedule.now_ns + self._delay_ns())
 
+    def hold_lane(self, source: MemberId, target: MemberId, lane: str, *, is_held: bool) -> None:
+        """Hold or release the frames of one lane. Unlike after `block`, no keepalive ends the link."""
+        if is_held:
+            self._held_lanes.add((source, target, lane))
+            return
+        self._held_lanes.remove((source, target, lane))
+        for stream in self._streams(source, target):
+            self._pump_at(stream, self._schedule.now_ns)
+
     def slow(self, source: MemberId, target: MemberId, duration_ns: int) -> None:
         """Delay all frames that are sent from now on until `duration_ns` has passed (head-of-line blocking)."""
         self._slow_until[source, target] = self._schedule.now_ns + duration_ns
@@ -215,6 +228,8 @@ class Network:
         stream = end.dialled.get(lane) if end is not None and end.is_up else None
         if stream is None or not stream.is_accepted or stream.bytes + len(data) > self.lane_bytes_max:
             return False
+        if (source, target) in self.full_queues:
+            return False
         if stream.is_broken:
             return True
         stream.bytes += len(data)
@@ -227,7 +242,7 @@ class Network:
         end = stream.target
         way = stream.source.process.station, stream.source.peer
         is_slow = self._slow_until.get(way, 0) > self._schedule.now_ns
-        if is_slow or self.is_blocked(end.peer, end.process.member):
+        if is_slow or self._is_held(stream):
             return
 
         def report() -> None:
@@ -255,8 +270,7 @@ class Network:
         """Deliver what has arrived."""
         stream.is_pumping = False
         target = stream.target
-        source = stream.source.process.member
-        if self.is_blocked(source, target.process.member):
+        if self._is_held(stream):
             return
         while stream.moving and stream.moving[0][0] <= self._schedule.now_ns:
             data = stream.moving.popleft()[1]
@@ -433,6 +447,10 @@ class Network:
     def _streams(self, source: int, target: MemberId) -> list[Stream]:
         end = self._ends.get((source, target))
         return list(end.dialled.values()) if end else []
+
+    def _is_held(self, stream: Stream) -> bool:
+        way = stream.source.process.member, stream.target.process.member
+        return way in self._blocked or (*way, stream.lane) in self._held_lanes
 
     def is_blocked(self, source: MemberId, target: MemberId) -> bool:
         return (source, target) in self._blocked

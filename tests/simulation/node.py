@@ -56,6 +56,9 @@ class Watcher(Protocol):
     def sending(self, process: Process, member: MemberId, frame: peer_pb2.Frame, *, is_bulk: bool) -> bool:
         """Send the frame, after the checkers have seen it. Return whether the lane took it."""
 
+    def deliver(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
+        """Hand a frame to the process's core. The checkers see it before and after."""
+
     def applied(self, process: Process, applied: Applied) -> None: ...
 
     def address_setter(self, process: Process) -> AddressSetter: ...
@@ -386,7 +389,7 @@ class Process:
         return self.core.check_hello(peer_pb2.Frame.FromString(data))
 
     def on_frame(self, member: MemberId, data: bytes) -> None:
-        self.core.on_frame(member, peer_pb2.Frame.FromString(data))
+        self.watcher.deliver(self, member, peer_pb2.Frame.FromString(data))
 
     def on_receiving(self, member: MemberId) -> None:
         self.core.on_receiving(member)

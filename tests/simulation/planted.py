@@ -185,6 +185,19 @@ def a_write_is_repeated_after_a_restart() -> None:
         play.finish()
 
 
+def a_follower_that_lags_is_asked() -> None:
+    """Read at a follower whose disk has not taken the last acknowledged write yet."""
+    with stage() as play:
+        leader, follower, _ = play.nodes
+        play.elect(leader)
+        play.stall(follower, 300)
+        write = play.put(leader)
+        play.until(lambda: write.outcome == "ok", "answered_in_time")
+        read = play.read(follower)
+        play.until(lambda: read.outcome == "ok", "answered_in_time")
+        play.finish()
+
+
 def two_writes_to_new_series_share_an_entry() -> None:
     with stage(1) as play:
         (node,) = play.nodes
@@ -210,10 +223,10 @@ BUGS: Final = (
     ),
     Bug(producer_window, a_write_is_repeated_after_a_restart, "exactly_once"),
     Bug(producer_checkpoint, a_write_is_repeated_after_a_restart, "exactly_once"),
-    Bug(read_round, leaders.the_leader_is_asked_in_the_very_moment_of_its_fall, "linearizable_reads"),
+    Bug(read_round, leaders.the_leader_is_asked_in_the_very_moment_of_its_fall, "read_needs_a_majority"),
+    Bug(read_barrier, a_follower_that_lags_is_asked, "linearizable_reads"),
     Bug(uncommitted_number, two_writes_to_new_series_share_an_entry, "series_numbers"),
     Bug(watch_resume, Search(Plan), "watch"),
-    Bug(read_barrier, Search(Plan), "linearizable_reads|registers"),
     Bug(origin_checkpoint, Search(Plan), "state_hash|content"),
     Bug(segment_record_first, Search(Plan), "segments_are_whole"),
 )

@@ -19,7 +19,10 @@ from appliance import limits
 from appliance.consensus import confirmations, deferral, flow, log, snapshot_chunks
 from appliance.mqtt.broker.commits import spooling
 from appliance.node.alarms import keeper, node_problems, notification_queue, notifications
+from appliance.node.clocks.exchange import ClockExchange
+from appliance.node.space.quota import Space
 from appliance.node.upkeep import log_sizes
+from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.node.writes import forwarding, next_entry, proposals
 from appliance.state.alarms import instances, meter_window
 from appliance.state.retention import clock as retention_clock
@@ -30,7 +33,7 @@ from appliance.tsdb.series.stats import GROUP_BITS, GROUPS_PER_STEP, FrozenStats
 from appliance.util.capture import CAPTURED_PER_STEP, Capture
 from tests.simulation.guards import watched
 
-Owner = ModuleType | FunctionType
+Owner = ModuleType | FunctionType | type
 Sizes = tuple[tuple[Owner, str, object], ...]
 
 _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
@@ -50,6 +53,20 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (cast(FunctionType, Capture.capture_some), "__defaults__", ((1,), (4,), (CAPTURED_PER_STEP,))),
     (batch_codec, "FEW_READINGS_MAX", (1, batch_codec.FEW_READINGS_MAX)),
 )
+_SHORT: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
+    (log_sizes, "BUCKET_BYTES", (1,)),
+    (snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", (150, 400, 30_000)),
+    (next_entry, "ENTRY_OPERATIONS_MAX", (1, 2, 100)),
+    (flow, "PEER_IN_FLIGHT_BYTES_MAX", (150, 30_000, 30_000)),
+    (log, "LOG_SLICE_ENTRIES_MAX", (1, 1, 3, 100)),
+    (Space, "log_bytes_for_absent", (lambda _: 0, lambda _: 0, Space.log_bytes_for_absent)),
+    # Disk space and wall clocks are no subjects of this mode, and would take a fifth of its CPU.
+    (ClockExchange, "_step", (lambda _: None,)),
+    (ClockExchange, "on_up", (lambda *_: None,)),
+    (Housekeeping, "_evaluate_space", (lambda _: None,)),
+)
+"""A short schedule has only a few dozen entries, so its bounds begin at one."""
+
 TINIEST: Sizes = tuple((module, name, sizes[0]) for module, name, sizes in _TINY)
 
 SPOOL_TIMES = ((spooling, "ALONE_AFTER_NS", 1_000_000_000), (spooling, "WRITE_DELAY_NS", 500_000_000))
@@ -87,6 +104,10 @@ def draw_sizes(rng: random.Random) -> Sizes:
     return tuple((module, name, rng.choice(sizes)) for module, name, sizes in _TINY)
 
 
+def draw_short_sizes(rng: random.Random) -> Sizes:
+    return tuple((module, name, rng.choice(sizes)) for module, name, sizes in _SHORT)
+
+
 @contextmanager
 def applied(
     seconds: Callable[[], float], rng: random.Random, sizes: Sizes, counts: Counter[str]
@@ -95,7 +116,7 @@ def applied(
 
     `seconds` reads the clock of the machine whose code runs.
     """
-    rebound: list[tuple[type | Owner, str, object]] = [
+    rebound: list[tuple[Owner, str, object]] = [
         (syncobj, "monotonicTime", seconds),
         (syncobj, "random", rng),
         (ring_journal, "RETRY_COMMITS", 20),

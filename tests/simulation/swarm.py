@@ -19,10 +19,10 @@ from msgspec.structs import replace
 
 from tests.simulation.failure import CheckFailed
 from tests.simulation.guards import RULES
-from tests.simulation.keeping.world import world_of
 from tests.simulation.mutation import Patch
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.world import Plan, Report, World
+from tests.simulation.worlds import world_of
 
 EXPECTED = (
     "card_clone",
@@ -170,7 +170,7 @@ def shrink(plan: Plan) -> tuple[frozenset[str], str] | None:
     if failure is None:
         return None
     check = failure.partition(":")[0]
-    kinds = frozenset(world_of(plan).faults.kinds)
+    kinds = world_of(plan).fault_kinds
     for kind in sorted(kinds):
         fewer = replace(plan, kinds=kinds - {kind})
         found = run_seed(fewer).failure
@@ -182,6 +182,8 @@ def shrink(plan: Plan) -> tuple[frozenset[str], str] | None:
 
 def _prepare_worker(plant: Callable[[Patch], None] | None) -> None:
     gc.disable()
+    # Otherwise each collection walks through all modules, which takes a good part of a short schedule's time.
+    gc.freeze()
     # The nodes warn of the faults that the simulator causes.
     logging.disable(logging.WARNING)
     if plant is not None:

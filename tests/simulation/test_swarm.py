@@ -11,6 +11,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import groupby
 
 import pytest
 
@@ -30,6 +31,7 @@ SIGNS = {
     Mode.ALARMS: ("alarm_hot_began", "alarm_messages"),
     Mode.BROKER: ("broker_acknowledged_qos_2", "broker_checked_deliveries", "broker_checked_order"),
     Mode.UPGRADING: ("upgrades",),
+    Mode.SHORT: ("aimed_strikes", "event_installed", "event_truncated", "member_added"),
 }
 """The events which show that a mode is at work."""
 
@@ -81,6 +83,7 @@ OFTEN = {
         "broker_checked_retained",
     ),
     Mode.UPGRADING: ("log_write", "log_write_listed", "log_write_again_as_write_batch"),
+    Mode.SHORT: ("event_absent", "event_asked_to_take_over", "event_removed"),
 }
 """The further events that a dozen whole seeds of a mode bring."""
 
@@ -129,6 +132,11 @@ def test_a_long_run_of_one_seed_passes_every_checker() -> None:
     require_passed(partial(Plan, size=3, fault_ns=90 * SECOND_NS), 1)
 
 
+@pytest.mark.parametrize("first", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(20, 400, 20))])
+def test_short_schedules_pass_every_checker(first: int) -> None:
+    require_passed(lambda seed: Plan(1_000 + first + seed, Mode.SHORT), 20)
+
+
 def test_a_cluster_with_the_limits_of_production_passes_every_checker() -> None:
     require_passed(partial(swarm.brief_plan, has_real_limits=True), 1)
 
@@ -157,5 +165,5 @@ def test_each_exploration_has_new_seeds_in_every_mode_and_says_how_to_repeat_a_f
     assert [command.main(), command.main()] == [1, 1]
     replays = re.findall(r"script/check simulate (replay .*)", capsys.readouterr().out)
     plans = [command.plan_of(command.parse(replay.split())) for replay in replays]
-    assert [plan.mode for plan in plans] == 2 * list(MODES)
+    assert [mode for mode, _ in groupby(plan.mode for plan in plans)] == 2 * list(MODES)
     assert len(set(plans)) == len(plans)

@@ -82,9 +82,12 @@ class WakeupCheck:
         """Return whether consensus has work that it leaves for later by design."""
         core = self._core
         engine = core.engine
+        if engine._promises.is_blocked:
+            # No event announces room in a full send queue, so each heartbeat's tick polls for it.
+            return True
         if not engine.is_leader:
-            # A follower writes new entries before it applies earlier ones, and polls for room in a full send queue.
-            return core.pipeline.is_committing or engine._promises.is_blocked
+            # A follower writes new entries before it applies earlier ones.
+            return core.pipeline.is_committing
         if not engine._replica.others and core.scheduler.waiting.get(Event.CONFIRMED):
             # Others confirm a leader at its next heartbeat, and the only voter confirms itself no sooner.
             return True

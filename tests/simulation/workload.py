@@ -123,7 +123,7 @@ class Client:
         self._note_level()
         if self._rng.random() < 0.25:
             self._open_count += 1
-            self._read()
+            self.read()
             return
         count = self._rng.randint(1, self._burst_max)
         self._open_count += count
@@ -142,7 +142,7 @@ class Client:
 
     # reads -----------------------------------------------------------------------------------------------
 
-    def _read(self) -> None:
+    def read(self) -> None:
         key = self._rng.choice(REGISTERS + KEYS)
         process = self._rng.choice(self._machines).process
         if process is None:
@@ -190,7 +190,10 @@ class Client:
         weights = WEIGHTS
         if self._describes and self._level >= features.V0_2:
             weights = WEIGHTS | {"describe": DESCRIBE_WEIGHT}
-        kind = self._rng.choices(list(weights), list(weights.values()))[0]
+        self.write(self._rng.choices(list(weights), list(weights.values()))[0])
+
+    def write(self, kind: str) -> int:
+        """Begin a change of this kind, and return its identity in the history."""
         attempted = self._new(kind)
         is_once = kind in ("delete", "forget", "describe") or self._rng.random() < 0.5
         operation, key = self._operation(kind, attempted.identity)
@@ -201,6 +204,7 @@ class Client:
             by_sequence = self._history.reference.by_sequence
             by_sequence[operation.producer_id, operation.sequence] = attempted.identity
         self._attempt(attempted, operation, key, ATTEMPTS_MAX)
+        return attempted.identity
 
     def _operation(self, kind: str, identity: int) -> tuple[Sent, str]:
         rng = self._rng

@@ -33,7 +33,9 @@ from tests.simulation.checkers import (
     AlarmChecker,
     Checker,
     PromiseChecker,
+    QuorumChecker,
     RaftChecker,
+    RoleChecker,
     StateChecker,
     VoteChecker,
     WatchChecker,
@@ -117,6 +119,7 @@ class Mode(Flag):
     """
 
     PLAIN = 0
+    SHORT = auto()
     CHANGING = auto()
     YEARS = auto()
     KEEPING = auto()
@@ -199,12 +202,16 @@ class World:
         self._switched_off: set[Machine] = set()
         self.copies: list[Machine] = []
         self.raft = RaftChecker(self._by_id, self.views)
+        self.roles = RoleChecker()
+        self.quorums = QuorumChecker(self.raft)
         self.promises = PromiseChecker(self.views, self.raft)
         self.state = StateChecker(self.reference)
         self.watches = WatchChecker(self.schedule, self._rng("watches"), self.reference)
         self.clocks = ClockChecker(self.machines, self.schedule)
         self.checkers: Sequence[Checker] = (
             self.raft,
+            self.roles,
+            self.quorums,
             self.promises,
             VoteChecker(),
             self.state,
@@ -292,6 +299,11 @@ class World:
         self.alarms = AlarmChecker(self.machines, self.phone, self.schedule)
         self.checkers = (*self.checkers, self.alarms)
 
+    @property
+    def fault_kinds(self) -> frozenset[str]:
+        """The kinds of faults that this seed has drawn, as `Plan.kinds` names them."""
+        return frozenset(self.faults.kinds)
+
     # phases of a run -------------------------------------------------------------------------------------
 
     def run(self) -> Report:
@@ -320,6 +332,8 @@ class World:
             sizes = (*sizes, *seams.SPOOL_TIMES)
         if Mode.KEEPING in self.plan.mode:
             sizes = (*sizes, *seams.KEEPING_SIZES)
+        if Mode.SHORT in self.plan.mode:
+            sizes = (*sizes, *seams.draw_short_sizes(self._rng("short sizes")))
         if Mode.UPGRADING in self.plan.mode:
             sizes = (*sizes, (node_core, "StateMachine", EitherStateMachine))
         return seams.applied(active.seconds, self._rng("pysyncobj"), sizes, self.counts)
@@ -400,7 +414,8 @@ class World:
         ):
             self.run_for(SECOND_NS // 5)
 
-    def check_end(self) -> None:
+    def check_data(self) -> None:
+        """Check that all members hold what the log says, and that it agrees with what the clients were told."""
         positions = {
             machine.name: self._position(machine) for machine in self.machines if self._takes_part(machine)
         }
@@ -412,6 +427,11 @@ class World:
         for machine in self.machines:
             if self._takes_part(machine) and machine.process is not None:
                 self._compare(machine.process)
+        self.history.check_nothing_lost()
+        self.counts["checked_register_reads"] += check_registers(self.history.writes, self.history.reads)
+
+    def check_end(self) -> None:
+        self.check_data()
         require(
             not self.boards.is_busy,
             "moved_card",
@@ -422,11 +442,9 @@ class World:
         outdated = ", ".join(self.addresses.outdated(self._voters()))
         require(not outdated, "addresses_stored", f"the cluster has an old address of {outdated}")
         self.watches.check_end(self.raft.commit_index)
-        self.history.check_nothing_lost()
         self.clocks.check_end(list(filter(self._takes_part, self.machines)))
         if self.alarms is not None:
             self.alarms.check_end()
-        self.counts["checked_register_reads"] += check_registers(self.history.writes, self.history.reads)
         for machine in self.faults.losses.must_be_out:
             kind = self.faults.losses.suspects[machine.name]
             require(machine.is_shut_out, "amnesia", f"{machine.name} ({kind}) takes part")
@@ -506,6 +524,15 @@ class World:
             self.counts["snapshots_failed"] += frame.snapshot_reply.failed
         data = self.faults.maul(frame).SerializeToString(deterministic=True)
         return self.network.send(process.station, member, data, "bulk" if is_bulk else "live")
+
+    def deliver(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
+        checkers = self._checkers_of(process)
+        for checker in checkers:
+            checker.before_frame(process, member, frame)
+        process.core.on_frame(member, frame)
+        if not process.core.quarantine_reason:
+            for checker in checkers:
+                checker.after_frame(process, member, frame)
 
     def applied(self, process: Process, applied: Applied) -> None:
         for checker in self._checkers_of(process):
@@ -688,10 +715,10 @@ class World:
         return [machine for machine in self.machines if self._takes_part(machine)]
 
     def _takes_part(self, machine: Machine) -> bool:
-        is_member = self._membership().member(machine.member_id) is not None
+        is_member = self.membership().member(machine.member_id) is not None
         return is_member and not machine.is_shut_out and not machine.is_gone
 
-    def _membership(self) -> Configuration:
+    def membership(self) -> Configuration:
         """Return the latest membership that any process has applied."""
         processes = [machine.process for machine in self.machines if machine.process is not None]
         known = [process.core.state.configuration for process in processes]
@@ -700,7 +727,7 @@ class World:
 
     def _untold(self) -> list[str]:
         """Return the names of running nodes that do not know yet that they were removed."""
-        removed = self._membership().removed
+        removed = self.membership().removed
         return [
             machine.name
             for machine in self.machines

@@ -29,7 +29,7 @@ ABLATIONS = (
     ablation("h4", guards.step_back_by_one, log.a_long_tail_conflicts, "converged"),
     ablation("h4", guards.believe_every_rejection, log.a_rejection_points_beyond_the_log, "converged"),
     ablation(
-        "h5", guards.count_acks_of_older_terms, log.an_ack_arrives_two_terms_late, "durable_on_majority"
+        "h5", guards.count_acks_of_older_terms, log.an_ack_arrives_two_terms_late, "match_is_acknowledged"
     ),
     ablation("h5", guards.hear_strangers, log.a_stranger_answers, "no_bug"),
     ablation("h6", guards.commit_what_was_not_matched, log.a_tail_is_left_unmatched, "state_machine_safety"),
@@ -84,13 +84,16 @@ ABLATIONS = (
         "h17", guards.take_own_commits_for_signs_of_life, leaders.the_leader_is_cut_off, "no_lonely_leader"
     ),
     ablation(
-        "h18", guards.read_without_a_round, leaders.the_leader_that_was_deposed_is_asked, "linearizable_reads"
+        "h18",
+        guards.read_without_a_round,
+        leaders.the_leader_that_was_deposed_is_asked,
+        "read_needs_a_majority",
     ),
     ablation(
         "h18",
         guards.read_before_the_terms_first_commit,
         leaders.a_new_leader_is_asked_at_once,
-        "linearizable_reads",
+        "read_index_is_current",
     ),
     ablation(
         "h21", guards.start_as_the_library_does, snapshots.all_restart_behind_a_checkpoint, "index_order"

@@ -6,7 +6,9 @@ A checker that fails raises CheckFailed with its name. Ablation tests assert whi
 from tests.simulation.checkers.alarms import AlarmChecker
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.promises import PromiseChecker
+from tests.simulation.checkers.quorums import QuorumChecker
 from tests.simulation.checkers.raft import RaftChecker
+from tests.simulation.checkers.roles import RoleChecker
 from tests.simulation.checkers.state import StateChecker
 from tests.simulation.checkers.votes import VoteChecker
 from tests.simulation.checkers.watches import WatchChecker
@@ -15,7 +17,9 @@ __all__ = [
     "AlarmChecker",
     "Checker",
     "PromiseChecker",
+    "QuorumChecker",
     "RaftChecker",
+    "RoleChecker",
     "StateChecker",
     "VoteChecker",
     "WatchChecker",

@@ -20,5 +20,11 @@ class Checker:
     def sending(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
         """Handle a frame that is about to be sent."""
 
+    def before_frame(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
+        """Handle a frame that is about to be processed."""
+
+    def after_frame(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
+        """Handle a frame that was processed."""
+
     def applied(self, process: Process, applied: Applied) -> None:
         """Handle an entry that was applied."""

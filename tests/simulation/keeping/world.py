@@ -91,7 +91,15 @@ class KeepingWorld(World):
         self._requests: dict[tuple[str, int], Request] = {}
         self.ledger = Ledger(self.schedule, self._requests, self.disks, meters, self.counts)
         # Watches are compared with the content of the reference, which this world lacks.
-        self.checkers = (self.raft, self.promises, self.state, self.clocks, self.ledger)
+        self.checkers = (
+            self.raft,
+            self.roles,
+            self.quorums,
+            self.promises,
+            self.state,
+            self.clocks,
+            self.ledger,
+        )
         if meters is not None:
             self.checkers = (*self.checkers, self.broker, meters)
         kinds = ["new", *(kind for kind in list(WEIGHTS)[1:] if rng.random() < 0.8)]
@@ -185,7 +193,7 @@ class KeepingWorld(World):
         if self.replica is not None:
             self.members._pursue(DemoteMember(self.replica.member_id), lambda _: None)
             self.run_until(
-                lambda: self._is_at_rest() and bool(self._membership().copies), bound_ns=HEAL_NS_MAX
+                lambda: self._is_at_rest() and bool(self.membership().copies), bound_ns=HEAL_NS_MAX
             )
         for series in SERIES:
             self.owner.import_history(series, per_day=4 if series is DIARY else 1)
@@ -243,7 +251,3 @@ class KeepingWorld(World):
 
 def _level_of(machine: Machine) -> int:
     return 0 if machine.process is None else machine.process.core.state.feature_level
-
-
-def world_of(plan: Plan, trace: Callable[[str], None] | None = None) -> World:
-    return (KeepingWorld if Mode.KEEPING in plan.mode else World)(plan, trace)
