@@ -25,6 +25,7 @@ from raftberry.internal.v1.command_pb2 import Operation
 from tests.memory_node import MemoryNode, memory_node
 
 ME = Member(MemberId(1), "node-1", 1, "node-1:7441")
+OTHER = Member(MemberId(2), "node-2", 2, "b:1")
 USES = {
     "a token": [Operation(create_token={"name": "a", "hash": bytes(32)})],
     "a revoked token": [
@@ -174,12 +175,26 @@ async def test_a_member_starts_with_its_ca_and_a_problem_if_the_secret_cannot_be
     assert Keyring(config.data).authority.is_of(ClusterId(7))
 
 
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_only_a_cluster_of_one_without_a_ca_takes_that_of_the_secret(tmp_path: Path, is_alone: bool) -> None:
+    """The other members of a larger one would not trust it."""
+    config = configured(tmp_path)
+    with opened(config) as directory:
+        directory.set_cluster(ClusterId(7), [ME] if is_alone else [ME, OTHER])
+        problems = take_secret(config, directory.identity)
+    authority = Keyring(config.data).authority
+    if is_alone:
+        assert (authority.pem, problems) == (secret_authority(config).pem, [])
+    else:
+        assert (authority, len(problems)) == (None, 1)
+
+
 def test_a_member_of_two_with_the_secrets_ca_awaits_no_founding(tmp_path: Path) -> None:
     config = configured(tmp_path)
     with DataDirectory.open(
         config.data, name=ME.name, machine_id="pi", founders=[], draw_member_id=lambda: 1
     ) as directory:
-        directory.set_cluster(ClusterId(7), [ME, Member(MemberId(2), "node-2", 2, "b:1")])
+        directory.set_cluster(ClusterId(7), [ME, OTHER])
         Keyring(config.data).set_authority(secret_authority(config))
         assert take_secret(config, directory.identity) == []
 
