@@ -437,18 +437,26 @@ def _readings(one: Prepared, store: StoredReadings) -> Iterator[Columns]:
 
 
 def _compute_windows(one: Prepared, store: StoredReadings) -> Windows:
-    """Aggregate the raw readings into windows. End the round early after WINDOWS_READ_MAX windows."""
+    """Aggregate the raw readings into windows, as many as the round can use. End the round early if there are more.
+
+    Stored windows are mostly unchanged, so WINDOWS_READ_MAX are computed. Each later one is written: WINDOWS_MAX.
+    """
     results: list[Windows] = []
-    count = 0
+    stored_until = max((view.last_time for view in one.written.values()), default=TIME_MIN)
+    count_left = WINDOWS_READ_MAX
+    new_count_left = WINDOWS_MAX
     aggregator = Aggregator(AGGREGATIONS, one.windows.grid())
     for result in aggregator.run(rechunk(_readings(one, store), QUERY_CHUNK_READINGS)):
         times = result[Aggregation.COUNT].times
-        if count + len(times) >= WINDOWS_READ_MAX:
-            one.end_with(int(times[WINDOWS_READ_MAX - count - 1]))
+        stored_count = int(times.searchsorted(stored_until, side="right"))
+        wanted_count = min(count_left, stored_count + new_count_left)
+        if len(times) >= wanted_count:
+            one.end_with(int(times[wanted_count - 1]))
             results.append(windows_before(result, one.rolled.rolled_to_unix_nano))
             break
         results.append(result)
-        count += len(times)
+        count_left -= len(times)
+        new_count_left -= len(times) - stored_count
     if not results:
         return {}
     return {kind: concatenate([result[kind] for result in results]) for kind in AGGREGATIONS}

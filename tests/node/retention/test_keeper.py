@@ -196,6 +196,21 @@ def test_windows_beyond_the_limit_of_a_round_follow_at_once(monkeypatch: pytest.
         assert len(times_of(leader, "t@1h.mean")) == 48
 
 
+def test_a_first_roll_up_computes_each_window_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(roll_ups, "WINDOWS_MAX", 7)
+    counts, compute_windows = [], roll_ups._compute_windows
+
+    def counted(*arguments: Any) -> Windows:
+        computed = compute_windows(*arguments)
+        counts.append(max((len(columns.times) for columns in computed.values()), default=0))
+        return computed
+
+    monkeypatch.setattr(roll_ups, "_compute_windows", counted)
+    with cluster(size=1, options=OPTIONS) as made:
+        hours_rolled_up(made, made.elect(), 48, since=50)
+        assert (max(counts), sum(counts)) == (7, 48)
+
+
 class _Written:
     """The number of windows of means that each round of roll-ups wrote."""
 
