@@ -137,6 +137,7 @@ class Core(SyncObj):  # type: ignore[misc]
         self.is_leader = False
         self._heartbeat_s = options.heartbeat_ns / SECOND_NS
         self._is_sending = False
+        self.is_apply_held = False
         self._is_applying = False
         self._applying: list[Entry] = []
         self._deferred: set[PeerNode] = set()
@@ -228,6 +229,8 @@ class Core(SyncObj):  # type: ignore[misc]
         The rest follow in the next ticks, and the loop is free in between. Returns False, or PySyncObj would build
         AppendEntries with the new commit index at once, which the next entry or heartbeat carries anyway.
         """
+        if self.is_apply_held:
+            return False
         self._is_applying = True
         try:
             super()._SyncObj__applyLogEntries()

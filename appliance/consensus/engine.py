@@ -327,13 +327,17 @@ class Engine:
         # An election that became due while the disk was stalled has waited for this.
         return not self._core.is_idle or self._election.deadline_ns <= self._replica.now_ns()
 
+    def hold_apply(self, *, is_held: bool) -> None:
+        """Leave committed entries unapplied, or let the next tick go on with them. Replication does not stop."""
+        self._core.is_apply_held = is_held
+
     def evict_entries(self) -> None:
-        """Drop applied entries from memory beyond `hot_bytes_max`, or a smaller bound if no follower needs them."""
+        """Drop committed entries from memory beyond `hot_bytes_max`, or a smaller bound if no follower needs them."""
         log = self._replica.log
         bytes_max = self._replica.options.hot_bytes_max
         followers = self._replica.others + self._replica.learners if self.is_leader else ()
         log.evict(min([self.applied_index, *map(self.match_index, followers)]), bytes_max // _SETTLED_PARTS)
-        log.evict(self.applied_index, bytes_max)
+        log.evict(self.commit_index, bytes_max)
 
     def keep_followers_current(self) -> None:
         """Send the deferred entries now and defer none for a while, because a caller on a follower may need them."""

@@ -270,9 +270,9 @@ class LogImage:
                 del self._configurations[-1]
             self.on_configuration()
 
-    def evict(self, applied_index: int, hot_bytes_max: int) -> None:
-        """Release the memory of durable, applied entries beyond hot_bytes_max; they stay in the journal."""
-        last_to_go = min(applied_index, self.durable_index)
+    def evict(self, committed_index: int, hot_bytes_max: int) -> None:
+        """Release the memory of durable, committed entries beyond hot_bytes_max; they stay in the journal."""
+        last_to_go = min(committed_index, self.durable_index)
         count = 0
         over = self._hot_bytes - hot_bytes_max
         while over > 0 and count < len(self._entries) and self._entries[count][1] <= last_to_go:

@@ -517,7 +517,11 @@ class NodeCore:
         if self.receiver.is_finishing:
             return
         applied_index = engine.applied_index
+        is_apply_held = self.housekeeping.checkpoints.holds_apply
+        engine.hold_apply(is_held=is_apply_held)
         engine.tick()
+        if is_apply_held:
+            self._consensus_job.wake_on(Event.STORAGE)
         if engine.applied_index != applied_index:
             self.scheduler.emit(Event.APPLIED)
             if engine.applied_index < engine.commit_index:

@@ -347,6 +347,13 @@ class StateMachine(StateReads):
             return 0.0
         return self._tables.series.stats.head.single_weight / self._options.segments.memory_readings_max
 
+    @property
+    def memory_weight(self) -> float:
+        """The same as `memory_fill`, with the compressed readings too."""
+        if self.feature_level < features.V0_1:
+            return 0.0
+        return self._tables.series.stats.head.weight / self._options.segments.memory_readings_max
+
     def checkpoint_cost(self) -> int:
         """Return the estimated size in bytes of a checkpoint made now."""
         return capture_cost(self._tables)

@@ -96,7 +96,7 @@ def test_evicted_entries_are_read_from_the_journal() -> None:
     log, journal = make_log()
     append(log, 10, size=100)
     commit(log, journal)
-    log.evict(applied_index=11, hot_bytes_max=250)
+    log.evict(committed_index=11, hot_bytes_max=250)
     assert not log.is_hot(5)
     assert log.is_hot(11)
     assert [entry[1] for entry in log.read(2, 100)] == [2, 3, 4, 5, 6, 7, 8, 9]
@@ -104,17 +104,17 @@ def test_evicted_entries_are_read_from_the_journal() -> None:
     assert log.term_at(3) == 1
 
 
-def test_entries_that_are_not_durable_or_not_applied_are_not_evicted() -> None:
+def test_entries_that_are_not_durable_or_not_committed_are_not_evicted() -> None:
     log, journal = make_log()
     append(log, 4, size=100)
     commit(log, journal)
     append(log, 4, size=100)
-    log.evict(applied_index=9, hot_bytes_max=0)
+    log.evict(committed_index=9, hot_bytes_max=0)
     assert log.is_hot(6)
     log, journal = make_log()
     append(log, 4, size=100)
     commit(log, journal)
-    log.evict(applied_index=3, hot_bytes_max=0)
+    log.evict(committed_index=3, hot_bytes_max=0)
     assert log.is_hot(4)
 
 
@@ -122,7 +122,7 @@ def test_truncation_reaches_into_the_evicted_part() -> None:
     log, journal = make_log()
     append(log, 6, size=100)
     commit(log, journal)
-    log.evict(applied_index=7, hot_bytes_max=150)
+    log.evict(committed_index=7, hot_bytes_max=150)
     log.truncate_from(4)
     assert log.last == Position(3, 1)
     append(log, 1, term=4)

@@ -24,6 +24,7 @@ from appliance.node.upkeep.replay_cost import replay_cost_us, replay_limit_us
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
 from appliance.storage.store import Record, StoreBatch
+from appliance.times.nanoseconds import HOUR_NS
 
 COST_FACTOR: Final = 4
 """Log between two checkpoints, as a multiple of what a checkpoint writes. Partial tails cost less than the log."""
@@ -34,6 +35,14 @@ running while the next one fills delays nobody."""
 
 PACE_NS_MAX: Final = 1_000_000_000
 """The pause between two entries when memory holds one checkpoint's readings more than PACED_FROM_FILL."""
+
+HELD_FROM_FILL: Final = PACED_FROM_FILL + 1
+"""The fill from which the leader proposes no writes until a checkpoint has ended. No pause is long enough for every
+size of request and every speed of disk."""
+
+UNAPPLIED_FROM_FILL: Final = HELD_FROM_FILL + 0.5
+"""The fill from which committed entries wait in the log, on a node that is slower than its leader or catches up. That
+delays its reads too, so the leader stays one large request below it."""
 
 FULL_DISK_PAUSE_NS: Final = 30_000_000_000
 """The least time between two checkpoints for deletions on a full disk. The other nodes may go on, and delete a message
@@ -230,8 +239,15 @@ class Checkpoints:
 
     def pace_ns(self) -> int:
         """Return the least time between two entries, to slow writers that fill memory faster than it is stored."""
+        if self._node.state.memory_weight >= HELD_FROM_FILL:
+            return HOUR_NS
         excess = self._node.state.memory_fill - PACED_FROM_FILL
         return int(min(excess, 1.0) ** 2 * PACE_NS_MAX) if excess > 0 else 0
+
+    @property
+    def holds_apply(self) -> bool:
+        """Whether memory is so full that no entry may be applied until a checkpoint has ended."""
+        return self._node.state.memory_weight >= UNAPPLIED_FROM_FILL
 
     def installed(self, position: Position) -> None:
         """Abandon the running checkpoint, because a snapshot replaced store and state.
