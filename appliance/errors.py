@@ -30,6 +30,11 @@ from raftberry_grpc.errors import SequenceTooOld as SequenceTooOld
 from raftberry_grpc.errors import SeriesLimitReached as SeriesLimitReached
 
 
+def limit_reached(message: str) -> Overloaded:
+    """Return the refusal of a request past a fixed limit. Its field tells clients that no retry or other node helps."""
+    return Overloaded(message).with_fields(limit="fixed")
+
+
 class OutOfSpace(Overloaded):
     """The quota or a disk is full, and no space is about to be freed."""
 

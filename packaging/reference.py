@@ -64,6 +64,8 @@ The reasons: `NO_LEADER`, `QUARANTINED`, `DEADLINE`, `OVERLOADED`, `RATE_LIMITED
 applied), `HISTORY_GONE` (`earliest_index` in the metadata), `INDEX_NOT_REACHED` (`last_index`), `NOT_FOUND`,
 `UNAUTHENTICATED`, `PERMISSION_DENIED`, `NOT_APPLIED`, `INTERNAL`.
 
+A refusal with `limit` in its metadata has met a fixed limit, such as that on alarms, so a retry does not help.
+
 If one series is the cause of a refused write, the metadata names it by `sensor` and `metric`, with these fields:
 
 | field | meaning |

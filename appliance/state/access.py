@@ -23,7 +23,7 @@ from appliance.errors import (
     CorruptData,
     InvalidArgument,
     NotFound,
-    Overloaded,
+    limit_reached,
 )
 from appliance.limits import (
     INVITE_USES_MAX,
@@ -160,11 +160,13 @@ class AccessTable:
                 f"there is a token {record.name} already: nothing was made; revoke it first, or choose another name"
             )
         if held is None and len(self.tokens) >= TOKENS_MAX:
-            raise Overloaded(f"there are {TOKENS_MAX} tokens, the limit: nothing was made; revoke some first")
+            raise limit_reached(
+                f"there are {TOKENS_MAX} tokens, the limit: nothing was made; revoke some first"
+            )
         held_bytes = 0 if held is None else scope_bytes(held)
         size_bytes = scope_bytes(record) - held_bytes
         if self.limits_scopes and size_bytes > 0 and self._scope_bytes + size_bytes > SCOPES_TOTAL_BYTES_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"the globs of all tokens can have {SCOPES_TOTAL_BYTES_MAX} bytes: nothing was made; revoke some first"
             )
         self._scope_bytes -= held_bytes
@@ -194,7 +196,7 @@ class AccessTable:
         for public_key in [key for key, old in self.invites.items() if elapsed_ns >= old.deadline_nano]:
             self._drop_invite(public_key)
         if len(self.invites) >= INVITES_MAX:
-            raise Overloaded(f"there are {INVITES_MAX} invites, the limit: wait until some have ended")
+            raise limit_reached(f"there are {INVITES_MAX} invites, the limit: wait until some have ended")
         self._set_invite(
             InviteRecord(
                 public_key=create.public_key,

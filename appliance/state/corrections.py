@@ -15,7 +15,13 @@ from google.protobuf.message import DecodeError
 from msgspec.structs import replace
 
 from appliance import limits
-from appliance.errors import ConditionFailed, CorruptData, InvalidArgument, NotFound, Overloaded
+from appliance.errors import (
+    ConditionFailed,
+    CorruptData,
+    InvalidArgument,
+    NotFound,
+    limit_reached,
+)
 from appliance.names.roll_ups import INCREASE_ENDINGS, figure_of
 from appliance.state.alarms.instances import Now
 from appliance.state.alarms.table import AlarmTable
@@ -222,7 +228,9 @@ class CorrectionTable:
 
     def _add(self, correction: Correction) -> Correction:
         if len(self.by_id) >= limits.CORRECTIONS_MAX:
-            raise Overloaded(f"there are {limits.CORRECTIONS_MAX} corrections, the limit: delete one first")
+            raise limit_reached(
+                f"there are {limits.CORRECTIONS_MAX} corrections, the limit: delete one first"
+            )
         self._series.corrected.replace(self.with_added(self.present, correction))
         self._last_id = correction.id
         self.by_id[correction.id] = correction

@@ -15,7 +15,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from appliance.errors import ConditionFailed, NotFound, Overloaded
+from appliance.errors import ConditionFailed, NotFound, limit_reached
 from appliance.limits import MEMBERS_MAX, REMOVED_MEMBERS_MAX, VOTERS_MAX
 from appliance.model import Configuration, Member, MemberId, hex_id
 from appliance.util.shell import shell_command, shell_word
@@ -110,7 +110,7 @@ def _add(current: Configuration, change: AddLearner) -> Configuration:
         return _moved(current, held, change.peer_address)
     _check_newcomer(current, change)
     if len(current.members) >= MEMBERS_MAX:
-        raise Overloaded(f"the cluster has {MEMBERS_MAX} members, the most there may be: remove one first")
+        raise limit_reached(f"the cluster has {MEMBERS_MAX} members, the most there may be: remove one first")
     number = current.last_number + 1
     added = Member(change.member_id, change.name, number, change.peer_address, False, change.promote)
     return _next(current, (*current.members, added), last_number=number)
@@ -163,7 +163,7 @@ def _promote(current: Configuration, member_id: MemberId) -> Configuration:
     if member.is_voter:
         return current
     if len(current.voters) >= VOTERS_MAX:
-        raise Overloaded(
+        raise limit_reached(
             f"the cluster has {VOTERS_MAX} voters, the most there may be: {member.name} stays a learner; remove a "
             "voter first"
         )
@@ -179,7 +179,9 @@ def _promote_next(current: Configuration) -> Configuration:
             "machine with `sudo raftberry invite --copy`"
         )
     if len(current.members) > VOTERS_MAX:
-        raise Overloaded(f"at most {VOTERS_MAX} members may vote: nothing was changed; promote them by name")
+        raise limit_reached(
+            f"at most {VOTERS_MAX} members may vote: nothing was changed; promote them by name"
+        )
     return _promote(current, current.learners[0])
 
 

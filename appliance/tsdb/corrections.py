@@ -23,7 +23,7 @@ from msgspec.structs import asdict
 from numpy.typing import NDArray
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
+from appliance.errors import ConditionFailed, InvalidArgument, limit_reached
 from appliance.names.globs import check_name
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
@@ -306,7 +306,7 @@ class Corrections:
         names = correction.names
         own = self.of_series(names)
         if len(own.corrections) >= limits.CORRECTIONS_PER_SERIES_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"series {'/'.join(names)} has {limits.CORRECTIONS_PER_SERIES_MAX} corrections, the limit: nothing "
                 "was changed; delete some, one range often replaces many strikes"
             )
@@ -340,7 +340,7 @@ class Corrections:
             length += 1
             later = {names for names, old in olds.items() if old in later}
         if length > limits.CONTINUED_SERIES_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"a chain would have {length} series, the limit is {limits.CONTINUED_SERIES_MAX}: nothing was changed"
             )
 

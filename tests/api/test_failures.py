@@ -10,9 +10,12 @@ from google.protobuf.message import Message
 from google.rpc import error_details_pb2
 from grpc import StatusCode
 
-from appliance import errors
+from appliance import errors, limits
 from appliance.api import calls, failures
 from appliance.rpc import CallOver
+from appliance.state.retention.policies import Policy, set_policy
+from raftberry_grpc.connection import may_try_elsewhere
+from tests.state.fakes import Cluster
 
 CASES: list[tuple[Exception, StatusCode, str, str]] = [
     (errors.InvalidArgument("f", "m"), StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT", "NOT_APPLIED"),
@@ -89,3 +92,14 @@ async def test_an_error_after_the_client_has_left_is_not_logged_as_a_bug(
     with pytest.raises(CallOver):
         await handler.unary_unary(b"", None)
     assert not caplog.records
+
+
+def test_a_client_does_not_retry_a_request_past_a_fixed_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "POLICIES_MAX", 0)
+    refusal = Cluster().refusal(set_policy(Policy("*", "*", 10**12)))
+    info = error_details_pb2.ErrorInfo()
+    assert failures.status_of(refusal).details[0].Unpack(info)
+    assert info.reason == "OVERLOADED"
+    received = errors.Overloaded("m").with_fields(**info.metadata)
+    assert not may_try_elsewhere(received, is_repeatable=True)
+    assert may_try_elsewhere(errors.Overloaded("m").with_fields(outcome="NOT_APPLIED"), is_repeatable=True)

@@ -24,7 +24,7 @@ from appliance.api.unit_changes import locate_unit_change
 from appliance.devices.changes.plans import Plan
 from appliance.devices.changes.shown import ShownChange, shown_change, shown_changes
 from appliance.devices.changes.steps import corrections_in, due_operation
-from appliance.errors import ConditionFailed, NotApplied, NotFound, OutcomeUnknown, Overloaded
+from appliance.errors import ConditionFailed, NotApplied, NotFound, OutcomeUnknown, limit_reached
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
 from appliance.state.descriptions.device_changes import delete_device_change, is_hint, set_device_change
@@ -189,7 +189,7 @@ class DeviceChangeService(Service):
         stored = state.descriptions.changes.by_id.get(record.id, DeviceChangeRecord())
         added = corrections_in(record.steps[len(stored.steps) :])
         if len(state.corrections.by_id) + len(added) > limits.CORRECTIONS_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"this needs {len(added)} corrections, and the limit is {limits.CORRECTIONS_MAX} in all: nothing was "
                 "changed; delete some first"
             )

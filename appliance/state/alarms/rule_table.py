@@ -9,7 +9,7 @@ from appliance.errors import (
     ConditionFailed,
     InvalidArgument,
     NotFound,
-    Overloaded,
+    limit_reached,
 )
 from appliance.names.glob_index import GlobIndex
 from appliance.state.alarms.events import AlarmEvents
@@ -77,7 +77,7 @@ class RuleTable:
     def set_target(self, operation: command_pb2.Operation, now: Now) -> None:
         target = target_of(operation.set_alarm_target.target)
         if target.name not in self.targets and len(self.targets) >= limits.ALARM_TARGETS_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"there are {limits.ALARM_TARGETS_MAX} alarm targets, the limit: delete one first"
             )
         self.targets[target.name] = target

@@ -6,7 +6,7 @@ from collections.abc import Container
 
 from appliance import limits
 from appliance.errors import (
-    Overloaded,
+    limit_reached,
 )
 from appliance.names.globs import matcher
 from appliance.names.roll_ups import rolled_from
@@ -101,7 +101,7 @@ def _series_by_instance(
             if has_parts and (part := rule.part_of(sensor, metric)):
                 found.setdefault((sensor, part), []).append(series)
             if len(found) > limits.ALARM_INSTANCES_MAX:
-                raise Overloaded(
+                raise limit_reached(
                     f"this alarm would watch more than {limits.ALARM_INSTANCES_MAX} series, the limit: nothing "
                     "was changed; use a narrower pattern"
                 )

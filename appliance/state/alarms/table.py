@@ -15,7 +15,7 @@ from appliance import features, limits
 from appliance.errors import (
     CorruptData,
     NotFound,
-    Overloaded,
+    limit_reached,
 )
 from appliance.model import MeterKind
 from appliance.names.globs import matcher
@@ -371,7 +371,7 @@ class AlarmTable:
         if unknown := [name for name in rule.to if name not in self.targets]:
             raise NotFound(f"there is no alarm target {unknown[0]}: nothing was changed")
         if rule.name not in self.rules and len(self.rules) >= limits.ALARM_RULES_MAX:
-            raise Overloaded(f"there are {limits.ALARM_RULES_MAX} alarms, the limit: delete one first")
+            raise limit_reached(f"there are {limits.ALARM_RULES_MAX} alarms, the limit: delete one first")
 
     def check_watched_count(self, rule: Rule, count: int) -> None:
         """Raise Overloaded if the limits leave a rule no space to watch `count` series."""
@@ -380,7 +380,7 @@ class AlarmTable:
             allowed["meters"] = self._instances.meters_allowed(rule)
         for noun, count_max in allowed.items():
             if count > count_max:
-                raise Overloaded(
+                raise limit_reached(
                     f"this alarm would watch {count} {noun}, and there is room for {count_max}: nothing was "
                     "changed; use a narrower pattern"
                 )

@@ -11,7 +11,7 @@ from collections.abc import Set
 from typing import Final
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, NotFound, Overloaded
+from appliance.errors import ConditionFailed, InvalidArgument, NotFound, limit_reached
 from appliance.names.globs import check_name
 from appliance.names.roll_ups import rolled_from
 from appliance.state.broker.record_set import RecordSet
@@ -112,7 +112,7 @@ class DeviceChangeTable:
         is_larger = stored is None or len(change.steps) > len(stored.steps)
         bytes_max = limits.DEVICE_CHANGES_BYTES_MAX + (0 if is_larger else limits.DEVICE_HINT_BYTES_MAX)
         if len(others) >= limits.DEVICE_CHANGES_MAX or size_bytes > bytes_max:
-            raise Overloaded(
+            raise limit_reached(
                 f"the cluster keeps {limits.DEVICE_CHANGES_MAX} changes of devices, in "
                 f"{limits.DEVICE_CHANGES_BYTES_MAX // limits.MIB} MiB: nothing was changed; undo one, or delete a "
                 "device that was replaced"

@@ -14,7 +14,7 @@ from typing import Generic, NamedTuple, TypeVar
 from msgspec import Struct, structs
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
+from appliance.errors import ConditionFailed, InvalidArgument, limit_reached
 from appliance.names.globs import check_name, is_pattern, matcher
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.descriptions.layer import (
@@ -75,7 +75,7 @@ class _Layers(Generic[Key]):
         count = len(self.layers) + growth.count
         size_bytes = self.size_bytes + growth.size_bytes
         if count > limits.OWNER_DESCRIPTIONS_MAX or size_bytes > limits.OWNER_DESCRIPTION_BYTES_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"the owner can describe {limits.OWNER_DESCRIPTIONS_MAX} {what}, in "
                 f"{limits.OWNER_DESCRIPTION_BYTES_MAX // limits.MIB} MiB: nothing was changed; use --reset on some"
             )

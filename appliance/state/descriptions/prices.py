@@ -11,7 +11,7 @@ from datetime import date
 from typing import Final
 
 from appliance import limits
-from appliance.errors import InvalidArgument, Overloaded
+from appliance.errors import InvalidArgument, limit_reached
 from appliance.names.globs import check_name
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.descriptions.layer import check_text
@@ -41,7 +41,7 @@ class PriceTable:
         elif names in self.by_names or len(self.by_names) < limits.PRICED_METERS_MAX:
             self.put(meter)
         else:
-            raise Overloaded(
+            raise limit_reached(
                 f"{limits.PRICED_METERS_MAX} meters have prices, the limit: delete those of one first"
             )
 

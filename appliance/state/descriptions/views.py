@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, NotFound, Overloaded
+from appliance.errors import ConditionFailed, InvalidArgument, NotFound, limit_reached
 from appliance.names.globs import check_name
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.descriptions.layer import check_text
@@ -42,9 +42,9 @@ class ViewTable:
             )
         others = [one for one in self.by_name.values() if one.name != view.name]
         if len(others) >= limits.VIEWS_MAX:
-            raise Overloaded(f"there are {limits.VIEWS_MAX} views, the limit: delete one first")
+            raise limit_reached(f"there are {limits.VIEWS_MAX} views, the limit: delete one first")
         if view.on_home and sum(one.on_home for one in others) >= limits.HOME_VIEWS_MAX:
-            raise Overloaded(f"Home has {limits.HOME_VIEWS_MAX} views, the limit: take one off first")
+            raise limit_reached(f"Home has {limits.HOME_VIEWS_MAX} views, the limit: take one off first")
         self.put(view)
 
     def put(self, view: ViewRecord) -> None:

@@ -30,7 +30,7 @@ from appliance.errors import (
     CorruptData,
     InvalidArgument,
     NotFound,
-    Overloaded,
+    limit_reached,
 )
 from appliance.model import FLOAT_TYPE, ValueType
 from appliance.names.glob_index import GlobIndex
@@ -155,7 +155,7 @@ class PolicyTable:
         check_policy(policy)
         key = policy.sensor, policy.metric
         if key not in self.policies and len(self.policies) >= limits.POLICIES_MAX:
-            raise Overloaded(f"there are {limits.POLICIES_MAX} policies, the limit: delete one first")
+            raise limit_reached(f"there are {limits.POLICIES_MAX} policies, the limit: delete one first")
         self._put(policy)
         self._dirty.add(key)
 
@@ -243,7 +243,7 @@ class Retention:
                 known = self.policies.zones.offsets
                 is_full = feature_level >= features.V0_3 and len(known) >= limits.ZONES_MAX
                 if is_full and zone.key not in known:
-                    raise Overloaded(
+                    raise limit_reached(
                         f"policies and quiet hours have used {limits.ZONES_MAX} time zones, the limit: nothing was "
                         "changed; take one of these"
                     )

@@ -31,7 +31,7 @@ from appliance.errors import (
     CorruptData,
     InvalidArgument,
     NotFound,
-    Overloaded,
+    limit_reached,
 )
 from appliance.limits import (
     DATABASE_BYTES_MAX,
@@ -174,7 +174,7 @@ class SettingsTable:
         self._store(_BROKER, switches.SerializeToString())
 
     def _put_users(self, put: settings_pb2.PutMqttUsers) -> None:
-        too_many = Overloaded(
+        too_many = limit_reached(
             f"the broker can have {MQTT_USERS_MAX} users: nothing was changed; delete some first"
         )
         if len(put.users) > MQTT_USERS_MAX:
@@ -193,7 +193,7 @@ class SettingsTable:
             if key[:1] == _USER and key not in encoded
         )
         if sum(len(record) - 1 for record in kept) + sum(map(len, encoded.values())) > MQTT_USERS_BYTES_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"the users of the broker can have {MQTT_USERS_BYTES_MAX} bytes together: nothing was changed; give "
                 "them fewer filters"
             )
@@ -211,7 +211,7 @@ class SettingsTable:
         rules = self.ignore_rules | {rule.filter: rule}
         size_bytes = sum(len("".join((one.filter, *one.exceptions)).encode()) for one in rules.values())
         if len(rules) > MQTT_FILTERS_MAX or size_bytes > MQTT_IGNORED_BYTES_MAX:
-            raise Overloaded(
+            raise limit_reached(
                 f"{MQTT_FILTERS_MAX} filters can be ignored, in {MQTT_IGNORED_BYTES_MAX} bytes with their exceptions: "
                 "nothing was changed; replace some by a wider one"
             )
@@ -231,7 +231,7 @@ class SettingsTable:
             raise NotFound(f"{bucket} is not kept apart; `raftberry database list` shows those that are")
         others = {one: its for one, its in self.separated.items() if one != bucket}
         if len(others) >= DATABASES_MAX:
-            raise Overloaded(f"{DATABASES_MAX} databases can be kept apart: nothing was changed")
+            raise limit_reached(f"{DATABASES_MAX} databases can be kept apart: nothing was changed")
         for one, its in others.items():
             if prefix not in ("", its) and (prefix.startswith(its) or its.startswith(prefix)):
                 raise InvalidArgument("prefix", f"it overlaps {its}, that of {one}: nothing was changed")

@@ -24,7 +24,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.errors import Overloaded
+from appliance.errors import InvalidArgument
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import Columns, Times, Values
 from appliance.tsdb.query.pieces import Indexes, Piece, changes
@@ -79,6 +79,14 @@ def result_type(aggregation: Aggregation, value_type: ValueType) -> ValueType:
     if aggregation in INTEGER_RESULTS:
         return INTEGER_TYPE
     return value_type if aggregation in KEPT_TYPES else FLOAT_TYPE
+
+
+def too_many_for_percentile() -> InvalidArgument:
+    return InvalidArgument(
+        "step",
+        f"a window has more than {PERCENTILE_READINGS_MAX} readings, too many for a percentile or a median; ask for "
+        "shorter windows (step), a shorter range, or the mean",
+    )
 
 
 def exact_floats(values: Values) -> Values:
@@ -174,10 +182,9 @@ class Aggregator:
         complete_values: list[Values] = []
         if "values" in self._needed:
             if int(windows["count"].max()) > PERCENTILE_READINGS_MAX:
-                raise Overloaded(
-                    f"a window has more than {PERCENTILE_READINGS_MAX} readings, too many for a percentile or a "
-                    "median; ask for shorter windows (step) or a shorter range"
-                )
+                # The error's traceback keeps this object alive for a while.
+                self._open_values = []
+                raise too_many_for_percentile()
             if count > 1:
                 complete_values = [*self._open_values, piece.values[: begins[-1]]]
                 self._open_values = []

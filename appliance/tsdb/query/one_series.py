@@ -20,7 +20,13 @@ from appliance.model import FLOAT_TYPE, MeterKind
 from appliance.names.roll_ups import usual_ns
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, concatenate
-from appliance.tsdb.query.aggregate import Aggregator, Result, without_nan
+from appliance.tsdb.query.aggregate import (
+    PERCENTILE_READINGS_MAX,
+    Aggregator,
+    Result,
+    too_many_for_percentile,
+    without_nan,
+)
 from appliance.tsdb.query.caveats import DETAIL_SHARE, Caveats, Reason
 from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX, held_windows
 from appliance.tsdb.query.history import History, Sources, statistic_as_readings
@@ -31,6 +37,7 @@ from appliance.tsdb.query.series_reader import SeriesReader, only_finite
 from appliance.tsdb.query.silences import held_in_history, held_through
 from appliance.tsdb.query.spec import (
     HELD_AGGREGATIONS,
+    PERCENTILES,
     QUERY_CHUNK_READINGS,
     Aggregation,
     QuerySpec,
@@ -100,6 +107,8 @@ class SeriesQuery:
             return ({Aggregation.RAW: piece} for piece in pieces)
         if not spec.aggregations:
             return ({Aggregation.RAW: piece} for piece in self.readings.gradually(first, last))
+        if not PERCENTILES.isdisjoint(spec.aggregations):
+            self._check_percentile_windows(first, last)
         reads = [partial(self._ascending, group) for group in self._groups()]
         if spec.descending and spec.has_steps:
             streams = [_descending(self, read, first, last) for read in reads]
@@ -188,6 +197,24 @@ class SeriesQuery:
         usual_pause_ns = max(limits.busy_ns, 1.5 * max(np.diff(newest.times).tolist(), default=0))
         if spec.now - until > usual_pause_ns:
             self.report.caveats.add_span(Reason.SILENCE, until, end)
+
+    def _check_percentile_windows(self, first: int, last: int) -> None:
+        """Refuse a window with too many readings for a percentile, before any values are held or results sent.
+
+        The windows are counted only if their mean size comes near the limit. The Aggregator refuses all others.
+        """
+        view = self.readings.view
+        width_ns = (
+            min(self.grid.width_at(first), last - first + 1) if self.spec.has_steps else last - first + 1
+        )
+        is_near = view.reading_count > PERCENTILE_READINGS_MAX and (
+            2 * width_ns > PERCENTILE_READINGS_MAX * mean_distance(view)
+        )
+        # With a limit, a query may end before it comes to such a window.
+        if is_near and not (self.spec.limit and self.spec.has_steps):
+            for result in self._aggregates(self.readings, (Aggregation.COUNT,), first, last):
+                if result[Aggregation.COUNT].values.max() > PERCENTILE_READINGS_MAX:
+                    raise too_many_for_percentile()
 
     def _check_window_count(self, first: int, last: int) -> None:
         if (

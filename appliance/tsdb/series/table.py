@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
+from appliance.errors import ConditionFailed, InvalidArgument, limit_reached
 from appliance.model import ValueType
 from appliance.names.globs import check_name, check_pattern, is_pattern
 from appliance.names.roll_ups import is_roll_up
@@ -391,7 +391,7 @@ class SeriesTable:
     def check_labels_fit(self, *changes: Resize) -> None:
         """Raise Overloaded unless the bound on all labels allows these changes: `labels_size` before and after."""
         if not self.label_bytes.fits(*changes):
-            raise Overloaded(
+            raise limit_reached(
                 f"labels can have {limits.LABELS_TOTAL_BYTES // limits.MIB} MiB in all, and long ones "
                 f"{limits.LABELS_SHARED_BYTES // limits.MIB} MiB: nothing was changed; give fewer or shorter labels, "
                 "or delete series that have many"

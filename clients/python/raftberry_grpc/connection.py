@@ -307,7 +307,7 @@ class Connection:
 def may_try_elsewhere(error: errors.RaftberryError, *, is_repeatable: bool) -> bool:
     """Return whether another endpoint or a later attempt may succeed without applying the request twice."""
     if isinstance(error, (errors.NoLeader, errors.Quarantined, errors.Overloaded)):
-        return not isinstance(error, errors.SeriesLimitReached)
+        return not isinstance(error, errors.SeriesLimitReached) and "limit" not in error.fields
     return isinstance(error, errors.OutcomeUnknown) and is_repeatable
 
 

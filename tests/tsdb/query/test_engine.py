@@ -14,12 +14,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from appliance.errors import Overloaded
+from appliance.errors import InvalidArgument
 from appliance.model import ValueType
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.tsdb.encoding.columns import Chunk, Columns
-from appliance.tsdb.query import aggregate, engine
+from appliance.tsdb.query import aggregate, engine, one_series
 from appliance.tsdb.query import iterator as sweep
 from appliance.tsdb.query.aggregate import Aggregator, Result
 from appliance.tsdb.query.series_reader import AGGREGATED_READINGS
@@ -321,8 +321,27 @@ def test_percentile_over_too_many_readings_says_what_to_do(monkeypatch: pytest.M
     monkeypatch.setattr(aggregate, "PERCENTILE_READINGS_MAX", 10)
     pieces = [Columns(np.arange(11), np.arange(11.0))]
     aggregator = Aggregator((Aggregation.PERCENTILE,), WindowGrid())
-    with pytest.raises(Overloaded, match="ask for shorter windows"):
+    with pytest.raises(InvalidArgument, match=r"more than 10 readings.*ask for shorter windows"):
         list(aggregator.run(iter(pieces)))
+
+
+@pytest.mark.parametrize(
+    ("count", "nan_count", "is_refused"), [(10, 0, False), (11, 0, True), (12, 2, False)]
+)
+def test_a_median_of_too_many_readings_is_refused_before_any_is_computed(
+    monkeypatch: pytest.MonkeyPatch, count: int, nan_count: int, is_refused: bool
+) -> None:
+    monkeypatch.setattr(one_series, "PERCENTILE_READINGS_MAX", 10)
+    node = Cluster()
+    values = [1.0] * 5 + [math.nan] * nan_count + [2.0] * (count - nan_count)
+    node.commit(write([*range(5), *range(20, 20 + count)], values))
+    spec = QuerySpec("s", "m", aggregations=(Aggregation.MEDIAN,), step_ns=20)
+    if is_refused:
+        monkeypatch.setattr(aggregate, "_percentiles", pytest.fail)
+        with pytest.raises(InvalidArgument, match="ask for shorter windows"):
+            node.query(spec)
+    else:
+        assert readings(node.query(spec), Aggregation.MEDIAN) == [(0, 1.0), (20, 2.0)]
 
 
 @pytest.mark.parametrize(
