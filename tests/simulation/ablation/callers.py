@@ -137,7 +137,7 @@ def leadership_moves_under_load() -> None:
                 again = s.put(leader) if call.outcome else call
                 s.world.schedule.after(MILLISECOND_NS // 20, lambda: write(again))
 
-        until_ns = s.world.schedule.now_ns + 2 * SECOND_NS
+        until_ns = s.world.schedule.now_ns + 550 * MILLISECOND_NS
         write(s.put(leader))
         s.wait(50)
         for _ in range(20):

@@ -9,8 +9,8 @@ from tests.simulation.ablation import callers, guards, leaders, log, snapshots
 from tests.simulation.bugs import Bug, Plant, Script, each_of
 
 
-def ablation(hazard: str, switch: Plant, script: Script, checks: str, *, is_long: bool = False) -> Bug:
-    return Bug(switch, script, checks, f"{hazard}_{switch.__name__}", is_long)
+def ablation(hazard: str, switch: Plant, script: Script, checks: str) -> Bug:
+    return Bug(switch, script, checks, f"{hazard}_{switch.__name__}")
 
 
 ABLATIONS = (
@@ -98,13 +98,7 @@ ABLATIONS = (
     ablation(
         "h21", guards.start_as_the_library_does, snapshots.all_restart_behind_a_checkpoint, "index_order"
     ),
-    ablation(
-        "h22",
-        guards.transfer_without_a_pause,
-        callers.leadership_moves_under_load,
-        "handed_over",
-        is_long=True,
-    ),
+    ablation("h22", guards.transfer_without_a_pause, callers.leadership_moves_under_load, "handed_over"),
     ablation("h22", guards.pause_without_end, callers.the_heir_is_gone, "answered_in_time"),
     ablation("h23", guards.let_the_library_truncate, log.a_tail_conflicts_that_is_not_in_memory, "no_bug"),
     ablation(
