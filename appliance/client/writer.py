@@ -17,6 +17,7 @@ from appliance.rpc.methods import WRITE
 from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection, may_try_elsewhere
+from raftberry_grpc.refusals import Refusals
 from raftberry_grpc.watcher import PAUSE_S_MAX, PAUSE_S_MIN
 
 RESPONSE_TIMEOUT_S: Final = 10.0
@@ -53,12 +54,18 @@ def _write(
     delay_s = RetryDelay(PAUSE_S_MIN, PAUSE_S_MAX)
     give_up_s = time.monotonic() + connection.timeout_s
     while True:
-        endpoint = connection.in_order()[0]
-        try:
-            return connection.call_at(endpoint, WRITE, request, timeout_s=RESPONSE_TIMEOUT_S)
-        except errors.RaftberryError as error:
-            if time.monotonic() > give_up_s or not may_try_elsewhere(error, is_repeatable=True):
-                raise
-            on_trouble(str(error))
-            connection.prefer_after(endpoint)
-            time.sleep(delay_s.take())
+        refusals = Refusals()
+        for address in connection.round(refusals):
+            try:
+                response = connection.call_at(address, WRITE, request, timeout_s=RESPONSE_TIMEOUT_S)
+            except errors.RaftberryError as error:
+                if time.monotonic() > give_up_s or not refusals.add(error):
+                    raise
+                if may_try_elsewhere(error, is_repeatable=True):
+                    on_trouble(str(error))
+            else:
+                connection.prefer(address)
+                return response
+        if refusals.is_final and not refusals.may_pass:
+            raise refusals.most_informative()
+        time.sleep(delay_s.take())

@@ -25,6 +25,12 @@ Raftberry = Callable[..., Result]
 AtTerminal = Callable[[str], None]
 
 
+@pytest.fixture(autouse=True)
+def first_node_stays_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the order of the endpoints on a busy machine."""
+    monkeypatch.setattr("raftberry_grpc.rounds.HEAD_START_S", 120)
+
+
 @pytest.fixture
 def at_terminal(monkeypatch: pytest.MonkeyPatch) -> AtTerminal:
     """Return a function that makes standard input and output terminals, at which a person types an answer."""

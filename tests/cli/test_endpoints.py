@@ -165,7 +165,7 @@ def test_a_single_endpoint_may_use_the_whole_timeout(
     monkeypatch.setattr(connection, "_probe", answers)
     assert raftberry(*WRITE, "--timeout", "30s", "-e", nodes[0].address).status == 0
     assert raftberry(*WRITE, "--timeout", "30s").status == 0
-    assert waits_s == [30.0, connection.CONNECT_TIMEOUT_S]
+    assert waits_s == [30.0, connection.SLOW_CONNECT_TIMEOUT_S]
 
 
 @pytest.mark.parametrize(
@@ -334,7 +334,7 @@ def test_a_watch_resumes_after_the_last_whole_entry_when_its_node_is_lost(
 def test_a_watch_whose_history_is_gone_ends_with_an_error(
     raftberry: Raftberry, nodes: list[ServedNode]
 ) -> None:
-    nodes[0].answers["Watch"] = errors.HistoryGone("earliest is 500", 500)
+    nodes[0].answers["Watch"] = nodes[1].answers["Watch"] = errors.HistoryGone("earliest is 500", 500)
     result = raftberry("watch", "--after", "3")
     assert result.status == 1
     assert "earliest is 500" in result.err

@@ -31,9 +31,10 @@ from appliance import errors, limits, model
 from appliance.api.failures import status_of
 from appliance.api.server import ClientServer
 from appliance.node.access.access import TokenCaller
+from appliance.rpc.methods import LIST_SERIES
 from raftberry.internal.v1.command_pb2 import CreateToken
 from raftberry.v1 import reading_pb2
-from raftberry_grpc import Client, Reading, channels, checks, connection, endpoints, failures
+from raftberry_grpc import Client, Reading, channels, checks, connection, endpoints, failures, rounds
 from raftberry_grpc.client import Aggregate
 from tests.cli.served_node import served_cluster
 from tests.clients.fake_node import fake_node
@@ -51,6 +52,7 @@ def quick_retries(monkeypatch):
     monkeypatch.setattr(base.hooks, "_close_on_signals", lambda: None)
     # The first node stays the first on a busy machine.
     monkeypatch.setattr(base, "ATTEMPT_DELAY_S", LONG_S)
+    monkeypatch.setattr(rounds, "HEAD_START_S", LONG_S)
 
 
 @pytest.fixture
@@ -618,6 +620,19 @@ def test_a_watch_begins_at_its_call_resumes_elsewhere_and_ends_with_its_client()
             assert rest.result() == []
 
 
+def test_a_unit_is_set_before_or_after_the_first_reading(client, node):
+    client.set_unit("pump", "bar", "bar")
+    client.write("pump", {"bar": 3.1, "starts": 2**60}, T)
+    assert client.flush(LONG_S)
+    client.set_unit("pump", "starts", "1/h")
+    client.set_unit("pump", "bar", "bar")
+    with pytest.raises(errors.ConditionFailed, match="bar"):
+        client.set_unit("pump", "bar", "psi")
+    with connection.Connection([node.address]) as own:
+        listed = own.collect(LIST_SERIES, LIST_SERIES.request())
+    assert [one.unit for part in listed for one in part.series] == ["bar", "1/h"]
+
+
 def test_keys_have_conditions_and_a_watch_begins_with_their_values(client):
     revision = client.put("pump/limit", b"4", ttl_s=600)
     client.put("pump/limits", "ü")
@@ -658,8 +673,8 @@ def test_a_watch_resumes_within_a_commit(client):
 @pytest.mark.parametrize("method", [Client.watch, Client.watch_keys])
 def test_a_watch_that_awaits_its_first_node_ends_with_its_client(method, monkeypatch):
     client = Client(NOWHERE)
-    monkeypatch.setattr("raftberry_grpc.results.PAUSE_S_MAX", 0)
-    monkeypatch.setattr("raftberry_grpc.results.Watch._warn", lambda *_: client.close())
+    monkeypatch.setattr("raftberry_grpc.watches.PAUSE_S_MAX", 0)
+    monkeypatch.setattr("raftberry_grpc.watches.Watch._warn", lambda *_: client.close())
     assert list(method(client, "pump")) == []
 
 
@@ -788,6 +803,7 @@ def dead_name(monkeypatch):
     monkeypatch.setattr(socket, "getaddrinfo", resolve_slowly)
     monkeypatch.setattr(base, "PROBE_TIMEOUT_S", LONG_S)
     monkeypatch.setattr(base, "ATTEMPT_DELAY_S", 0.01)
+    monkeypatch.setattr(rounds, "HEAD_START_S", 0.01)
     yield "dead.invalid"
     is_over.set()
 

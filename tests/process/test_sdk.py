@@ -42,6 +42,37 @@ def test_each_call_needs_only_a_token_and_host_names(cluster: Cluster, python: s
     assert (done.returncode, done.stdout) == (0, "done\n"), done.stderr
 
 
+FORKING = """
+import multiprocessing, sys
+from raftberry_grpc import Client
+
+def work():
+    with Client(sys.argv[2]) as client:
+        client.write(sys.argv[1], {"bar": 1})
+        print(client.flush(120))
+
+client = Client(sys.argv[2], timeout_s=120)
+watch = client.watch_keys(sys.argv[1] + "/limit")
+client.put(sys.argv[1] + "/limit", "4")
+next(watch)
+multiprocessing.get_context("fork").Process(target=work).start()
+"""
+
+
+@pytest.mark.parametrize("python", PYTHONS)
+def test_a_worker_that_is_forked_during_a_watch_stores_or_is_told_to_spawn(
+    cluster: Cluster, python: str
+) -> None:
+    sensor = f"forked-{python}"
+    command = [PYTHONS[python], "-c", FORKING, sensor, cluster.leader().client_address]
+    done = subprocess.run(
+        command, env=environment(cluster, sensor), capture_output=True, text=True, check=False
+    )
+    assert done.stdout == "True\n" or (python == "debian" and 'get_context("spawn")' in done.stderr), (
+        done.stderr
+    )
+
+
 def test_each_reading_of_the_manuals_sensor_is_stored_once_with_its_time(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -38,7 +38,7 @@ def wait_for_cluster(
             if connection.call(GET_STATUS, cluster_pb2.GetStatusRequest()).has_quorum:
                 say(CONNECTED_AGAIN)
                 return
-            connection.prefer_after(connection.in_order()[0])
+            connection.pass_over()
         except errors.RaftberryError as failure:
             if not is_outage(failure):
                 raise

@@ -30,15 +30,16 @@ from raftberry_grpc.errors import (
 if TYPE_CHECKING:
     from raftberry_grpc.client import Client
     from raftberry_grpc.failures import NotServed
+    from raftberry_grpc.queries import Query
     from raftberry_grpc.records import Caveat, Change, Entry, Reading, Undelivered
-    from raftberry_grpc.results import Query, Watch
+    from raftberry_grpc.watches import Watch
 else:
 
     def __getattr__(name: str) -> object:
         """Load gRPC on first use. Every command imports the errors, and sets gRPC's environment only later."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = {"Client": "client", "NotServed": "failures", "Query": "results", "Watch": "results"}.get(
+        module = {"Client": "client", "NotServed": "failures", "Query": "queries", "Watch": "watches"}.get(
             name, "records"
         )
         return getattr(importlib.import_module(f"{__name__}.{module}"), name)

@@ -6,34 +6,43 @@ import copy
 import itertools
 import math
 import os
+import re
 import secrets
 import threading
 import time
 import weakref
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, Final, Literal, SupportsFloat, SupportsIndex, Union, get_args
 
 import raftberry_client as base
-from raftberry_grpc import endpoints, errors, messages
+from raftberry_grpc import endpoints, errors, forks, messages
 from raftberry_grpc.checks import checked_series, checked_time, columns_of, duration_ns, typed
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.credentials import ClientCredentials
 from raftberry_grpc.failures import NotServed, without_command_advice
+from raftberry_grpc.queries import Query, readings_of
 from raftberry_grpc.records import EPOCH, Change, Entry, Reading, Undelivered
-from raftberry_grpc.results import KeyWatch, Query, ReadingWatch, Watch, readings_of
 from raftberry_grpc.sending import Flushes, GrpcTransport, reports_to
+from raftberry_grpc.watches import KeyWatch, ReadingWatch, Watch
 
 Value = Union[SupportsFloat, str, None]
-Time = Union[int, datetime, timedelta]
-"""Nanoseconds since 1970, a datetime, or a timedelta before now."""
+Time = Union[int, datetime, timedelta, str]
+"""Nanoseconds since 1970, a datetime, a timedelta before now, an age such as "-1h", or "now"."""
 
 Aggregate = Literal[
     "min", "max", "mean", "sum", "count", "first", "last", "stddev", "percentile", "rate", "increase", "median",
     "integral", "time_mean",
 ]  # fmt: skip
+
+_AGE: Final = re.compile(r"-(\d{1,18})(?:\.(\d{1,9}))?\s*([a-z]+)", re.ASCII)
+_DAY_NS: Final = 86_400 * 10**9
+UNITS_NS: Final = {
+    "ns": 1, "us": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3_600 * 10**9,
+    "d": _DAY_NS, "w": 7 * _DAY_NS, "y": 365 * _DAY_NS,
+}  # fmt: skip
 
 _CONSISTENCY: Final = {False: "CONSISTENCY_LINEARIZABLE", True: "CONSISTENCY_LOCAL"}
 
@@ -68,6 +77,7 @@ class Client:
             raise ValueError(
                 "timeout_s and spool_bytes are finite numbers above 0, and flush_interval_s may be 0 too"
             )
+        forks.check_process()
         token = (os.environ.get("RAFTBERRY_TOKEN", "") if token is None else token).strip()
         base.fingerprint_of(token)  # raises for a token that was cut short
         ca = os.environ.get("RAFTBERRY_CA") or b"" if ca is None else ca
@@ -143,6 +153,16 @@ class Client:
         """
         return self._flushes.flush(timeout_s)
 
+    def set_unit(self, sensor: str, metric: str, unit: str) -> None:
+        """Give a series its unit, also before its first reading. Like `put`, it returns when a majority has it.
+
+        Repeating it changes nothing. Raises ConditionFailed if the series was given another unit in this way.
+        """
+        checked_series(sensor, metric)
+        request = messages.SET_SERIES.request(sensor=sensor, metric=metric, unit=unit)
+        with self._borrowed() as connection:
+            connection.call(messages.SET_SERIES, request)
+
     @property
     def waiting(self) -> int:
         """The number of readings in memory and spool that the cluster has not confirmed yet."""
@@ -207,6 +227,7 @@ class Client:
         """Return the readings from `start` to before `end`, or an `aggregate` of them.
 
         step: the width of its windows, such as "15m", "1d" or "1mo", in `time_zone` or UTC. By default there is one.
+        time_zone: also the zone of each reading's `time`, and of the times in pandas.
         quantile: 0 to 1, for "percentile".
         limit: the most readings or windows of each series.
         text: include series of text. By default they are left out only of aggregates.
@@ -239,14 +260,14 @@ class Client:
             consistency=_CONSISTENCY[local],
         )
 
-        def run() -> Iterator[Any]:
+        def run() -> Generator[Any, None, None]:
             with self._borrowed() as connection:
                 for response in connection.stream(messages.QUERY, request):
                     if step and response.readings and not response.calendar:
                         raise NotServed("the node is of an earlier version, which ignores step: upgrade it")
                     yield response
 
-        return Query(run)
+        return Query(run, request)
 
     def watch(
         self, sensor: str = "*", metric: str = "*", *, after_index: int | None = None, text: bool = True
@@ -343,7 +364,27 @@ def _entry_of(message: Any) -> Entry:
     return Entry(message.key, message.value, message.mod_revision, message.ttl_seconds)
 
 
+class _NoAge(TypeError, ValueError):
+    """A text that is no time. Programs catch it as either, since no text at all was a time in 0.5.0."""
+
+
+def _age_ns(text: str) -> int:
+    """Return how long before now a time of the commands lies, such as `-1.5h` or `now`."""
+    if text.strip() == "now":
+        return 0
+    found = _AGE.fullmatch(text.strip())
+    if not found or found[3] not in UNITS_NS:
+        raise _NoAge(
+            f'{text[:40]!r} is no time like "-1h" or "now", with one of the units {", ".join(UNITS_NS)}. '
+            "For a date, give a datetime"
+        )
+    whole, fraction, unit = found.groups("")
+    return int(whole + fraction) * UNITS_NS[unit] // int("1" + "0" * len(fraction))
+
+
 def _time_ns(when: Time | None) -> int | None:
+    if isinstance(when, str):
+        return time.time_ns() - _age_ns(when)
     if isinstance(when, timedelta):
         # Other clients spell "an hour ago" with a minus.
         return time.time_ns() - abs(duration_ns(when))
@@ -354,6 +395,6 @@ def _time_ns(when: Time | None) -> int | None:
         return duration_ns(aware - EPOCH) + (0 if when.tzinfo else getattr(when, "nanosecond", 0))
     if when is not None and not hasattr(when, "__index__"):
         raise TypeError(
-            f"start and end are a datetime, a timedelta before now, or nanoseconds, and not {when!r}"
+            f'start and end are a datetime, a timedelta before now, "-1h", or nanoseconds, and not {when!r}'
         )
     return when

@@ -1,7 +1,9 @@
 """Sends calls to the first of several endpoints that answers.
 
 Invariant: a request that is not repeatable is sent to a second endpoint only if the first one refused it without
-effect (NotApplied) or was never connected. Used from one thread; gRPC's own threads stay hidden.
+effect (NotApplied) or was never connected. Used from one thread; those that connect stay hidden.
+
+After a failure that another node might not have, the endpoints are looked up anew, and the next address is tried.
 """
 
 from __future__ import annotations
@@ -19,7 +21,11 @@ from raftberry_grpc.authority import WrongAuthority
 from raftberry_grpc.channels import Option, connect_timeout
 from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
 from raftberry_grpc.endpoints import DefaultEndpoint, default_endpoint
+from raftberry_grpc.forks import call_in_progress
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, reason_of
+from raftberry_grpc.refusals import Refusals
+from raftberry_grpc.refusals import may_try_elsewhere as may_try_elsewhere
+from raftberry_grpc.rounds import Rounds
 
 Result = TypeVar("Result")
 Request = TypeVar("Request", bound=Message)
@@ -29,7 +35,9 @@ MESSAGE_BYTES_MAX: Final = 4 << 20
 """The largest request that a node takes."""
 
 CONNECT_TIMEOUT_S: Final = 2.0
-"""The timeout for a connection. A running node accepts within milliseconds; a machine that is off never answers."""
+SLOW_CONNECT_TIMEOUT_S: Final = 5.0
+"""The least and the most time for a connection. With TLS it takes four round trips, and over a mobile link or a
+satellite each may take a second. A machine that is off never answers."""
 
 ROUND_PAUSE_S: Final = 0.1
 """The pause between two rounds over all endpoints, while the cluster elects a leader."""
@@ -50,7 +58,6 @@ _OPTIONS: Final[tuple[Option, ...]] = (
     ("grpc.max_receive_message_length", 2 * MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", 2 * MESSAGE_BYTES_MAX),
     ("grpc.initial_reconnect_backoff_ms", 100),
-    connect_timeout(CONNECT_TIMEOUT_S),
     ("grpc.max_reconnect_backoff_ms", 1_000),
 )
 
@@ -96,7 +103,13 @@ class Connection:
         self.is_unattended = is_unattended
         self.is_aborted = False
         self._channels: dict[str, grpc.Channel] = {}
-        self._first = 0
+        self._failures: dict[str, BaseException] = {}
+        """Why an address that a round has offered could not be connected. Its call raises that."""
+
+        self._names: dict[str, str] = {}
+        """The endpoint of each address."""
+
+        self._rounds = Rounds(endpoints, self._connect, timeout_s)
 
     def __enter__(self) -> Connection:
         return self
@@ -121,6 +134,7 @@ class Connection:
     def abort(self) -> None:
         """End the running call, and refuse further ones. Unlike the other methods, any thread may call this."""
         self.is_aborted = True
+        self._rounds.abort()
         self.close()
 
     def call(
@@ -159,7 +173,7 @@ class Connection:
         def attempt(endpoint: str, _: float) -> list[Response]:
             return list(self.stream_at(endpoint, method, request))
 
-        return self._with_failover(attempt, is_repeatable=True)
+        return self._with_failover(attempt, is_repeatable=True, is_stream=True)
 
     def stream(self, method: Method[Request, Response], request: Request) -> Iterator[Response]:
         """Yield the responses of a server stream as they arrive. Failover happens only before the first response."""
@@ -169,17 +183,20 @@ class Connection:
             first = next(responses, None)
             return ([] if first is None else [first]), responses
 
-        head, rest = self._with_failover(attempt, is_repeatable=True)
+        head, rest = self._with_failover(attempt, is_repeatable=True, is_stream=True)
         yield from head
-        yield from rest
+        try:
+            yield from rest
+        except errors.OutcomeUnknown:
+            self.pass_over()
+            raise
 
     def stream_at(
         self, endpoint: str, method: Method[Request, Response], request: Request
     ) -> Iterator[Response]:
         """Yield the responses of a server stream from one endpoint. Closing the iterator cancels the call."""
         with self._translating_errors(endpoint, method):
-            # A stream has no deadline, so a node that has fallen silent would hold it until a keepalive fails.
-            channel = self.ready_channel(endpoint, must_probe=self.is_unattended)
+            channel = self.ready_channel(endpoint)
             open_stream: grpc.UnaryStreamMultiCallable[Request, Response] = channel.unary_stream(
                 method.path, method.request.SerializeToString, method.response.FromString
             )
@@ -189,34 +206,63 @@ class Connection:
             finally:
                 call.cancel()
 
-    def ready_channel(self, endpoint: str, *, must_probe: bool = False) -> grpc.Channel:
+    def round(self, refusals: Refusals, *, is_stream: bool = False) -> Iterator[str]:
+        """Yield each node's address once, for `call_at` or `stream_at`. The caller adds its errors to `refusals`."""
+        # A stream has no deadline, so a node that has fallen silent would hold it until a keepalive fails.
+        must_probe = is_stream and self.is_unattended
+        offers = self._rounds.offers(
+            is_ready=lambda address: address in self._channels and not must_probe,
+            is_patient=lambda: not refusals.may_pass,
+        )
+        for endpoint, address, failure in offers:
+            self._names[address] = endpoint
+            self._failures = {address: failure} if failure else {}
+            refusals.endpoint = endpoint
+            yield address
+        if self.is_aborted:
+            raise failures.NotServed(_ABORTED)
+
+    def ready_channel(self, endpoint: str) -> grpc.Channel:
         """Return the cached channel to an endpoint, or open and probe one.
 
         Raises Unreachable before a request is sent.
         """
-        channel = self._channels.get(endpoint)
-        if (channel is None or must_probe) and not self.is_aborted:
-            try:
-                present = default_endpoint() if isinstance(endpoint, DefaultEndpoint) else endpoint
-                channel = channel or self.credentials.channel(present, _OPTIONS)
-            except WrongAuthority as error:
-                # One machine that was set up anew must not keep a sensor from the others.
-                if self.is_unattended:
-                    raise failures.Unreachable(str(error)) from error
-                raise
-            # With only one endpoint, a busy node gets the whole timeout.
-            timeout_s = (
-                CONNECT_TIMEOUT_S if len(self.endpoints) > 1 else max(CONNECT_TIMEOUT_S, self.timeout_s)
+        if (failure := self._failures.pop(endpoint, None)) and not self.is_aborted:
+            raise failure
+        channel = self._channels.get(endpoint) or self._connect(endpoint, endpoint)
+        self._check_not_aborted()
+        return channel
+
+    @call_in_progress()
+    def _connect(self, endpoint: str, address: str) -> grpc.Channel:
+        """Probe the channel to an address, and open it first if there is none. Each address has its own thread."""
+        self._check_not_aborted()
+        connect_s = min(max(CONNECT_TIMEOUT_S, self.timeout_s), SLOW_CONNECT_TIMEOUT_S)
+        name = _shown(endpoint, address)
+        try:
+            channel = self._channels.get(address) or self.credentials.channel(
+                default_endpoint() if isinstance(address, DefaultEndpoint) else address,
+                (*_OPTIONS, connect_timeout(connect_s)),
             )
-            self._channels[endpoint] = channel
-            details = _probe(channel, timeout_s)
-            if details is not None:
-                self.forget(endpoint)
-                raise self._unreachable(endpoint, details)
-        if channel is None or self.is_aborted:
+        except errors.RaftberryError as error:
+            error.args = (str(error).replace(address, name, 1),)
+            # One machine that was set up anew must not keep a sensor from the others.
+            if isinstance(error, WrongAuthority) and self.is_unattended:
+                raise failures.Unreachable(str(error)) from error
+            raise
+        self._channels[address] = channel
+        self._check_not_aborted()
+        # With only one endpoint, a busy node gets the whole timeout.
+        details = _probe(channel, connect_s if len(self.endpoints) > 1 else max(connect_s, self.timeout_s))
+        if details is not None:
+            self.forget(address)
+            raise self._unreachable(name, details)
+        return channel
+
+    def _check_not_aborted(self) -> None:
+        if self.is_aborted:
             self.close()
             raise failures.NotServed(_ABORTED)
-        return channel
 
     def forget(self, endpoint: str) -> None:
         """Close an endpoint's channel, so that the next call reconnects."""
@@ -226,15 +272,18 @@ class Connection:
 
     def in_order(self) -> list[str]:
         """Return the endpoints in the order in which they are tried, starting with the preferred one."""
-        return [*self.endpoints[self._first :], *self.endpoints[: self._first]]
+        return list(self._rounds.endpoints)
 
     def prefer(self, endpoint: str) -> None:
-        """Try this endpoint first from now on."""
-        self._first = self.endpoints.index(endpoint)
+        """Try this endpoint, or this address of a round, first from now on."""
+        if endpoint in self._names:
+            self._rounds.prefer(self._names[endpoint], endpoint)
+        else:
+            self._rounds.prefer(endpoint)
 
-    def prefer_after(self, endpoint: str) -> None:
-        """Try the endpoint after this one first from now on, since this one has failed."""
-        self._first = (self.endpoints.index(endpoint) + 1) % len(self.endpoints)
+    def pass_over(self) -> None:
+        """Try another node first from now on than the one that has answered last."""
+        self._rounds.pass_over(self._rounds.endpoints[0])
 
     def _unreachable(self, endpoint: str, details: str) -> failures.Unreachable:
         reason = reason_of(details, is_encrypted=self.credentials.is_encrypted(endpoint))
@@ -246,7 +295,8 @@ class Connection:
     @contextmanager
     def _translating_errors(self, endpoint: str, method: Method[Request, Response]) -> Iterator[None]:
         try:
-            yield
+            with call_in_progress():
+                yield
         except grpc.RpcError as error:
             raise self._translate_error(error, endpoint, method) from error
         except ValueError as error:
@@ -259,56 +309,57 @@ class Connection:
         self, call: grpc.RpcError, endpoint: str, method: Method[Request, Response]
     ) -> errors.RaftberryError:
         assert isinstance(call, grpc.Call)
+        name = _shown(self._names.get(endpoint, endpoint), endpoint)
         if call.code() is grpc.StatusCode.UNIMPLEMENTED:
-            return failures.no_such_method(endpoint, method.name)
-        error = failures.from_call(call, endpoint, is_read=method.is_read)
+            return failures.no_such_method(name, method.name)
+        error = failures.from_call(call, name, is_read=method.is_read)
         if isinstance(error, errors.OutcomeUnknown):
             self.forget(endpoint)
             # A node that starts answers the probe, and closes its port once more before it serves.
             if failures.was_never_sent(call):
-                return self._unreachable(endpoint, call.details() or "")
+                return self._unreachable(name, call.details() or "")
         return error
 
-    def _with_failover(self, attempt: Callable[[str, float], Result], *, is_repeatable: bool) -> Result:
-        """Call `attempt(endpoint, timeout_s)` on each endpoint, in rounds, until one succeeds or time runs out."""
+    def _with_failover(
+        self, attempt: Callable[[str, float], Result], *, is_repeatable: bool, is_stream: bool = False
+    ) -> Result:
+        """Call `attempt(address, timeout_s)` on each node, in rounds, until one succeeds or time runs out."""
         deadline = time.monotonic() + self.timeout_s
         ambiguous: errors.RaftberryError | None = None
         waits_for_node = self.waits_for_node
         while True:
-            refusals: list[errors.RaftberryError] = []
-            for endpoint in self.in_order():
-                # Past the deadline, the remaining endpoints of the round still get a brief chance.
-                remaining_s = max(0.05, deadline - time.monotonic())
-                if self.is_unattended and len(self.endpoints) > 1:
-                    remaining_s = self.timeout_s / 2
+            refusals = Refusals()
+            for address in self.round(refusals, is_stream=is_stream):
                 try:
-                    result = attempt(endpoint, remaining_s)
+                    result = attempt(address, self._attempt_s(deadline))
                 except errors.RaftberryError as error:
-                    # The node raises these before deduplication, so they say nothing about the earlier attempt.
-                    if ambiguous and isinstance(error, (failures.NotServed, errors.PermissionDenied)):
-                        raise _final_error([error], ambiguous) from error
-                    if not may_try_elsewhere(error, is_repeatable=is_repeatable):
+                    if not refusals.add(error, is_repeatable=is_repeatable):
+                        # The node raises these before deduplication, so they say nothing about the earlier attempt.
+                        if ambiguous and isinstance(error, (failures.NotServed, errors.PermissionDenied)):
+                            raise _in_doubt(error, ambiguous) from error
                         raise
-                    refusals.append(error)
                     if error.leaves_doubt:
                         ambiguous = error
                 else:
-                    self.prefer(endpoint)
+                    self.prefer(address)
                     return result
             is_late = time.monotonic() + ROUND_PAUSE_S + min(ROUND_S_MIN, self.timeout_s / 2) >= deadline
             # A node that has refused this call while it founds or joins closes its ports once before it serves.
-            waits_for_node |= ambiguous is None and not _are_all_unreachable(refusals)
-            may_start = waits_for_node and any(isinstance(one, failures.NodeAbsent) for one in refusals)
-            if is_late or (_are_all_unreachable(refusals) and not may_start):
-                raise _final_error(refusals, ambiguous)
+            waits_for_node |= ambiguous is None and refusals.may_pass
+            if is_late or not (refusals.may_pass or (waits_for_node and refusals.may_start)):
+                raise _in_doubt(refusals.most_informative(), ambiguous)
             time.sleep(ROUND_PAUSE_S)
 
+    def _attempt_s(self, deadline: float) -> float:
+        if self.is_unattended and self._rounds.has_choice:
+            return self.timeout_s / 2
+        # Past the deadline, the remaining endpoints of the round still get a brief chance.
+        return max(0.05, deadline - time.monotonic())
 
-def may_try_elsewhere(error: errors.RaftberryError, *, is_repeatable: bool) -> bool:
-    """Return whether another endpoint or a later attempt may succeed without applying the request twice."""
-    if isinstance(error, (errors.NoLeader, errors.Quarantined, errors.Overloaded)):
-        return not isinstance(error, errors.SeriesLimitReached) and "limit" not in error.fields
-    return isinstance(error, errors.OutcomeUnknown) and is_repeatable
+
+def _shown(endpoint: str, address: str) -> str:
+    """Return how a message names a node: as the user did."""
+    return address if isinstance(endpoint, DefaultEndpoint) else endpoint
 
 
 def _probe(channel: grpc.Channel, timeout_s: float) -> str | None:
@@ -329,28 +380,8 @@ def _probe(channel: grpc.Channel, timeout_s: float) -> str | None:
     return None
 
 
-def _are_all_unreachable(refusals: list[errors.RaftberryError]) -> bool:
-    return all(isinstance(refusal, failures.Unreachable) for refusal in refusals)
-
-
-def _final_error(
-    refusals: list[errors.RaftberryError], ambiguous: errors.RaftberryError | None
-) -> errors.RaftberryError:
-    """Choose the error to raise after the last round of attempts.
-
-    `ambiguous` is the error of an earlier attempt that may have been applied. The result then reports an unknown
-    outcome too.
-    """
-    error = _most_informative(refusals)
+def _in_doubt(error: errors.RaftberryError, ambiguous: errors.RaftberryError | None) -> errors.RaftberryError:
+    """Return the last error. After an `ambiguous` attempt, which may have been applied, the outcome stays unknown."""
     if ambiguous is None or error.leaves_doubt:
         return error
     return failures.Unfinished(f"{ambiguous}; another attempt failed too: {error}")
-
-
-def _most_informative(refusals: list[errors.RaftberryError]) -> errors.RaftberryError:
-    """Return the first error from a node that answered. If none did, combine the connection errors."""
-    if all(isinstance(one.__cause__, WrongAuthority) for one in refusals):
-        return WrongAuthority(str(refusals[0]))
-    if _are_all_unreachable(refusals):
-        return failures.no_node_answers([str(refusal) for refusal in refusals])
-    return next(one for one in refusals if not isinstance(one, failures.Unreachable))

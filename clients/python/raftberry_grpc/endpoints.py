@@ -7,6 +7,7 @@ same node as without the link.
 
 from __future__ import annotations
 
+import ipaddress
 import os
 import re
 import socket
@@ -58,27 +59,49 @@ def host_and_port(endpoint: str) -> tuple[str, int]:
     raise ConfigurationError(f"{endpoint!r} is not HOST or HOST:PORT, as in pi-1.local or [::1]:7440")
 
 
+def needs_lookup(endpoint: str) -> bool:
+    """Return whether an endpoint has a host name, for which `addresses_of` may block."""
+    if endpoint.startswith(UNIX_PREFIX):
+        return False
+    try:
+        ipaddress.ip_address(endpoint.rpartition(":")[0].strip("[]"))
+    except ValueError:
+        return True
+    return False
+
+
+def addresses_of(endpoint: str) -> list[str]:
+    """Return the endpoints without a name for which this one stands now. May block, and raise NodeAbsent."""
+    if isinstance(endpoint, DefaultEndpoint):
+        return [str(default_endpoint())]
+    if not needs_lookup(endpoint):
+        return [endpoint]
+    try:
+        host, port = host_and_port(endpoint)
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        # Unlike the address itself, its numeric name has the interface of a link-local address.
+        hosts = [socket.getnameinfo(one[4], socket.NI_NUMERICHOST)[0] for one in found]
+    except (OSError, ConfigurationError) as error:
+        raise NodeAbsent(f"{endpoint}: {UNRESOLVED}") from error
+    return [f"[{one}]:{port}" if ":" in one else f"{one}:{port}" for one in hosts]
+
+
 def target_of(endpoint: str) -> str:
     """Return an endpoint as the URI that gRPC reads. May block to resolve a name, and raise NodeAbsent.
 
     gRPC's own resolver knows no mDNS. Only a variable for the whole process selects the system's, as the commands do.
     A library cannot rely on that, so it hands gRPC the addresses.
     """
-    if endpoint.startswith(UNIX_PREFIX) or os.environ.get("GRPC_DNS_RESOLVER") == "native":
+    if endpoint.startswith(UNIX_PREFIX):
         # A bare `?` or `#` would end a socket's path.
         return endpoint.replace("?", "%3F").replace("#", "%23")
-    host, port = host_and_port(endpoint)
-    try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        # Unlike the address itself, its numeric name has the interface of a link-local address.
-        hosts = [socket.getnameinfo(one[4], socket.NI_NUMERICHOST)[0] for one in found]
-    except OSError as error:
-        raise NodeAbsent(f"{endpoint}: {UNRESOLVED}") from error
-    if hosts == [host]:
+    is_resolved_by_grpc = os.environ.get("GRPC_DNS_RESOLVER") == "native" or not needs_lookup(endpoint)
+    if is_resolved_by_grpc and "%" not in endpoint:
         return endpoint
     # A URI has one address family. gRPC reaches a mapped IPv4 address also on a machine without IPv6.
     return "ipv6:" + ",".join(
-        f"[{quote(one, ':') if ':' in one else '::ffff:' + one}]:{port}" for one in hosts
+        quote(one, ":[]") if one.startswith("[") else "[::ffff:" + one.replace(":", "]:")
+        for one in addresses_of(endpoint)
     )
 
 

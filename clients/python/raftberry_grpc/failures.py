@@ -38,6 +38,14 @@ class NotServed(errors.NotApplied):
     """The server refused the request for a reason that has no error class here."""
 
 
+class NotServedHere(NotServed):
+    """This node refuses the request, but another one may serve it, such as one of a later version."""
+
+
+class TokenRefused(NotServedHere):
+    """The token is missing, revoked or expired, or this node does not know it yet."""
+
+
 class Unfinished(errors.OutcomeUnknown):
     """The connection broke, or the server did not say whether it applied the request."""
 
@@ -61,16 +69,16 @@ def no_such_method(endpoint: str, method: str) -> NotServed:
             "needs its local socket: --endpoint unix:PATH, with the raftberry.sock in its data directory"
         )
     if method == "AlarmService/PreviewAlarm":
-        return NotServed(
+        return NotServedHere(
             f"{endpoint} is a node of an earlier version: it knows neither --repeat nor --dry-run, and nothing was "
             "changed; upgrade every node"
         )
     if method.startswith("DeviceService/"):
-        return NotServed(
+        return NotServedHere(
             f"{endpoint} is a node of an earlier version, or no client port: it knows no devices and no display "
             "names; upgrade every node"
         )
-    return NotServed(
+    return NotServedHere(
         f"{endpoint} is no client port of a node, or of an older version: it knows no {method}; see its "
         "client.address (port 7440 where nothing else is configured)"
     )
@@ -149,7 +157,7 @@ _BY_CODE: Final[dict[int, type[errors.NotApplied]]] = {
     grpc.StatusCode.NOT_FOUND.value[0]: errors.NotFound,
     grpc.StatusCode.FAILED_PRECONDITION.value[0]: errors.ConditionFailed,
     grpc.StatusCode.UNIMPLEMENTED.value[0]: NotServed,
-    grpc.StatusCode.UNAUTHENTICATED.value[0]: NotServed,
+    grpc.StatusCode.UNAUTHENTICATED.value[0]: TokenRefused,
     grpc.StatusCode.PERMISSION_DENIED.value[0]: errors.PermissionDenied,
     grpc.StatusCode.RESOURCE_EXHAUSTED.value[0]: errors.Overloaded,
 }

@@ -27,6 +27,28 @@ def message_class(full_name: str) -> Any:
     return _class_of(_POOL.FindMessageTypeByName(full_name))
 
 
+def _packed_readings() -> Any:
+    """Return a class for `Readings` that leaves its packed numbers as bytes. Their wire format is the same."""
+    fields = _POOL.FindMessageTypeByName("raftberry.v1.Readings").fields_by_name
+    file = descriptor_pb2.FileDescriptorProto(name="packed.proto", syntax="proto3")
+    message, kinds = file.message_type.add(name="PackedReadings"), descriptor_pb2.FieldDescriptorProto
+    for name in ("time_unix_nano", "value", "int_value"):
+        message.field.add(
+            name=name, number=fields[name].number, type=kinds.TYPE_BYTES, label=kinds.LABEL_OPTIONAL
+        )
+    _POOL.AddSerializedFile(file.SerializeToString())
+    return message_class("PackedReadings")
+
+
+PackedReadings: Final = _packed_readings()
+
+
+def word(message: Any, field: str) -> Any:
+    """Return the value of an enum as a word, such as `put` for KIND_PUT. A later node may know more of them."""
+    known = message.DESCRIPTOR.fields_by_name[field].enum_type.values_by_number.get(getattr(message, field))
+    return known.name.partition("_")[2].lower() if known else "unknown"
+
+
 def packed_field(message: Any, name: str, data: bytes) -> bytes:
     """Return the wire format of a repeated field of a message, from the little-endian bytes of its numbers."""
     head, size = bytearray([message.DESCRIPTOR.fields_by_name[name].number << 3 | 2]), len(data)
@@ -49,6 +71,7 @@ class LoadedMethod:
 
 
 WRITE: Final = LoadedMethod("ReadingService/Write", is_read=False)
+SET_SERIES: Final = LoadedMethod("ReadingService/SetSeries", is_read=False)
 GET_LATEST: Final = LoadedMethod("ReadingService/GetLatest")
 QUERY: Final = LoadedMethod("ReadingService/Query")
 WATCH: Final = LoadedMethod("ReadingService/Watch")

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import importlib
 import logging
 from collections.abc import Iterable
-from datetime import datetime, timedelta, timezone
-from functools import cached_property
-from typing import Any, Final, Literal, NamedTuple
+from datetime import datetime, timedelta, timezone, tzinfo
+from functools import cached_property, lru_cache
+from typing import Any, Final, Literal, NamedTuple, cast
 
 from raftberry_grpc.errors import RaftberryError
 
@@ -23,8 +24,49 @@ class Reading(NamedTuple):
 
     @property
     def time(self) -> datetime:
-        """The time in UTC, to the microsecond."""
+        """The time to the microsecond, in UTC or in the `time_zone` of the query."""
         return EPOCH + timedelta(microseconds=self.time_ns // 1_000)
+
+
+@lru_cache(maxsize=64)
+def zone_of(name: str) -> tzinfo:
+    """Return the zone that a node takes this name for, or UTC if there is no name or this machine lacks the zone."""
+    if not name:
+        return timezone.utc
+    zoneinfo = importlib.import_module("zoneinfo")
+    try:
+        return cast("tzinfo", zoneinfo.ZoneInfo(name))
+    except (zoneinfo.ZoneInfoNotFoundError, OSError, ValueError):
+        # A node ignores the case.
+        for known in zoneinfo.available_timezones():
+            if known.lower() == name.strip().lower():
+                return cast("tzinfo", zoneinfo.ZoneInfo(known))
+    log.warning("this machine does not know the time zone %r, so times are in UTC: install tzdata", name)
+    return timezone.utc
+
+
+@lru_cache(maxsize=64)
+def reading_class(time_zone: str) -> type[Reading]:
+    """Return the class of readings whose `time` is in this zone. The zone is no field: programs unpack the four."""
+    if not time_zone:
+        return Reading
+
+    class InZone(Reading):
+        __slots__ = ()
+
+        @property
+        def time(self) -> datetime:
+            return super().time.astimezone(zone_of(time_zone))
+
+        def __reduce__(self) -> tuple[Any, ...]:
+            return _reading_in, (time_zone, *self)
+
+    InZone.__name__ = Reading.__name__
+    return InZone
+
+
+def _reading_in(time_zone: str, *fields: Any) -> Reading:
+    return reading_class(time_zone)(*fields)
 
 
 class Caveat(NamedTuple):

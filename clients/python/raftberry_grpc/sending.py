@@ -19,7 +19,6 @@ from raftberry_client import FLOAT, INTEGER, TEXT, Column, Outbox
 from raftberry_grpc import errors
 from raftberry_grpc.checks import EXACT_MAX
 from raftberry_grpc.connection import Connection
-from raftberry_grpc.endpoints import UNIX_PREFIX, host_and_port
 from raftberry_grpc.failures import without_command_advice
 from raftberry_grpc.messages import WRITE, packed_field
 from raftberry_grpc.records import Reading, Undelivered, log
@@ -42,9 +41,6 @@ class GrpcTransport(base.Transport):
         return base.packed_size(column)
 
     def send(self, request: list[Column]) -> None:
-        endpoints = self._connection.endpoints
-        if not self._sequence and not any(one.startswith(UNIX_PREFIX) for one in endpoints):
-            self._connection.prefer(endpoints[base.first_reachable(list(map(host_and_port, endpoints)))])
         if request is not self._numbered:
             self._numbered, self._sequence = request, self._sequence + 1
         message = WRITE.request(producer_id=self._producer_id, sequence=self._sequence)

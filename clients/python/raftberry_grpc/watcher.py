@@ -13,6 +13,7 @@ from typing import Any, Final
 from raftberry_grpc import errors, failures
 from raftberry_grpc.connection import Connection, Method, Response, may_try_elsewhere
 from raftberry_grpc.messages import GET_STATUS
+from raftberry_grpc.refusals import Refusals
 
 # The backoff between reconnects: fast for a simple failover, without spinning during a long outage.
 PAUSE_S_MIN: Final = 0.05
@@ -39,24 +40,52 @@ def watch_log(
         request.after_index = status.applied_index if is_from_now else status.earliest_index
     delay_s = PAUSE_S_MIN
     while True:
-        endpoint = connection.in_order()[0]
+        refusals = Refusals()
+        for address in connection.round(refusals, is_stream=True):
+            was_served = False
+            try:
+                for entry in _entries(connection.stream_at(address, method, request), request):
+                    was_served = True
+                    if entry or tells_progress:
+                        yield entry
+                raise failures.Unfinished(f"{refusals.endpoint}: the watch ended")
+            except errors.RaftberryError as error:
+                if not refusals.add(error):
+                    raise
+                if may_try_elsewhere(error, is_repeatable=True):
+                    on_trouble(f"{error}; resuming behind index {request.after_index}")
+            if was_served:
+                # What this round has looked up and heard may be months old.
+                connection.prefer(address)
+                connection.pass_over()
+                refusals, delay_s = Refusals(), PAUSE_S_MIN
+                break
+        if refusals.is_final:
+            raise_if_final(connection, refusals.most_informative())
+        time.sleep(delay_s)
+        delay_s = min(2 * delay_s, PAUSE_S_MAX)
+
+
+def _entries(responses: Iterator[Any], request: Any) -> Iterator[list[Any]]:
+    """Yield the messages of each whole entry, or none for progress, and move the request's resume point."""
+    held = []
+    for response in responses:
+        if not response.progress:
+            held.append(response)
+        if response.index:
+            request.after_index = response.index
+            yield held
+            held = []
+
+
+def raise_if_final(connection: Connection, error: errors.RaftberryError) -> None:
+    """Raise the error of a whole round, unless a watch may go on after it."""
+    if isinstance(error, failures.TokenRefused):
+        # A node also ends the streams of a token that gets other rights. Only a new call tells whether it is valid.
         try:
-            held: list[Response] = []
-            responses: Iterator[Any] = connection.stream_at(endpoint, method, request)
-            for response in responses:
-                delay_s = PAUSE_S_MIN
-                if not response.progress:
-                    held.append(response)
-                if response.index:
-                    request.after_index = response.index
-                    if held or tells_progress:
-                        yield held
-                        held = []
-            raise failures.Unfinished(f"{endpoint}: the watch ended")
-        except errors.RaftberryError as error:
-            if not may_try_elsewhere(error, is_repeatable=True):
-                raise
-            on_trouble(f"{error}; resuming behind index {request.after_index}")
-            connection.prefer_after(endpoint)
-            time.sleep(delay_s)
-            delay_s = min(2 * delay_s, PAUSE_S_MAX)
+            connection.call(GET_STATUS, GET_STATUS.request())
+            return
+        except errors.RaftberryError as later:
+            error = later
+    if not may_try_elsewhere(error, is_repeatable=True):
+        raise error

@@ -1,0 +1,53 @@
+"""Refuses a client in a forked process in which gRPC cannot work.
+
+If a call is in progress at a fork, an old gRPC skips its own preparation. Calls in the child then hang or crash.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import grpc
+
+_FORK_SAFE_VERSION: Final = (1, 80)
+
+
+class _Calls:
+    """The calls that are in progress in this process, or were in an ancestor when it forked."""
+
+    def __init__(self) -> None:
+        self.running: set[object] = set()
+        self.is_inherited = False
+
+    def note_fork(self) -> None:
+        self.is_inherited |= bool(self.running)
+
+
+_calls: Final = _Calls()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_calls.note_fork)
+
+
+@contextmanager
+def call_in_progress() -> Iterator[None]:
+    mark = object()
+    _calls.running.add(mark)
+    try:
+        yield
+    finally:
+        _calls.running.discard(mark)
+
+
+def check_process() -> None:
+    """Raise RuntimeError if gRPC cannot work in this process."""
+    version: str = grpc.__version__
+    is_old = tuple(map(int, version.split(".")[:2])) < _FORK_SAFE_VERSION
+    is_prepared = os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "").lower() in ("1", "true", "yes")
+    if _calls.is_inherited and is_old and not is_prepared:
+        raise RuntimeError(
+            f"this process was forked during a watch or a call of its parent, and gRPC {version} cannot work in it. "
+            'Start it by multiprocessing.get_context("spawn"), or fork before the parent makes a client'
+        )

@@ -1,0 +1,66 @@
+"""Decides what the errors of a round over the nodes mean: try the next node, try again later, or give up."""
+
+from __future__ import annotations
+
+from raftberry_grpc import errors, failures
+from raftberry_grpc.authority import WrongAuthority
+
+_FINAL_AFTER_A_ROUND = (failures.NotServedHere, errors.HistoryGone)
+"""What a node says from its own state alone. It may be behind, of an earlier version, or have a shorter log."""
+
+
+def may_try_elsewhere(error: errors.RaftberryError, *, is_repeatable: bool) -> bool:
+    """Return whether a later attempt, at any node, may succeed without applying the request twice."""
+    if isinstance(error, (errors.NoLeader, errors.Quarantined, errors.Overloaded)):
+        return not isinstance(error, errors.SeriesLimitReached) and "limit" not in error.fields
+    return isinstance(error, errors.OutcomeUnknown) and is_repeatable
+
+
+class Refusals:
+    """The errors of one round: the most informative one of each endpoint."""
+
+    def __init__(self) -> None:
+        self.endpoint = ""
+        """The one that is being asked."""
+
+        self.may_pass = False
+        """Whether a node has answered with trouble that may be over in the next round, such as an election."""
+
+        self._errors: dict[str, errors.RaftberryError] = {}
+
+    def add(self, error: errors.RaftberryError, *, is_repeatable: bool = True) -> bool:
+        """Note an error, and return whether the next node may be asked."""
+        is_passing = may_try_elsewhere(error, is_repeatable=is_repeatable)
+        if not is_passing and not isinstance(error, _FINAL_AFTER_A_ROUND):
+            return False
+        self.may_pass |= is_passing and not isinstance(error, failures.Unreachable)
+        self._errors[self.endpoint] = max(self._errors.get(self.endpoint, error), error, key=_rank)
+        return True
+
+    @property
+    def is_final(self) -> bool:
+        """Whether a node has refused the request itself."""
+        return any(isinstance(one, _FINAL_AFTER_A_ROUND) for one in self._errors.values())
+
+    @property
+    def may_start(self) -> bool:
+        """Whether it is worth waiting for a node that does not listen yet."""
+        return not self.is_final and any(
+            isinstance(one, failures.NodeAbsent) for one in self._errors.values()
+        )
+
+    def most_informative(self) -> errors.RaftberryError:
+        """Return the error of a node that answered. If none did, combine the connection errors."""
+        found = list(self._errors.values())
+        if all(isinstance(one.__cause__, WrongAuthority) for one in found):
+            return WrongAuthority(str(found[0]))
+        if all(isinstance(one, failures.Unreachable) for one in found):
+            return failures.no_node_answers([str(one) for one in found])
+        return max(found, key=_rank)
+
+
+def _rank(error: errors.RaftberryError) -> int:
+    if isinstance(error, failures.Unreachable):
+        return 0 if isinstance(error, failures.NodeAbsent) else 1
+    # A node that stands by has no leader for years, and must not hide that a token was revoked.
+    return 3 if isinstance(error, _FINAL_AFTER_A_ROUND) else 2
