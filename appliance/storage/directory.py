@@ -276,6 +276,10 @@ class DataDirectory:
         """Store the id of the cluster from whose backup this directory was made."""
         self._write_identity(replace(self._identity, restored_from=cluster_id))
 
+    def remember_jump(self, index: int) -> None:
+        """Store the log index at which a restore or a recovery goes on, so that a later one can pass it."""
+        self._write_identity(replace(self._identity, jumped_to=index))
+
     def bind(self, machine_id: str) -> None:
         """Store a new machine id. The node keeps its member id and its cluster, and so its vote."""
         self._write_identity(replace(self._identity, machine=machine_id))

@@ -61,6 +61,9 @@ class Identity(Struct, frozen=True):
     restored_from: int = 0
     """The id of the cluster from whose backup the directory was made, or 0."""
 
+    jumped_to: int = 0
+    """The log index at which the last restore or recovery in this directory went on, or 0."""
+
 
 def encode_identity(identity: Identity) -> bytes:
     document: dict[str, Any] = {
@@ -97,6 +100,8 @@ def encode_identity(identity: Identity) -> bytes:
         document["changed_board"] = True
     if identity.restored_from:
         document["restored_from"] = hex_id(identity.restored_from)
+    if identity.jumped_to:
+        document["jumped_to"] = identity.jumped_to
     if identity.reached:
         document["reached"] = {hex_id(member_id): address for member_id, address in identity.reached}
     payload = json.dumps(document, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
@@ -132,6 +137,7 @@ def decode_identity(content: bytes) -> Identity:
                 (MemberId(int(one, 16)), at) for one, at in dict(document.get("reached", ())).items()
             ),
             restored_from=int(document.get("restored_from", "0"), 16),
+            jumped_to=int(document.get("jumped_to", 0)),
             has_changed_board=bool(document.get("changed_board")),
             recovered_index=document.get("recovered_index", 0),
             recovered_term=document.get("recovered_term", 0),

@@ -13,6 +13,7 @@ import pytest
 import appliance
 from appliance.errors import DataDirectoryRefused
 from appliance.node.recovery.backup_file import BackupReader
+from appliance.node.recovery.jump import JUMP_MIN
 from appliance.node.recovery.restoring import restore
 from appliance.storage.directory import DataDirectory, discard, stored_name
 from appliance.storage.remains.at_rest import at_rest
@@ -29,7 +30,7 @@ def start(path: Path) -> tuple[str, int]:
         path, name=name, machine_id="machine", founders=[], draw_member_id=lambda: 7
     ) as opened:
         opened.journal.recover()
-        return name, opened.store.checkpoint().index
+        return name, opened.store.checkpoint().index % JUMP_MIN
 
 
 def restore_in(path: Path, set_aside: str | None = ASIDE) -> None:

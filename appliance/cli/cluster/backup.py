@@ -242,7 +242,9 @@ def restore_command(
         )
         with service.stopped():
             node = _new_node(config, member_id, authority)
-            restored = restore(reader, config.data, node, set_aside=aside if replace else None)
+            restored = restore(
+                reader, config.data, node, set_aside=aside if replace else None, now_ns=time.time_ns()
+            )
             # The report comes before the start, which may fail.
             _print_restored(restored, config, config.data / aside, output)
             _note_access(restored, authority if keeps_ca else None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterable
 from typing import Final
 
@@ -15,12 +16,13 @@ from appliance.cli.output import emit_one
 from appliance.cli.questions import confirm, is_at_terminal
 from appliance.config.load import Config, load
 from appliance.daemon.joining import read_intent
-from appliance.errors import ConditionFailed, PermissionDenied, RaftberryError
+from appliance.errors import ConditionFailed, PermissionDenied, RaftberryError, StorageFailed
 from appliance.host.machine_id import machine_id
 from appliance.model import hex_id
 from appliance.node.advice import save_advice
 from appliance.node.recovery.force_new_cluster import Holding, examine
 from appliance.node.recovery.force_new_cluster import force_new_cluster as found_anew
+from appliance.node.recovery.jump import jump_ahead
 from appliance.node.recovery.restoring import opened_for_its_owner
 from appliance.node.recovery.stored_backup import NewestReading, newest_reading, state_with_log
 from appliance.rpc.methods import CONFIRM_MOVE, GET_NEWEST_STORED
@@ -178,6 +180,13 @@ def _recover(config: Config) -> tuple[dict[str, object], str]:
             peer_address=config.listening(Keyring(config.data).advertised_host).advertised_peer_address,
             machine_id=machine_id(),
         )
+        try:
+            jump_ahead(directory, time.time_ns())
+        except StorageFailed as error:
+            note(
+                f"the cluster is recovered, but its log could not jump ahead ({error}): start your programs' "
+                "watches anew, and let them read their keys again"
+            )
         row = _row(config, holding) | {"cluster_id": hex_id(directory.identity.cluster_id)}
         return row, _describe_newest_from_disk(directory)
 

@@ -190,8 +190,9 @@ class Watches:
         earliest = self.earliest_index()
         if index <= earliest:
             raise HistoryGone(
-                f"the log behind index {index - 1} was trimmed; the earliest index to resume behind is {earliest}: "
-                "query what was missed, then watch from now; raise watch.keep_bytes to keep more",
+                f"the log behind index {index - 1} was trimmed, or the cluster was restored or recovered; the earliest "
+                f"index to resume behind is {earliest}: query what was missed, then watch from now; raise "
+                "watch.keep_bytes to keep more",
                 earliest,
             )
 

@@ -16,11 +16,13 @@ from hashlib import sha256
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt
 from appliance.model import ClusterId, Member, MemberId, Position
 from appliance.node.advice import salvage_advice
 from appliance.node.recovery.backup_file import BackupReader
+from appliance.node.recovery.jump import jump_of, with_revision_ahead
 from appliance.node.recovery.spooled import RestoredSpool
 from appliance.state import StateMachine
 from appliance.state.alarms.records import without_open_messages
@@ -30,7 +32,7 @@ from appliance.state.configuration import CONFIGURATION_KEY, encode_record, foun
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
 from appliance.state.settings.table import LAST_BACKUP_KEY
-from appliance.storage.directory import DataDirectory, ensure_directory, kept_from_others
+from appliance.storage.directory import DataDirectory, ensure_directory, kept_from_others, stored_identity
 from appliance.storage.files import file_errors, make_directory, remove
 from appliance.storage.replacement import (
     BUILDING,
@@ -68,6 +70,8 @@ class Restored(Struct, frozen=True):
     """The content of the new data directory, as it was read back."""
 
     position: Position
+    """That of the backup. The log goes on far ahead of it."""
+
     cluster_id: ClusterId
     series_count: int
     reading_count: int
@@ -80,10 +84,13 @@ class Restored(Struct, frozen=True):
     is_opened: bool
 
 
-def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: str | None) -> Restored:
+def restore(
+    backup: BackupReader, path: Path, node: NewNode, *, set_aside: str | None, now_ns: int = 0
+) -> Restored:
     """Make the data directory at path from a backup.
 
     set_aside: the folder in it for the old node's files, from `discarded_name`. None: refuse a directory with content.
+    now_ns: this machine's clock, if it is known. The older the backup, the further the log jumps ahead.
     Raises CorruptData (the backup), DataDirectoryRefused (the directory), StorageFailed.
     """
     if content_of(path) and set_aside is None:
@@ -98,8 +105,14 @@ def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: str |
         give(path / LOCK_FILE, owner)
         finish_replacement(path)
         remove(building)
+        earlier = stored_identity(path)
+        jump = jump_of(
+            backup.header.index,
+            age_ns=now_ns - backup.header.time_unix_nano,
+            earlier_index=earlier.jumped_to if earlier else 0,
+        )
         try:
-            restored = _build(backup, building, node)
+            restored = _build(backup, building, node, jump)
             if set_aside and node_entries(path):
                 make_directory(building / set_aside)
             give(building, owner)
@@ -112,12 +125,12 @@ def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: str |
     return restored
 
 
-def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
+def _build(backup: BackupReader, building: Path, node: NewNode, jump: int) -> Restored:
     """Write the backup into a new data directory at `building`, with a new identity, and verify it by reading it
     back.
     """
     header = backup.header
-    position = Position(header.index, header.term)
+    position = Position(header.index + jump, header.term)
     with DataDirectory.open(
         building,
         name=node.name,
@@ -129,7 +142,7 @@ def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
         old_members: list[Member] = []
         cluster_id = node.cluster_id_of(member_id)
         spool = RestoredSpool(building, header.cluster_id, cluster_id)
-        records = _noting_members(backup.records(spool.add), old_members.append)
+        records = _noting_members(with_revision_ahead(backup.records(spool.add), jump), old_members.append)
         digest = sha256()
         installer = directory.store.begin_install(position)
         installer.add(
@@ -146,7 +159,9 @@ def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
         replaced.close()
         directory.set_cluster(cluster_id, members)
         directory.remember_restored(ClusterId(header.cluster_id))
-        return _read_back(directory, position, cluster_id, digest.digest(), is_opened=bool(opened_address))
+        directory.remember_jump(position.index)
+        found = _read_back(directory, position, cluster_id, digest.digest(), is_opened=bool(opened_address))
+        return replace(found, position=Position(header.index, header.term))
 
 
 def _read_back(

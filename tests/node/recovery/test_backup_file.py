@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.model import ClusterId, Member, MemberId, Position, ValueType
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
+from appliance.node.recovery.jump import JUMP_MIN
 from appliance.node.recovery.restoring import NewNode, restore
 from appliance.state import StateMachine, operations
 from appliance.state.alarms.rules import Condition, Rule
@@ -160,7 +161,7 @@ def test_a_restored_directory_is_a_new_cluster_of_one_with_the_old_content(tmp_p
         )
         with directory.store.snapshot() as reader:
             again = StateMachine.restore(reader)
-            assert again.position == state.position
+            assert again.position == Position(state.position.index + JUMP_MIN, state.position.term)
             assert [member.name for member in again.members()] == ["new"]
             assert again.key("mode") == state.key("mode")
             assert again.producer_highest("p") == 1
