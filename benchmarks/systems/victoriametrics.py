@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.harness import packages
@@ -18,7 +19,8 @@ class VictoriaMetrics(Processes):
     name = "victoriametrics"
     protocol = "victoriametrics"
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, further_options: Sequence[str] = ()) -> None:
+        self._further_options = further_options
         shutil.rmtree(folder, ignore_errors=True)
         self.address = f"127.0.0.1:{free_port()}"
         self.endpoints = [self.address]
@@ -30,7 +32,15 @@ class VictoriaMetrics(Processes):
 
     def start_one(self, position: int) -> None:
         options = [f"-httpListenAddr={self.address}", "-storageDataPath=n0", "-retentionPeriod=100y"]
-        self.run(position, [str(packages.program("victoriametrics")), *options, "-search.disableCache"])
+        self.run(
+            position,
+            [
+                str(packages.program("victoriametrics")),
+                *options,
+                "-search.disableCache",
+                *self._further_options,
+            ],
+        )
 
     def leader(self) -> int:
         return 0
