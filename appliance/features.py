@@ -43,7 +43,8 @@ Alarms count by the kinds of well-known meters. It also brings separate database
 and ends of imported series, messages about silent series, and silences of devices behind a bridge."""
 
 V0_6: Final = 16
-"""0.6.0 stores the newer readings of a sensor that numbers its writes from 1 again. Its store has tombstones."""
+"""0.6.0 stores the newer readings of a sensor that numbers its writes from 1 again. Its store has tombstones, and
+summaries of blocks."""
 
 LEVEL: Final = V0_6
 """The highest level that this version knows."""

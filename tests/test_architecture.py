@@ -36,7 +36,10 @@ TOP_FLOOR = 9
 """The floor whose parts may import each other: __main__ calls cli, cli calls config and daemon."""
 
 INNER_ORDER = {
-    "tsdb": ["encoding", "", "series", "index", "format", "query", "compaction"],
+    "tsdb": [
+        "encoding", "", "series", "index", "format", "query/pieces", "query/sources", "query/reader", "query/iterator",
+        "query/windows", "query/corrected", "query/summaries", "query", "compaction",
+    ],
     "ingest": ["", "http", "influx", "spool", "wired"],
     "mqtt": [
         "broker/commits", "messages", "discovery", "", "source", "broker", "broker/codec", "broker/sessions",

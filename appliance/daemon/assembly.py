@@ -75,7 +75,7 @@ _LOGGED_KINDS = frozenset(
     {
         "became_leader", "became_follower", "became_candidate", "started_pre_vote", "won_pre_vote", "granted_vote",
         "requested_vote", "adopted_term", "truncated", "installed", "stepped_down", "asked_to_take_over",
-        "quarantined", "connected", "disconnected", "checkpointed", "trimmed",
+        "quarantined", "connected", "disconnected", "checkpointed", "trimmed", "summaries_damaged",
     }
 )  # fmt: skip
 """The consensus events that are logged at INFO. The others, most of which come with each write, are DEBUG."""

@@ -181,7 +181,7 @@ class NodeCore:
         self.clock_exchange: ClockExchange = ClockExchange(
             self, self.housekeeping.add_space_report, lambda: self.housekeeping.shortage
         )
-        self.scrub: Scrub = Scrub(self, me.member_id, journal)
+        self.scrub: Scrub = Scrub(self, me.member_id, journal, self.housekeeping.checkpoints.backfill.rebuild)
         self.key_expiry = KeyExpiry(self)
         self.retention: RetentionKeeper = RetentionKeeper(self, self.housekeeping.space)
         self.handover = Handover(self, self.housekeeping)

@@ -222,6 +222,7 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
             index=tables.position.index,
             is_segmented=is_segmented,
             has_tombstones=tables.feature_level >= features.V0_6,
+            has_summaries=tables.feature_level >= features.V0_6,
         ),
         producers=producers.captures.begin(changed, _producer_record, lambda one: one.producer_id),
         alarms=tables.alarms.captures.begin(instances, _instance_record, lambda instance: instance.key),
@@ -277,8 +278,7 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     tables.keys.revision = meta.revision
     tables.series.next_ref = meta.next_series_ref
     tables.producers.uses = meta.producer_uses
-    if (record := reader.get("meta", FEATURES_KEY)) is not None:
-        tables.feature_level = decode_features(record)
+    tables.feature_level = stored_feature_level(reader)
     if (record := reader.get("meta", DELETES_KEY)) is not None:
         tables.series.delete_counts.counters = decode_deletes(record)
     if (record := reader.get("meta", TIMES_KEY)) is not None:
@@ -307,6 +307,11 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     tables.series.last_texts.load(load_last_texts(reader, loaded.columns))
     record = reader.get("meta", RETENTION_KEY)
     tables.retention.clock = _first_retention_clock(tables) if record is None else decode_retention(record)
+
+
+def stored_feature_level(reader: StoreReader) -> int:
+    record = reader.get("meta", FEATURES_KEY)
+    return features.FIRST if record is None else decode_features(record)
 
 
 def _first_retention_clock(tables: Tables) -> RetentionClock:

@@ -49,6 +49,7 @@ from appliance.state.tables import Tables
 from appliance.state.term_ends import with_end
 from appliance.storage.store import StoreReader
 from appliance.tsdb.compaction.compact import compact_some
+from appliance.tsdb.compaction.summary_backfill import BackfillPosition, BackfillStep, backfill_some
 from appliance.tsdb.compaction.tail_writer import CompactionBatch
 from appliance.tsdb.corrections import Corrections
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
@@ -325,6 +326,10 @@ class StateMachine(StateReads):
         they have more.
         """
         return compact_some(read, self._options, bytes_max=bytes_max)
+
+    def summarize_some(self, reader: StoreReader, position: BackfillPosition) -> BackfillStep:
+        """Return the next summaries that the store lacks. Any thread, while nothing else writes to the store."""
+        return backfill_some(reader, position, self._options.summaries)
 
     def moved(self, batch: CompactionBatch) -> None:
         """Record where a committed compaction has put the readings of its series."""

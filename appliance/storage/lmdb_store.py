@@ -37,11 +37,12 @@ from appliance.storage.lmdb_environment import (
 from appliance.storage.lmdb_files import check_data_file
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record, sound_payload
 from appliance.storage.store import (
+    DERIVED_TABLES,
     TABLE_BYTES,
-    TABLES,
     Record,
     StoreBatch,
     StorePages,
+    all_records,
     full_key,
     prefix_stop,
 )
@@ -210,21 +211,23 @@ class LmdbReader:
             for key, record in cursor:
                 stored = bytes(key)
                 if stored >= end:
-                    self._check_neighbour(cursor)
+                    self._check_neighbour(cursor, table_byte)
                     return
                 payload = sound_payload(stored, record)
                 if payload is None:
                     payload = bytes(decode_record(stored, record, where=f"store {table} {stored[1:].hex()}"))
                 yield stored[1:], payload
 
-    def keys(self, table: str) -> Iterator[bytes]:
+    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         table_byte = TABLE_BYTES[table]
+        end = prefix_stop(table_byte) if stop is None else table_byte + stop
+        assert end is not None
         with lmdb_errors(f"store {table}"), self._opened().cursor() as cursor:
-            found = self._seek(cursor, table_byte)
+            found = self._seek(cursor, table_byte + start)
             while found:
                 stored = bytes(cursor.key())
-                if not stored.startswith(table_byte):
-                    self._check_neighbour(cursor)
+                if stored >= end:
+                    self._check_neighbour(cursor, table_byte)
                     return
                 yield stored[1:]
                 found = cursor.next()
@@ -236,25 +239,27 @@ class LmdbReader:
         """
         has_previous = cursor.prev() if cursor.set_range(start) else cursor.last()
         if has_previous:
-            self._check_neighbour(cursor)
+            self._check_neighbour(cursor, start[:1])
             return cursor.next()
         return cursor.first()
 
-    def _check_neighbour(self, cursor: lmdb.Cursor[memoryview]) -> None:
-        """Verify the checksum of a record just outside a scanned range.
+    def _check_neighbour(self, cursor: lmdb.Cursor[memoryview], table_byte: bytes) -> None:
+        """Verify the checksum of a record just outside a scanned range of a table.
 
         A flipped bit in its key may have moved it there.
         """
         stored = bytes(cursor.key())
-        if stored not in self._sound_neighbours:
-            table = _TABLE_NAMES.get(stored[:1], stored[:1].hex())
+        if stored in self._sound_neighbours:
+            return
+        table = _TABLE_NAMES.get(stored[:1], stored[:1].hex())
+        # Damage in a derived table is no concern of another, unless the record is sound as one of that other.
+        is_derived = table in DERIVED_TABLES and stored[:1] != table_byte
+        if not is_derived or sound_payload(table_byte + stored[1:], cursor.value()) is not None:
             decode_record(stored, cursor.value(), where=f"store {table} {stored[1:].hex()}")
             self._sound_neighbours.add(stored)
 
     def records(self) -> Iterator[Record]:
-        for table in TABLES:
-            for key, value in self.scan(table):
-                yield table, key, value
+        return all_records(self)
 
     def close(self) -> None:
         if self._transaction is not None:

@@ -11,7 +11,7 @@ from typing import Self
 
 from appliance.model import Position
 from appliance.storage.batch import LOG_START
-from appliance.storage.store import TABLES, Record, StoreBatch, StoreReader
+from appliance.storage.store import TABLES, Record, StoreBatch, StoreReader, all_records
 
 
 class Overlay:
@@ -79,11 +79,11 @@ class Overlay:
         )
         return iter(heapq.merge(kept, put))
 
-    def keys(self, table: str) -> Iterator[bytes]:
-        return (key for key, _ in self.scan(table))
+    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        return (key for key, _ in self.scan(table, start, stop))
 
     def records(self) -> Iterator[Record]:
-        return ((table, key, value) for table in TABLES for key, value in self.scan(table))
+        return all_records(self)
 
     def _is_unchanged(self, table: str, key: bytes) -> bool:
         return (table, key) not in self._changes and not key.startswith(self._deleted_prefixes.get(table, ()))

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol, Self
 
 from msgspec import Struct
 
+from appliance.errors import CorruptData
 from appliance.model import Position
 
 TABLES: Final = (
@@ -40,8 +41,12 @@ TABLES: Final = (
     "descriptions",
     "corrections",
     "tombstones",
+    "summaries",
 )
 """The names of the tables. Durable: the position in this tuple is the first byte of a key. New tables go to the end."""
+
+DERIVED_TABLES: Final = frozenset({"summaries"})
+"""The tables that are computed from others. Any record may be missing, so damage in them harms no other read."""
 
 KEY_BYTES_MAX: Final = 510
 """The longest key. LMDB's limit is 511, and one byte names the table."""
@@ -95,8 +100,8 @@ class StoreReader(Protocol):
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield verified (key, value) with start <= key < stop in byte order. With stop None, scan to the end."""
 
-    def keys(self, table: str) -> Iterator[bytes]:
-        """Yield the keys in byte order. The values are neither read nor verified."""
+    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        """Yield the keys of `scan`. The values are neither read nor verified."""
 
     def records(self) -> Iterator[Record]:
         """Yield all records in the order that is fastest for an Installer: tables as in TABLES, keys ascending."""
@@ -159,6 +164,17 @@ class Installer(Protocol):
 
     def abort(self) -> None:
         """Discard the install. Idempotent; after finish it does nothing."""
+
+
+def all_records(reader: StoreReader) -> Iterator[Record]:
+    """Yield the records of `StoreReader.records`. A derived table ends at its first damaged record."""
+    for table in TABLES:
+        try:
+            for key, value in reader.scan(table):
+                yield table, key, value
+        except CorruptData:
+            if table not in DERIVED_TABLES:
+                raise
 
 
 def full_key(table: str, key: bytes) -> bytes:

@@ -37,6 +37,27 @@ class SegmentSizes(Struct, frozen=True):
     """The blocks of dropped readings that one transaction deletes. It reads each of them: 16 MB."""
 
 
+class SummarySizes(Struct, frozen=True):
+    """When summaries of blocks are written, and how large they are. Members may differ in these."""
+
+    row_readings_min: int = 2_048
+    """The least readings of an average row: about a block's worth, so that summaries add about 1% to the store."""
+
+    record_rows_max: int = 1_024
+    """The most rows of a record: 60 KB. A cold disk reads few large records faster, and a late block rewrites one."""
+
+    due_blocks: int = 16
+    """The newest blocks that wait for one record. A record for each block would add half to what it writes."""
+
+    backfill_readings_max: int = 1 << 21
+    """The readings that one step of the backfill decodes. A checkpoint that becomes due waits for it."""
+
+    @property
+    def due_readings(self) -> int:
+        """The readings in new blocks that are worth a record, however few the blocks are."""
+        return self.due_blocks * self.row_readings_min
+
+
 class TsdbOptions(Struct, frozen=True):
     """Bounds and sizes of the engine."""
 
@@ -47,3 +68,4 @@ class TsdbOptions(Struct, frozen=True):
     """Blocks are cut to fill the store's pages. This size is used for a store without a page size."""
 
     segments: SegmentSizes = field(default_factory=SegmentSizes)
+    summaries: SummarySizes = field(default_factory=SummarySizes)

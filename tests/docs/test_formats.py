@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 
 from appliance.storage.store import TABLES
+from appliance.tsdb.format.summaries import Summaries
 from appliance.tsdb.series.stats import COLUMNS
 from tests.docs.pages import ROOT
 
@@ -125,10 +126,11 @@ def test_every_later_format_that_a_decoder_takes_is_shown_for_its_table() -> Non
     ] == []
 
 
-def test_the_columns_of_the_series_stats_are_listed_in_their_order() -> None:
-    text = text_about("tsdb/format/stats.py")
-    assert re.findall(r"`(\w+)`", "".join(re.findall(r"^\| `.*?\|", text, re.MULTILINE))) == list(COLUMNS)
-    assert f"each of the {len(COLUMNS)} columns" in text
+@pytest.mark.parametrize(("module", "columns"), [("stats", COLUMNS), ("summaries", Summaries._fields)])
+def test_the_columns_of_a_record_are_listed_in_their_order(module: str, columns: tuple[str, ...]) -> None:
+    text = text_about(f"tsdb/format/{module}.py")
+    assert re.findall(r"`(\w+)`", "".join(re.findall(r"^\| `.*?\|", text, re.MULTILINE))) == list(columns)
+    assert f"each of the {len(columns)} columns" in text
 
 
 def test_a_layout_that_differs_from_its_diagram_is_noticed() -> None:

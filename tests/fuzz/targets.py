@@ -105,12 +105,13 @@ from appliance.tools.importer.typed_export import read_typed_export, typed_form
 from appliance.tools.importer.workbook import read_workbook
 from appliance.tsdb.encoding.batch import Batch, name_id, ref_id
 from appliance.tsdb.encoding.batch_codec import encode_batch
-from appliance.tsdb.encoding.chunks import load_chunk
+from appliance.tsdb.encoding.chunks import Span, load_chunk
 from appliance.tsdb.encoding.columns import decode_columns, encode_columns
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.format.blocks import decode_block
 from appliance.tsdb.format.row_groups import Readings, decode_row_groups, decode_series_of, encode_row_group
+from appliance.tsdb.format.summaries import Summaries, decode_summaries, encode_summaries, summaries_of
 from appliance.tsdb.format.texts import TextRecord, decode_texts, encode_texts
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.present_readings import decode_group
@@ -229,6 +230,10 @@ def _deflated(data: bytes) -> None:
 
 def _configuration(data: bytes) -> None:
     decode_configuration(7, data)
+
+
+def _summaries(data: bytes) -> None:
+    decode_summaries(data[:24], data[24:])
 
 
 def _block(data: bytes) -> None:
@@ -620,6 +625,15 @@ def _blocks() -> list[bytes]:
     return [key + value for table, key, value in sample_records() if table == "blocks"]
 
 
+def _summary_records() -> list[bytes]:
+    row = dict.fromkeys(Summaries._fields, 1)
+    rows = [row | {"begin": time, "end": time + 1} for time in range(0, 40, 2)]
+    records = (
+        encode_summaries(1, Span(0, 99), summaries_of(rows[:count], ValueType.FLOAT)) for count in (1, 20)
+    )
+    return [key + value for _, key, value in records]
+
+
 def _store_records() -> list[bytes]:
     records = sample_records(RELEASED_LEVELS[0]) + sample_records()
     return [bytes([place]) + value for place, (_, _, value) in enumerate(records)]
@@ -674,6 +688,7 @@ TARGETS: Final[dict[str, Target]] = {
         _configuration, [encode_configuration(Configuration(2, MEMBERS, (MemberId(9),), 2))], (Fatal,), 100
     ),
     "block": Target(_block, _blocks(), DAMAGED, 400),
+    "summaries": Target(_summaries, _summary_records(), DAMAGED, 400),
     "texts": Target(_texts, _text_records(), DAMAGED, 200),
     "row_group": Target(_row_group, _row_groups(), DAMAGED, 400),
     "present_readings": Target(_present_readings, [b"\x01" + bytes(50)], DAMAGED, 100),

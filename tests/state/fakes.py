@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
+from functools import cached_property
 from types import TracebackType
 from typing import Any, Self
 
@@ -16,6 +18,7 @@ from appliance.state import Applied, CheckpointWork, OperationResult, StateMachi
 from appliance.state.operations import encode_columns, encode_command, raise_feature_level, write_readings
 from appliance.storage.store import TABLES, Record, Store, StoreBatch
 from appliance.times.nanoseconds import TIME_MAX
+from appliance.tsdb.compaction.summary_backfill import BackfillPosition, backfill_some
 from appliance.tsdb.compaction.tail_writer import CompactionBatch
 from appliance.tsdb.encoding.columns import value_dtype
 from appliance.tsdb.options import SegmentSizes
@@ -45,13 +48,18 @@ class FakeReader:
     def scan(
         self, table: str, start: bytes = b"", stop: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        for (name, key), value in sorted(self._tables.items()):
+        for name, key in self._keys[bisect_left(self._keys, (table, start)) :]:
             assert not self.is_closed
-            if name == table and key >= start and (stop is None or key < stop):
-                yield key, value
+            if name != table or (stop is not None and key >= stop):
+                return
+            yield key, self._tables[name, key]
 
-    def keys(self, table: str) -> Iterator[bytes]:
-        for key, _ in self.scan(table):
+    @cached_property
+    def _keys(self) -> list[tuple[str, bytes]]:
+        return sorted(self._tables)
+
+    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        for key, _ in self.scan(table, start, stop):
             yield key
 
     def records(self) -> Iterator[Record]:
@@ -182,6 +190,18 @@ class Cluster:
             self.store.commit(batch.changes)
             self.state.moved(batch)
         return batch
+
+    def backfill(self) -> int:
+        """Compute and store all missing summaries. Return the number of transactions."""
+        count = 0
+        position: BackfillPosition | None = BackfillPosition()
+        while position is not None:
+            with self.store.snapshot() as reader:
+                changes, position = backfill_some(reader, position, self.options.summaries)
+            if changes is not None:
+                self.store.commit(changes)
+                count += 1
+        return count
 
     def restored(self) -> StateMachine:
         """Return the state of the last checkpoint."""

@@ -25,6 +25,7 @@ OF_READINGS = {
     "sheets",
     "texts",
     "tombstones",
+    "summaries",
 }
 """The tables whose layout differs between nodes. test_checkpoint.py shows that the hash has their readings."""
 

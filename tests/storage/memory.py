@@ -33,10 +33,10 @@ from appliance.storage.journal import RecoveredJournal
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record
 from appliance.storage.store import (
     TABLE_BYTES,
-    TABLES,
     Record,
     StoreBatch,
     StorePages,
+    all_records,
     full_key,
     prefix_stop,
 )
@@ -258,16 +258,15 @@ class MemoryReader:
             where = f"store {table} {stored[1:].hex()}"
             yield stored[1:], bytes(decode_record(stored, self._image.records[stored], where=where))
 
-    def keys(self, table: str) -> Iterator[bytes]:
+    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         table_byte = TABLE_BYTES[table]
-        for stored in self._image.keys(table_byte, prefix_stop(table_byte)):
+        end = prefix_stop(table_byte) if stop is None else table_byte + stop
+        for stored in self._image.keys(table_byte + start, end):
             assert self._is_open, "the reader is closed"
             yield stored[1:]
 
     def records(self) -> Iterator[Record]:
-        for table in TABLES:
-            for key, value in self.scan(table):
-                yield table, key, value
+        return all_records(self)
 
     def close(self) -> None:
         self._is_open = False

@@ -343,6 +343,7 @@ def test_scan_is_half_open(card: Card) -> None:
         assert [key[0] for key, _ in reader.scan("keys", b"\7")] == [7, 8, 9]
         assert list(reader.scan("keys", b"\6", b"\3")) == []
         assert list(reader.keys("keys")) == [bytes([byte]) for byte in range(10)]
+        assert list(reader.keys("keys", b"\x02", b"\x04")) == [b"\x02", b"\x03"]
         assert list(reader.keys("policies")) == []
 
 

@@ -21,7 +21,7 @@ from appliance.storage.layout import entry_key
 from appliance.storage.lmdb_environment import lmdb_errors
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_store import LmdbStore
-from appliance.storage.store import TABLES, StoreBatch
+from appliance.storage.store import TABLE_BYTES, TABLES, StoreBatch
 
 MIB = 1 << 20
 
@@ -475,6 +475,32 @@ def test_the_keys_of_a_table_end_at_the_next_whose_first_record_is_checked(tmp_p
         file.write(b"!")
     with store.snapshot() as reader, pytest.raises(CorruptData, match=f"store {TABLES[1]} 6b"):
         list(reader.keys(TABLES[0]))
+
+
+def store_with_a_changed_byte(folder: Path, found: bytes, byte: bytes) -> LmdbStore:
+    """Return a store whose last two tables have a record each, with the first byte of `found` replaced on disk."""
+    store = LmdbStore.create(folder, map_bytes=MIB)
+    store.commit(StoreBatch(Position(2, 1), [("tombstones", b"kept", b"1"), ("summaries", b"k", b"derived")]))
+    with (folder / "store.1/data.mdb").open("r+b") as file:
+        file.seek(file.read().index(found))
+        file.write(byte)
+    return store
+
+
+def test_damage_in_a_derived_table_stops_only_its_own_scans(tmp_path: Path) -> None:
+    with store_with_a_changed_byte(tmp_path, b"derived", b"!").snapshot() as reader:
+        assert list(reader.keys("tombstones")) == [b"kept"]
+        assert list(reader.records()) == [("tombstones", b"kept", b"1")]
+        with pytest.raises(CorruptData, match="store summaries"):
+            list(reader.scan("summaries"))
+        with pytest.raises(CorruptData, match="store summaries"):
+            list(reader.keys("summaries", b"l"))
+
+
+def test_a_record_that_damage_has_moved_into_a_derived_table_is_missed(tmp_path: Path) -> None:
+    store = store_with_a_changed_byte(tmp_path, TABLE_BYTES["tombstones"] + b"kept", TABLE_BYTES["summaries"])
+    with store.snapshot() as reader, pytest.raises(CorruptData):
+        list(reader.scan("tombstones"))
 
 
 def test_an_install_starts_from_nothing_and_its_abort_frees_the_disk_at_once(tmp_path: Path) -> None:

@@ -95,7 +95,7 @@ def test_keys_of_the_store_are_durable() -> None:
     assert TABLES == (
         "meta", "members", "producers", "keys", "series", "latest", "heads", "outcomes", "blocks", "access",
         "late", "policies", "alarms", "gone", "facts", "segments", "sheets", "texts", "settings", "broker",
-        "descriptions", "corrections", "tombstones",
+        "descriptions", "corrections", "tombstones", "summaries",
     )  # fmt: skip
     assert POSITION_KEY == b"\0position"
 

@@ -78,8 +78,8 @@ class _StoppableReader:
             yield item
             self._check()
 
-    def keys(self, table: str) -> Iterator[bytes]:
-        return self._reader.keys(table)
+    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        return self._reader.keys(table, start, stop)
 
     def records(self) -> Iterator[Record]:
         return self._reader.records()

@@ -1,7 +1,8 @@
 """Regular check of everything on disk, once per scrub_interval_ns, so that damage is found early.
 
 It verifies the checksum of every record in the journal and in the store, and decodes every block to its columns.
-Damage puts the node into quarantine: it reports the location, and is rebuilt from its peers.
+Damage puts the node into quarantine: it reports the location, and is rebuilt from its peers. Summaries are
+computed again from their blocks. A wrong one costs no reading, so the node only rebuilds them.
 
 Invariant: the pool reads one slice at a time, at scrub_bytes_per_second on average. The scrub causes no writes of its
 own. Checkpoints store its progress and the time of its last end (record `scrub` of meta, for this member only), so
@@ -13,11 +14,12 @@ that a restart repeats at most the work since the last checkpoint. Loop thread.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from appliance.errors import CorruptData
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, KIB
 from appliance.model import MemberId
 from appliance.node.parts import NodeParts
@@ -25,6 +27,7 @@ from appliance.node.scheduler import SLACK_NS
 from appliance.storage.journal import NodeJournal
 from appliance.storage.store import TABLES, Record, StoreReader
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.compaction.summarize import check_summaries
 from appliance.tsdb.format.texts import decode_texts
 from appliance.tsdb.query.reader import check_record
 
@@ -36,6 +39,7 @@ WALL_CLOCK_POLL_NS: Final = 60 * SECOND_NS
 
 _FORMAT: Final = b"\x01"
 _RECORD: Final = struct.Struct(">QqBH")
+_SUMMARIES: Final = TABLES.index("summaries")
 _JOURNAL: Final = len(TABLES)
 """Number of the journal, which is read after the store's tables."""
 
@@ -50,10 +54,21 @@ class Cursor(Struct, frozen=True):
     key: bytes = b""
 
 
+class Slice(NamedTuple):
+    """The result of checking a slice. following: where to go on, or None at the end."""
+
+    following: Cursor | None
+    read_bytes: int
+    has_wrong_summary: bool = False
+
+
 class Scrub:
     """Reads and checks the store and the journal at intervals, in rate-limited slices."""
 
-    def __init__(self, node: NodeParts, member: MemberId, journal: NodeJournal) -> None:
+    def __init__(
+        self, node: NodeParts, member: MemberId, journal: NodeJournal, rebuild_summaries: Callable[[], None]
+    ) -> None:
+        self._rebuild_summaries = rebuild_summaries
         self._node = node
         self._member = member
         self._journal = journal
@@ -120,8 +135,11 @@ class Scrub:
         # An end in the future was noted with a wrong clock, so its real time is not known.
         return not ended_ns or not 0 <= now_wall_ns - ended_ns < self._node.options.scrub_interval_ns
 
-    def _on_slice_read(self, result: tuple[Cursor | None, int]) -> None:
-        self._cursor, size = result
+    def _on_slice_read(self, result: Slice) -> None:
+        self._cursor, size, has_wrong_summary = result
+        if has_wrong_summary:
+            self._node.events.record("summaries_damaged", self._node.log.term, self._node.log.last_index)
+            self._rebuild_summaries()
         self._is_reading = False
         self._read_bytes += size
         self._due_ns = (
@@ -144,10 +162,8 @@ class Scrub:
             self._cursor = Cursor(table, record[1 + _RECORD.size :]) if is_running else None
 
 
-def read_slice(
-    store: StoreReader, journal: NodeJournal, cursor: Cursor, anchor: int, last: int
-) -> tuple[Cursor | None, int]:
-    """Verify about SLICE_BYTES from `cursor` on. Return the next cursor, or None at the end, and the bytes read.
+def read_slice(store: StoreReader, journal: NodeJournal, cursor: Cursor, anchor: int, last: int) -> Slice:
+    """Verify about SLICE_BYTES from `cursor` on.
 
     store: opened on the loop, where stores are replaced, and closed here. anchor, last: indexes of the journal, read
     on the loop. If nothing is found before `last`, the entries were trimmed meanwhile, and the next slice starts at
@@ -155,21 +171,41 @@ def read_slice(
     """
     size = 0
     with store as reader:
+        if cursor.table == _SUMMARIES:
+            return _read_summaries(reader, cursor.key)
         if cursor.table < _JOURNAL:
             for table, key, record in _records(reader, cursor):
                 check_store_record(table, key, record)
                 size += len(key) + len(record)
                 if size >= SLICE_BYTES:
-                    return Cursor(TABLES.index(table), key + b"\0"), size
-            return Cursor(_JOURNAL, b""), size
+                    return Slice(Cursor(TABLES.index(table), key + b"\0"), size)
+            return Slice(Cursor(_SUMMARIES if cursor.table < _SUMMARIES else _JOURNAL), size)
     index = max(int.from_bytes(cursor.key, "big"), anchor)
     entries = journal.read(index + 1, count_max=1_024, bytes_max=SLICE_BYTES)
     if not entries:
         if index < last:
-            return cursor, size
+            return Slice(cursor, size)
         journal.verify_ring()
-        return None, size
-    return Cursor(_JOURNAL, entries[-1][1].to_bytes(8, "big")), sum(len(entry[0]) for entry in entries)
+        return Slice(None, size)
+    return Slice(Cursor(_JOURNAL, entries[-1][1].to_bytes(8, "big")), sum(len(entry[0]) for entry in entries))
+
+
+def _read_summaries(reader: StoreReader, start: bytes) -> Slice:
+    """Check records of summaries from a key on. After a wrong one, the rest is skipped: all will be rebuilt."""
+    size = 0
+    records = reader.scan("summaries", start)
+    while size < SLICE_BYTES:
+        try:
+            key, record = next(records)
+        except StopIteration:
+            return Slice(Cursor(_SUMMARIES + 1), size)
+        except CorruptData:
+            return Slice(Cursor(_SUMMARIES + 1), size, has_wrong_summary=True)
+        is_right, block_bytes = check_summaries(reader, key, record)
+        size += len(record) + block_bytes
+        if not is_right:
+            return Slice(Cursor(_SUMMARIES + 1), size, has_wrong_summary=True)
+    return Slice(Cursor(_SUMMARIES, key + b"\0"), size)
 
 
 def check_store_record(table: str, key: bytes, record: bytes) -> None:
@@ -181,7 +217,8 @@ def check_store_record(table: str, key: bytes, record: bytes) -> None:
 
 
 def _records(reader: StoreReader, cursor: Cursor) -> Iterator[Record]:
-    for number in range(cursor.table, len(TABLES)):
+    """Yield the records from the cursor on, up to the summaries or the journal."""
+    for number in range(cursor.table, _SUMMARIES if cursor.table < _SUMMARIES else _JOURNAL):
         start = cursor.key if number == cursor.table else b""
         for key, record in reader.scan(TABLES[number], start):
             yield TABLES[number], key, record

@@ -19,6 +19,7 @@ from appliance.model import Position
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.quota import Space, deletes_readings, frees_space
+from appliance.node.upkeep.backfill import SummaryBackfill
 from appliance.node.upkeep.compaction import Compactions
 from appliance.node.upkeep.replay_cost import replay_cost_us, replay_limit_us
 from appliance.state import Applied
@@ -188,6 +189,9 @@ class Checkpoints:
         self._is_voter = node.me.member_id in node.state.configuration.voters
 
         self.compactions = Compactions(node, space, self._compacted)
+        self.backfill = SummaryBackfill(
+            node, space, on_written=self._compacted, request_checkpoint=lambda: self.request(lambda _: None)
+        )
         self.run: CheckpointRun | None = None
         """The running checkpoint."""
 
@@ -257,6 +261,7 @@ class Checkpoints:
         self.run = None
         self._is_voter = self._node.me.member_id in self._node.state.configuration.voters
         self.compactions.installed()
+        self.backfill.installed()
         self._next_callers = [*self._callers, *self._next_callers]
         self._callers = []
         self.latest = position
@@ -279,21 +284,27 @@ class Checkpoints:
             if not receiver.is_finishing:  # its store is about to be replaced
                 self._advance(self.run)
             return
-        if receiver.is_receiving or receiver.is_finishing:
+        if receiver.is_receiving or receiver.is_finishing or self.backfill.is_busy:
             return
         has_deleted = self.needs_deleted_space() and not is_dropping
         is_needed = bool(self._next_callers) or has_deleted or self._space.log_can_shrink
         if self.compactions.blocks_checkpoint or not (is_needed or self._is_due()):
-            self.compactions.advance()
+            self._advance_between()
             return
         if self._node.state.position.index <= self.latest.index:
             self.answer_callers()
-            self.compactions.advance()
+            self._advance_between()
             return
         if has_deleted:
             self._freed_disk_ns = self._node.clock.monotonic_ns()
         self.run = self._begin()
         self._advance(self.run)
+
+    def _advance_between(self) -> None:
+        """Make a step of the work between checkpoints: a compaction, or else the backfill of summaries."""
+        self.compactions.advance()
+        if not self.compactions.is_active:
+            self.backfill.advance()
 
     def needs_deleted_space(self) -> bool:
         """Return whether the quota or the disk needs the space of data that was deleted since the last checkpoint."""
@@ -366,6 +377,7 @@ class Checkpoints:
             )
             self.store_bytes = run.store_bytes
             self.compactions.checkpointed()
+            self.backfill.checkpointed()
             self._node.scheduler.emit(Event.STORAGE)
 
     def _advance(self, run: CheckpointRun) -> None:

@@ -157,6 +157,7 @@ class Housekeeping:
             self._refusals.lasting_from_ns,
             *self.members_with_space.expiries_ns(),
             self.checkpoints.pause_ends_ns,
+            self.checkpoints.backfill.due_ns,
         ):
             if due_ns is not None and due_ns > began_ns:
                 self._job.wake_at(due_ns)

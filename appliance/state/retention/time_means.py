@@ -14,8 +14,7 @@ import numpy as np
 from appliance.state.retention.emptied_windows import Windows
 from appliance.state.retention.roll_up_windows import RollUpWindows
 from appliance.times.nanoseconds import TIME_MIN
-from appliance.tsdb.encoding.columns import Columns, find
-from appliance.tsdb.query.aggregate import without_nan
+from appliance.tsdb.encoding.columns import Columns, find, without_nan
 from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.held import changing_windows, time_mean_steps
 from appliance.tsdb.query.series_reader import SeriesReader

@@ -24,7 +24,7 @@ from appliance.storage.remains.lmdb_pages import (
     Location,
     UnreliableFile,
 )
-from appliance.storage.store import TABLE_BYTES, TABLES, Record, full_key, prefix_stop
+from appliance.storage.store import TABLE_BYTES, Record, all_records, full_key, prefix_stop
 
 
 class StoreRemains:
@@ -124,8 +124,8 @@ class StoreRemains:
     ) -> Iterator[tuple[bytes, bytes]]:
         return ((key[1:], self._value(key, self._records[key])) for key in self._keys_in(table, start, stop))
 
-    def keys(self, table: str) -> Iterator[bytes]:
-        return (key[1:] for key in self._keys_in(table, b"", None))
+    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        return (key[1:] for key in self._keys_in(table, start, stop))
 
     def _keys_in(self, table: str, start: bytes, stop: bytes | None) -> Iterator[bytes]:
         keys = self._keys
@@ -133,7 +133,7 @@ class StoreRemains:
         return (keys[index] for index in range(begin, end))
 
     def records(self) -> Iterator[Record]:
-        return ((table, key, value) for table in TABLES for key, value in self.scan(table))
+        return all_records(self)
 
     def close(self) -> None:
         self._pages.close()

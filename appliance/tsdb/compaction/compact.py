@@ -89,7 +89,7 @@ class _Compaction:
         self._sizes = options.segments
         self._row_group_bytes = block_target(options.page_bytes)
         self._store = StoredReadings(reader)
-        self._tails = TailWriter(reader, page_bytes=options.page_bytes)
+        self._tails = TailWriter(reader, options)
 
     def next_batch(self) -> CompactionBatch:
         first = self._target.reached + 1
@@ -151,9 +151,10 @@ class _Compaction:
         text_refs = stats.refs[columns[KIND] == TEXT_KIND]
         target, row_groups = self._add_row_groups(_only(readings, refs[~goes_to_tail]), text_refs)
         target = target._replace(reached=int(refs[-1]))
-        puts = [*self._tails.puts, *row_groups, target.record]
+        puts, deletes, prefixes = self._tails.finish()
+        puts += [*row_groups, target.record]
         puts.append(stats_record(int(refs[0]) >> GROUP_BITS, columns, stats.roll_ups))
-        changes = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
+        changes = StoreBatch(self._reader.position, puts, deletes, prefixes)
         return CompactionBatch(changes, refs, columns[PLACEMENT, chosen])
 
     def _readings_between(

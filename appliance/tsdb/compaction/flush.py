@@ -67,17 +67,19 @@ class SeriesCapture:
         index: int,
         is_segmented: bool,
         has_tombstones: bool,
+        has_summaries: bool,
     ) -> None:
         """Freeze the head and begin to copy the stats, as of log entry `index`.
 
-        is_segmented: all nodes can read segments. has_tombstones: they can read tombstones too.
+        is_segmented: all nodes can read segments. has_tombstones, has_summaries: they know these tables too.
         """
         stats = table.stats
-        self._page_bytes = options.page_bytes
+        self._options = options
         self._sizes = options.segments
         self._index = index
         self._is_segmented = is_segmented
         self._has_tombstones = has_tombstones
+        self._has_summaries = has_summaries
         self._stats = stats.begin_copy()
         self._text_refs = stats.head.texts.changed_refs
         self._last_texts = stats.head.texts.view.last
@@ -127,9 +129,10 @@ class SeriesCapture:
         if self._has_tombstones:
             # First, because a tombstone must not hide the blocks of its own checkpoint.
             self._add_tombstones(StoredTombstones(reader), puts, deletes)
-        writer = TailWriter(reader, page_bytes=self._page_bytes)
+        writer = TailWriter(reader, self._options, begins_summaries=self._has_summaries)
         self._write_tails(writer, reader)
-        for written in (writer, self._texts):
+        tails = writer.finish()
+        for written in (tails, self._texts):
             puts.extend(written.puts)
             deletes.extend(written.deletes)
         if self._segment is not None:
@@ -138,7 +141,11 @@ class SeriesCapture:
             self._add_stats(puts, deletes)
         for ref in self._dropped:
             deletes.extend((table, encode_id(ref)) for table in ("series", "heads"))
-        return [(table, encode_id(ref)) for ref in self._dropped for table in ("blocks", "late", "texts")]
+        own_tables = ("blocks", "late", "texts", "summaries")
+        return [
+            *tails.delete_prefixes,
+            *((table, encode_id(ref)) for ref in self._dropped for table in own_tables),
+        ]
 
     def release_some(self, table: SeriesTable) -> bool:
         """After the checkpoint is stored, update the live table and free the frozen head, in steps.
@@ -205,7 +212,7 @@ class SeriesCapture:
         puts: list[Record] = []
         holds_text = array[KIND] == TEXT_KIND
         is_text = holds_text[by_row.refs] if holds_text.any() else None
-        row_groups = cut_row_groups(readings, block_target(self._page_bytes), is_text)
+        row_groups = cut_row_groups(readings, block_target(self._options.page_bytes), is_text)
         for ordinal, (last, record) in enumerate(row_groups):
             puts.append(("sheets", row_group_key(0, self._index, last, ordinal), record))
             waiting_bytes += len(record)

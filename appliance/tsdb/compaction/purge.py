@@ -21,12 +21,14 @@ from appliance.tsdb.format.tombstones import Tombstone, hidden_in_block
 class Purged(Struct):
     """Changes of a series' stored blocks. removed_bytes: by how much they shrink.
 
-    has_spared: a block keeps hidden readings, because they are too few. is_complete: no further block is to purge.
+    spans: where the table `blocks` loses readings. has_spared: a block keeps hidden readings, because they are too few.
+    is_complete: no further block is to purge.
     """
 
     puts: list[Record] = field(default_factory=list)
     deletes: list[tuple[str, bytes]] = field(default_factory=list)
     removed_bytes: int = 0
+    spans: list[Span] = field(default_factory=list)
     has_spared: bool = False
     is_complete: bool = True
 
@@ -59,6 +61,10 @@ def purge(
             continue
         purged.deletes.append((table, key))
         purged.removed_bytes += size_bytes
+        if table == "blocks":
+            purged.spans += [
+                Span(max(one.first, block.min_time), min(one.last, block.max_time)) for one in spans
+            ]
         if left:
             put = encode_block(Block(block.series_ref, block.sequence, block.value_type, tuple(left)))
             purged.puts.append((table, *put))

@@ -106,7 +106,7 @@ class _Reclaim:
         self._sizes = options.segments
         self._is_space_short = is_space_short
         self._store = StoredReadings(reader)
-        self._writer = TailWriter(reader, page_bytes=options.page_bytes)
+        self._writer = TailWriter(reader, options)
 
     def next_batch(self, group: int, by_ref: dict[int, list[Tombstone]]) -> CompactionBatch:
         """Purge the tombstones of a group's series in order of refs, until the transaction is full."""
@@ -120,18 +120,17 @@ class _Reclaim:
             by_ref[ref] = self._purge_series(columns[:, stats.index_of(ref)], tombstones)
             if self._blocks_left <= 0 or self._writer.put_bytes >= self._sizes.slice_bytes:
                 break
-        puts = self._writer.puts
-        deletes = self._writer.deletes
+        puts, deletes, prefixes = self._writer.finish()
         store_tombstones(group, by_ref, puts, deletes)
         is_moved = (columns != before).any(axis=0)
         if is_moved.any():
             puts.append(stats_record(group, columns, stats.roll_ups))
-        changes = StoreBatch(position=self._reader.position, puts=puts, deletes=deletes)
+        changes = StoreBatch(self._reader.position, puts, deletes, prefixes)
         return CompactionBatch(changes, stats.refs[is_moved], columns[PLACEMENT, is_moved])
 
     @property
     def _blocks_left(self) -> int:
-        return self._sizes.purged_blocks_max - len(self._writer.deletes)
+        return self._sizes.purged_blocks_max - self._writer.deleted_count
 
     def _purge_series(self, column: NDArray[np.int64], tombstones: list[Tombstone]) -> list[Tombstone]:
         """Remove a series' hidden readings, and update its stats in `column`. Return the tombstones that stay."""

@@ -42,6 +42,7 @@ from appliance.tsdb.format.stats import GROUP_BITS, RollUps, StoredStats, stats_
 from appliance.tsdb.format.tails import decode_tail, encode_tail
 from appliance.tsdb.format.texts import decode_texts, encode_texts, scan_texts
 from appliance.tsdb.head import Head
+from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.iterator import read_ascending, rechunk
 from appliance.tsdb.query.reader import GATHERED_READINGS_MAX, StoredReadings
 from appliance.tsdb.series import stats
@@ -295,11 +296,11 @@ class SeriesRewrite:
             # The writer sees an empty store, so the tail of the piece before comes as new readings.
             row[stats.WAITING_BYTES] = row[stats.WAITING_COUNT] = 0
             waiting: Iterable[Chunk] = decode_tail(*tail[1:]).chunks if tail else ()
-            writer = TailWriter(Overlay.empty(), page_bytes=self._store.page_bytes)
+            writer = TailWriter(Overlay.empty(), TsdbOptions(page_bytes=self._store.page_bytes))
             placed = writer.add(stored_series(row), [*waiting, *raw_chunk(times, bits)])
             row[stats.SIZE_BYTES : stats.SIZE_BYTES + len(placed)] = placed
             row[stats.SPAN_MAX] = stats.span_bits(placed.span_max)
-            *blocks, tail = writer.puts
+            *blocks, tail = writer.finish().puts
             yield from blocks
         if tail:
             yield tail

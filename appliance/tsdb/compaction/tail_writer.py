@@ -19,6 +19,7 @@ from appliance.storage.store import Record, StoreBatch, StoreReader
 from appliance.tsdb.compaction.block_builder import KEPT_CHUNKS_MAX, BlockBuilder, block_target
 from appliance.tsdb.compaction.dedup import supersede
 from appliance.tsdb.compaction.purge import Purged
+from appliance.tsdb.compaction.summary_writer import ALL_SUMMARIES, BlockChanges, SummariesDamaged, follow
 from appliance.tsdb.encoding.chunks import Span, chunks_without
 from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
@@ -34,6 +35,7 @@ from appliance.tsdb.format.tails import (
     waiting_of,
 )
 from appliance.tsdb.format.tombstones import Tombstone, hidden_in_tail
+from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.stats import (
     COMPACTED_INDEX,
@@ -117,23 +119,56 @@ class CompactionBatch(NamedTuple):
     placement: NDArray[np.int64]
 
 
-class TailWriter:
-    """Collects the store's changes for the tails and blocks of series, in `puts` and `deletes`."""
+class Written(NamedTuple):
+    """The changes of a TailWriter, as in a StoreBatch."""
 
-    def __init__(self, reader: StoreReader, *, page_bytes: int) -> None:
+    puts: list[Record]
+    deletes: list[tuple[str, bytes]]
+    delete_prefixes: list[tuple[str, bytes]]
+
+
+class TailWriter:
+    """Collects the store's changes for the tails and blocks of series, and for the summaries of those."""
+
+    def __init__(self, reader: StoreReader, options: TsdbOptions, *, begins_summaries: bool = False) -> None:
+        """Begin without changes. begins_summaries: series without summaries may get some. Others are always kept up."""
         self._reader = reader
-        self._page_bytes = page_bytes
-        self._target = block_target(page_bytes)
-        self.puts: list[Record] = []
-        self.deletes: list[tuple[str, bytes]] = []
+        self._page_bytes = options.page_bytes
+        self._target = block_target(options.page_bytes)
+        self._summary_sizes = options.summaries
+        self._begins_summaries = begins_summaries
+        self._puts: list[Record] = []
+        self._deletes: list[tuple[str, bytes]] = []
+        self._block_changes: dict[int, BlockChanges] = {}
         self.put_bytes = 0
         self._purged_spans: dict[int, list[Span]] = {}
         """By ref, the spans whose blocks this transaction has changed already. The reader does not show that."""
 
+    @property
+    def deleted_count(self) -> int:
+        return len(self._deletes)
+
+    def finish(self) -> Written:
+        """Return all changes, with those that the summaries need. Call it once."""
+        for changes in self._block_changes.values():
+            try:
+                puts, deletes = follow(
+                    self._reader, changes, self._summary_sizes, may_begin=self._begins_summaries
+                )
+            except SummariesDamaged:
+                # The records that were computed so far are right, and are put after the deletion.
+                return Written(self._puts, self._deletes, [ALL_SUMMARIES])
+            self._puts += puts
+            self._deletes += deletes
+        return Written(self._puts, self._deletes, [])
+
     def add_purged(self, column: NDArray[np.int64], purged: Purged, tombstones: Sequence[Tombstone]) -> None:
         """Take over the result of a purge, and update the series' size in its stats. Call it before `add`."""
         self._purged_spans[int(column[REF])] = [one.span for one in tombstones]
-        self._change_blocks(purged.puts, purged.deletes)
+        if purged.deletes:
+            self._change_blocks(
+                stored_series(column.tolist()), purged.puts, purged.deletes
+            ).spans += purged.spans
         column[SIZE_BYTES] = max(column[SIZE_BYTES] - purged.removed_bytes, 0)
 
     def add(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
@@ -162,14 +197,25 @@ class TailWriter:
         return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting)
 
     def _put_tail(self, key: bytes, record: bytes) -> None:
-        self.puts.append(("heads", key, record))
+        self._puts.append(("heads", key, record))
         self.put_bytes += len(record)
 
-    def _change_blocks(self, puts: Sequence[Record], deletes: Sequence[tuple[str, bytes]]) -> None:
-        """Write and delete blocks. All changes of the blocks of a series that stays pass through here."""
-        self.puts.extend(puts)
-        self.deletes.extend(deletes)
+    def _change_blocks(
+        self, series: StoredSeries, puts: Sequence[Record], deletes: Sequence[tuple[str, bytes]]
+    ) -> BlockChanges:
+        """Write and delete blocks. All changes of the blocks of a series that stays pass through here.
+
+        Return the series' changes so far, in which the caller notes where readings have changed.
+        """
+        self._puts.extend(puts)
+        self._deletes.extend(deletes)
         self.put_bytes += sum(len(record) for _, _, record in puts)
+        changes = self._block_changes.setdefault(
+            series.ref, BlockChanges(series.ref, series.value_type, series.stats.span_max)
+        )
+        changes.puts += puts
+        changes.deletes += deletes
+        return changes
 
     def _is_full(self, waiting: Waiting) -> bool:
         return waiting.size_bytes >= self._target or waiting.reading_count >= limits.BLOCK_READINGS_MAX
@@ -205,11 +251,17 @@ class TailWriter:
             for table, blocks in (("blocks", built.blocks), ("late", built.late))
             for block in blocks
         ]
-        self._change_blocks(records, ())
+        if records:
+            changes = self._change_blocks(series, records, ())
+            changes.spans += [Span(block.min_time, block.max_time) for block in built.blocks]
+            changes.span_max = max(stats.span_max, built.span_max())
+            changes.new_sequences = range(stats.next_sequence, builder.next_sequence)
+            changes.new_reading_count = sum(chunk.count for block in built.blocks for chunk in block.chunks)
         size_bytes = stats.size_bytes + sum(len(record) for _, _, record in records)
         if built.blocks and stats.next_sequence:
             superseded = supersede(self._reader, built.blocks, purged=self._purged_spans.get(series.ref, ()))
-            self._change_blocks(superseded.puts, superseded.deletes)
+            # It removes only what is overwritten, so the readings stay the same.
+            self._change_blocks(series, superseded.puts, superseded.deletes)
             size_bytes -= superseded.removed_bytes
         stats = stats._replace(
             size_bytes=max(size_bytes, 0),

@@ -33,6 +33,9 @@ CODEC_RAW: Final = 0
 CODEC_PCODEC: Final = 1
 RAW_BYTES_PER_READING: Final = 16
 
+FLOAT_WHOLE_MAX: Final = 1 << 53
+"""The number up to which floats hold every whole number exactly."""
+
 assert sys.byteorder == "little", "columns are little-endian, as arm64 and amd64 are"
 
 _CONFIG: Final = ChunkConfig(compression_level=4)
@@ -191,6 +194,14 @@ def sort_keep_last(columns: Columns) -> Columns:
     values = values[order]
     is_last = np.append(times[1:] != times[:-1], True)
     return Columns(times[is_last], values[is_last])
+
+
+def without_nan(piece: Columns) -> Columns:
+    """Return the readings whose value is not NaN."""
+    if piece.values.dtype != np.float64:
+        return piece
+    is_nan = np.isnan(piece.values)
+    return Columns(piece.times[~is_nan], piece.values[~is_nan]) if is_nan.any() else piece
 
 
 def concatenate(parts: list[Columns]) -> Columns:

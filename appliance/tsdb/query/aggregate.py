@@ -26,9 +26,11 @@ from numpy.typing import NDArray
 
 from appliance.errors import InvalidArgument
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
-from appliance.tsdb.encoding.columns import Columns, Times, Values
+from appliance.tsdb.encoding.columns import FLOAT_WHOLE_MAX, Columns, Times, Values
 from appliance.tsdb.query.pieces import Indexes, Piece, changes
 from appliance.tsdb.query.spec import Aggregation
+from appliance.tsdb.query.summaries.reading import Summarized
+from appliance.tsdb.query.summaries.stand_ins import Weights, weighted
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
 PERCENTILE_READINGS_MAX: Final = 4_000_000
@@ -39,9 +41,6 @@ NANO: Final = 1e9
 INTEGER_RESULTS: Final = frozenset({Aggregation.COUNT})
 KEPT_TYPES: Final = frozenset({Aggregation.MIN, Aggregation.MAX, Aggregation.FIRST, Aggregation.LAST})
 """The aggregations whose results have the value type of the series."""
-
-FLOAT_WHOLE_MAX: Final = 1 << 53
-"""The number up to which floats hold every whole number exactly."""
 
 _INTEGER_SUM_MAX: Final = float(1 << 63) * (1 - 1e-9)
 """The size from which an integer sum may have overflowed. The margin covers the rounding of `total_size`."""
@@ -73,6 +72,11 @@ _NEEDED: Final[dict[Aggregation, frozenset[str]]] = {
 }
 """The statistics that each aggregation needs. "values" keeps all values, and "change" adds the columns for RATE."""
 
+FROM_SUMMARIES: Final = frozenset(
+    one for one, needed in _NEEDED.items() if needed.isdisjoint({"squares", "values"})
+)
+"""The aggregations for which the summaries of blocks can stand in for their readings."""
+
 
 def result_type(aggregation: Aggregation, value_type: ValueType) -> ValueType:
     """Return the type of the results of an aggregation, for a series of this type."""
@@ -95,14 +99,6 @@ def exact_floats(values: Values) -> Values:
         return values.astype(np.float64)
     is_exact = int(values.min()) >= -FLOAT_WHOLE_MAX and int(values.max()) <= FLOAT_WHOLE_MAX
     return values.astype(np.float64) if is_exact else values
-
-
-def without_nan(piece: Columns) -> Columns:
-    """Return the readings whose value is not NaN."""
-    if piece.values.dtype != np.float64:
-        return piece
-    is_nan = np.isnan(piece.values)
-    return Columns(piece.times[~is_nan], piece.values[~is_nan]) if is_nan.any() else piece
 
 
 class Aggregator:
@@ -133,11 +129,15 @@ class Aggregator:
 
     def run(self, pieces: Iterator[Columns]) -> Iterator[Result]:
         """Aggregate the pieces of one series. Yield the results in order of time, several windows at once."""
+        return self.run_summarized(map(Summarized, pieces))
+
+    def run_summarized(self, pieces: Iterator[Summarized]) -> Iterator[Result]:
+        """Do as `run`. Each summary must lie in one window, and all aggregations be among FROM_SUMMARIES."""
         # The caller may go on in another thread, so numpy's setting for this one must end before each yield.
         for piece in pieces:
             with np.errstate(all="ignore"):
-                piece = without_nan(piece)
-                results = list(self._feed(piece)) if len(piece.times) else []
+                readings, weights = weighted(piece)
+                results = list(self._feed(readings, weights)) if len(readings.times) else []
             yield from results
         if self._open is not None:
             with np.errstate(all="ignore"):
@@ -169,10 +169,10 @@ class Aggregator:
             for position, (begin, end) in zip(piece.series.tolist(), pairwise(edges), strict=True)
         }
 
-    def _feed(self, piece: Columns) -> Iterator[Result]:
+    def _feed(self, piece: Columns, weights: Weights | None) -> Iterator[Result]:
         """Add a piece, and yield the results of the windows that it completes. Its last window stays open."""
         labels, begins = self._grid.split(piece.times)
-        windows = self._reduce(piece, labels, begins)
+        windows = self._reduce(piece, labels, begins, weights)
         if self._open is not None and self._open["begin"][0] == windows["begin"][0]:
             _absorb(windows, self._open)
         elif self._open is not None:
@@ -192,7 +192,9 @@ class Aggregator:
         if count > 1:
             yield self._results(_rows(windows, 0, count - 1), complete_values)
 
-    def _reduce(self, piece: Columns, labels: Times, begins: Indexes) -> Statistics:
+    def _reduce(
+        self, piece: Columns, labels: Times, begins: Indexes, weights: Weights | None = None
+    ) -> Statistics:
         """Return the statistics of each window in the piece. begins: the index of each window's first reading."""
         times = piece.times
         values = piece.values
@@ -200,11 +202,12 @@ class Aggregator:
         needed = self._needed
         statistics: Statistics = {"begin": labels, "first_time": times[begins]}
         if "count" in needed:
-            statistics["count"] = ends - begins + 1
+            statistics["count"] = np.add.reduceat(weights.counts, begins) if weights else ends - begins + 1
         if "total" in needed:
-            statistics["total"] = np.add.reduceat(values, begins)
+            statistics["total"] = np.add.reduceat(weights.sums if weights else values, begins)
             if values.dtype != np.float64:
-                statistics["total_size"] = np.add.reduceat(values.astype(np.float64), begins)
+                floats = weights.float_sums if weights else values.astype(np.float64)
+                statistics["total_size"] = np.add.reduceat(floats, begins)
         if "squares" in needed:
             statistics |= _deviations(values, begins, statistics["count"])
         if "least" in needed:

@@ -21,7 +21,7 @@ from appliance.tsdb.corrections import Corrections, Stretch, stretches_within
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.head import HeadView
-from appliance.tsdb.series.view import ReadStored, SeriesView
+from appliance.tsdb.series.view import ReadStored, SeriesView, StoredSpan
 
 FindView = Callable[[Names], SeriesView | None]
 """Returns the stored series of a name, or None if it has no readings."""
@@ -78,6 +78,17 @@ class CorrectedReadings:
                     piece = without_hidden(piece, stretch.hides(piece.values))
                 if len(piece.times):
                     yield converted(piece, stretch, self.value_type)
+
+    def stored_spans(self, first: int, last: int) -> Iterator[StoredSpan]:
+        """Yield the stretches within first <= time <= last that have no conversions."""
+        for stretch in stretches_within(self.stretches, first, last):
+            view = self.stored.narrowed.get(stretch.source)
+            if view is None or stretch.conversions:
+                continue
+            low, high = max(stretch.first, view.first_time), min(stretch.last, view.last_time)
+            has_limits = self.value_type is not TEXT_TYPE and stretch.has_limits
+            if low <= high:
+                yield StoredSpan(view, low, high, stretch.hides if has_limits else None)
 
     def view(self, own: SeriesView) -> SeriesView:
         """Return the view of the corrected series, given that of the stored one."""

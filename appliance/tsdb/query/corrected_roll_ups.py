@@ -43,7 +43,7 @@ from appliance.tsdb.query.held import time_mean_steps
 from appliance.tsdb.query.iterator import rechunk
 from appliance.tsdb.query.spec import QUERY_CHUNK_READINGS, Aggregation
 from appliance.tsdb.query.windows import WindowGrid
-from appliance.tsdb.series.view import ReadStored, SeriesView
+from appliance.tsdb.series.view import ReadStored, SeriesView, StoredSpan
 
 _HELD_NS: Final = 7 * DAY_NS
 """How far back to search for the window whose last value still holds. It bounds the extra read."""
@@ -102,6 +102,10 @@ class CorrectedRollUp:
         times = [time for time in self._readings.new_meters if time >= self.view.first_time]
         ends = (end for time in times for end in (windows.begin_of(time), windows.end_of(time - 1)))
         return tuple(sorted({min(end, TIME_MAX) for end in ends}))
+
+    def stored_spans(self, first: int, last: int) -> Iterator[StoredSpan]:
+        """Yield none, because any window may be converted or computed."""
+        return iter(())
 
     def read(self, read_stored: ReadStored, first: int, last: int) -> Iterator[Columns]:
         """Yield the windows that begin within first <= time <= last, by the table in the module's docstring."""

@@ -31,7 +31,7 @@ from appliance.tsdb.query.windows import Numbering
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import StatColumns
-from appliance.tsdb.series.view import ReadStored, view_series
+from appliance.tsdb.series.view import ReadStored, StoredSpan, stored_spans, view_series
 
 RESTORED_SAMPLES: Final = 16
 """The windows that are checked to see whether dropped readings were restored. Checking all would slow each query."""
@@ -339,6 +339,11 @@ class _Joined:
             for piece in pieces:
                 if len(piece.times):
                     yield Columns(piece.times, piece.values.astype(self._dtype, copy=False))
+
+    def stored_spans(self, first: int, last: int) -> Iterator[StoredSpan]:
+        for part, low, high in self._history.spans(first, last):
+            if not part:
+                yield from stored_spans(self._history.readings.view, low, high)
 
 
 def _kept_from(readings: SeriesReader, part: Part) -> int:

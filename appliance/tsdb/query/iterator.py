@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 import numpy as np
 
-from appliance.model import FLOAT_TYPE
+from appliance.model import FLOAT_TYPE, ValueType
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import clip, load_chunks, without
 from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, sort_keep_last
@@ -54,16 +54,33 @@ def read_ascending(
     if view.corrected is not None:
         read_stored = partial(read_ascending, store=store, check=check, at_once=at_once, helper=helper)
         return view.corrected.read(read_stored, first, last)
-    where = f"series {view.sensor}/{view.metric}"
+    runs = heapq.merge(store.runs(view, first, last), memory_runs(view), key=begin_of)
+    value_type = view.value_type or FLOAT_TYPE
+    return merged_runs(
+        runs, value_type, view.where, first=first, last=last, check=check, at_once=at_once, helper=helper
+    )
+
+
+def merged_runs(
+    runs: Iterator[StoredRun],
+    value_type: ValueType,
+    where: str,
+    *,
+    first: int,
+    last: int,
+    check: Callable[[], None] = lambda: None,
+    at_once: int = 0,
+    helper: Helper | None = None,
+) -> Iterator[Columns]:
+    """Do as `read_ascending` for runs that are sorted by first time. where: names them if they are damaged."""
 
     def begin(batch: list[StoredRun]) -> tuple[StoredRun, Decoding]:
         chunks = [run.chunk for run in batch]
-        decode = partial(load_chunks, chunks, value_type=view.value_type or FLOAT_TYPE, where=where)
+        decode = partial(load_chunks, chunks, value_type=value_type, where=where)
         if helper is None or sum([chunk.count for chunk in chunks]) < AHEAD_READINGS_MIN:
             return batch[0], decode
         return batch[0], helper(decode)
 
-    runs = heapq.merge(store.runs(view, first, last), _memory_runs(view), key=begin_of)
     batches = map(begin, _batches(_within(runs, first, last, check), at_once))
     return _merged(batches if helper is None else one_ahead(batches), first, last, check)
 
@@ -77,17 +94,28 @@ def read_descending(
     check: Callable[[], None] = lambda: None,
     at_once: int = 0,
 ) -> Iterator[Columns]:
-    """Yield the readings of `read_ascending` from the last to the first.
+    """Return the readings of `read_ascending` from the last to the first."""
+
+    def read(low: int, high: int) -> Iterator[Columns]:
+        return read_ascending(view, store, first=low, last=high, check=check, at_once=at_once)
+
+    return backwards(read, first, last, mean_distance(view))
+
+
+def backwards(
+    read: Callable[[int, int], Iterator[Columns]], first: int, last: int, distance_ns: int
+) -> Iterator[Columns]:
+    """Yield what `read` gives in ascending order, from the last to the first. distance_ns: that of usual readings.
 
     It reads spans from the end and reverses them. A span with too many readings is read again at half the width. After
     one with few, the next is four times as wide.
     """
-    width = mean_distance(view) * REVERSED_READINGS_MAX // 8
+    width = distance_ns * REVERSED_READINGS_MAX // 8
     while last >= first:
         low = max(last - width + 1, first)
         pieces: list[Columns] = []
         count = 0
-        for piece in read_ascending(view, store, first=low, last=last, check=check, at_once=at_once):
+        for piece in read(low, last):
             pieces.append(piece)
             count += len(piece.times)
             if count > REVERSED_READINGS_MAX:
@@ -209,7 +237,7 @@ def overlapping(pieces: Iterator[Columns]) -> Iterator[tuple[Times, Values]]:
             yield times, values
 
 
-def _memory_runs(view: SeriesView) -> list[StoredRun]:
+def memory_runs(view: SeriesView) -> list[StoredRun]:
     """Return a series' runs in the head, sorted by first time. Their write order overrides the store's readings."""
     chunks = view.head.chunks(view.row, view.cuts, value_type=view.value_type or FLOAT_TYPE)
     return sorted((StoredRun(memory_order(index), chunk) for index, chunk in enumerate(chunks)), key=begin_of)

@@ -19,18 +19,18 @@ from appliance.errors import InvalidArgument
 from appliance.model import FLOAT_TYPE, MeterKind
 from appliance.names.roll_ups import usual_ns
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX, TIME_MIN
-from appliance.tsdb.encoding.columns import Columns, concatenate
+from appliance.tsdb.encoding.columns import Columns, concatenate, without_nan
 from appliance.tsdb.query.aggregate import (
+    FROM_SUMMARIES,
     PERCENTILE_READINGS_MAX,
     Aggregator,
     Result,
     too_many_for_percentile,
-    without_nan,
 )
 from appliance.tsdb.query.caveats import DETAIL_SHARE, Caveats, Reason
 from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX, held_windows
 from appliance.tsdb.query.history import History, Sources, statistic_as_readings
-from appliance.tsdb.query.iterator import mean_distance, read_descending, rechunk
+from appliance.tsdb.query.iterator import backwards, mean_distance, read_descending, rechunk
 from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.reporting_intervals import DAYS_BEFORE, ReportingIntervals
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite
@@ -46,6 +46,7 @@ from appliance.tsdb.query.spec import (
     SeriesKind,
 )
 from appliance.tsdb.query.steps import Spreader
+from appliance.tsdb.query.summaries import stand_ins
 from appliance.tsdb.query.totals import Totals
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
@@ -101,12 +102,8 @@ class SeriesQuery:
             self._report_coverage()
         if first > last:
             return iter(())
-        if spec.descending and not spec.aggregations:
-            view, store, check = self.readings.view, self.readings.store, self.readings.check
-            pieces = read_descending(view, store, first=first, last=last, check=check)
-            return ({Aggregation.RAW: piece} for piece in pieces)
         if not spec.aggregations:
-            return ({Aggregation.RAW: piece} for piece in self.readings.gradually(first, last))
+            return ({Aggregation.RAW: piece} for piece in self._raw(first, last))
         if not PERCENTILES.isdisjoint(spec.aggregations):
             self._check_percentile_windows(first, last)
         reads = [partial(self._ascending, group) for group in self._groups()]
@@ -117,6 +114,20 @@ class SeriesQuery:
         if len(streams) == 1:
             return streams[0]
         return _side_by_side([_until(spec.limit, one) for one in streams] if spec.limit else streams)
+
+    def _raw(self, first: int, last: int) -> Iterator[Columns]:
+        readings = self.readings
+        if not self.spec.descending:
+            return readings.gradually(first, last)
+        if not self.spec.may_skip_repeats:
+            return read_descending(
+                readings.view, readings.store, first=first, last=last, check=readings.check
+            )
+
+        def changes(low: int, high: int) -> Iterator[Columns]:
+            return map(stand_ins.ends, readings.summarized(low, high, stand_ins.have_one_value))
+
+        return backwards(changes, first, last, mean_distance(readings.view))
 
     def _groups(self) -> list[Group]:
         """Split the query's aggregations into groups, each of which is computed in one pass over the readings."""
@@ -255,21 +266,21 @@ class SeriesQuery:
         return self._history.joined(statistic_as_readings("min" if aggregation is Aggregation.MIN else "max"))
 
     def _aggregates(self, readings: SeriesReader, aggregations: Group, first: int, last: int) -> Results:
-        pieces = readings.between(first, last)
-        previous = None
-        if Aggregation.RATE in aggregations:
-            earlier = readings.last_before(first, 1, without_nan)
-            previous = earlier if len(earlier.times) else None
-            if self._new_meters:
-                levelling = Levelling(self._new_meters)
-                # Only for its effect: the levelling starts from the meter of the reading before the range.
-                levelling.moved(earlier.times, earlier.values)
-                pieces = (
-                    Columns(piece.times, levelling.moved(piece.times, piece.values)) for piece in pieces
-                )
+        earlier = readings.last_before(first, 1, without_nan) if Aggregation.RATE in aggregations else None
+        previous = earlier if earlier is not None and len(earlier.times) else None
         aggregator = Aggregator(
             aggregations, self.grid, quantile=self.spec.quantile, label=self.spec.start, previous=previous
         )
+        is_levelled = earlier is not None and bool(self._new_meters)
+        if FROM_SUMMARIES.issuperset(aggregations) and not is_levelled:
+            summarized = readings.summarized(first, last, partial(stand_ins.in_one_window, self.grid))
+            return aggregator.run_summarized(readings.checked(readings.evenly(summarized)))
+        pieces = readings.between(first, last)
+        if earlier is not None and is_levelled:
+            levelling = Levelling(self._new_meters)
+            # Only for its effect: the levelling starts from the meter of the reading before the range.
+            levelling.moved(earlier.times, earlier.values)
+            pieces = (Columns(piece.times, levelling.moved(piece.times, piece.values)) for piece in pieces)
         return aggregator.run(readings.checked(rechunk(pieces, readings.at_once)))
 
     @cached_property
@@ -321,6 +332,7 @@ class SeriesQuery:
                 report.caveats,
                 is_power=is_power,
                 is_state=self._kind.is_state,
+                grid=self.grid,
             )
             for part in self._history.parts if Aggregation.INTEGRAL in aggregations else ():
                 # A mean stands for its whole window, although the sensor may have been silent for some of it.
@@ -333,6 +345,7 @@ class SeriesQuery:
                 until,
                 report.caveats,
                 is_power=is_power and not self._kind.is_state,
+                grid=self.grid,
             )
         numbering = Numbering(self.grid, first, last)
         end = min(last + 1, TIME_MAX)

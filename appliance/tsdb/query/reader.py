@@ -7,9 +7,10 @@ last checkpoint or compaction. Row groups are decoded once for many series (`gat
 from __future__ import annotations
 
 import heapq
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import chain, pairwise
+from itertools import chain, pairwise, starmap
 from typing import Any, Final, NamedTuple, TypeVar
 
 import numpy as np
@@ -20,7 +21,7 @@ from appliance.storage.store import StoreReader, prefix_stop
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.chunks import Span, load_chunk, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Times, find
-from appliance.tsdb.format.blocks import block_key, decode_block, key_behind
+from appliance.tsdb.format.blocks import Block, block_key, decode_block, key_behind
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.legacy import stats_from_tail
 from appliance.tsdb.format.row_groups import (
@@ -34,6 +35,7 @@ from appliance.tsdb.format.row_groups import (
 )
 from appliance.tsdb.format.segments import COMPLETE, Segment, read_segments, segments_of
 from appliance.tsdb.format.stats import GROUP_BITS, StoredStats
+from appliance.tsdb.format.summaries import Summaries, first_block_time, scan_summaries
 from appliance.tsdb.format.tails import decode_tail
 from appliance.tsdb.format.tombstones import (
     StoredTombstones,
@@ -114,6 +116,45 @@ class StoredReadings:
 
     def runs(self, view: SeriesView, first: int, last: int) -> Iterator[StoredRun]:
         """Yield a series' stored runs that may hold readings with first <= time <= last, sorted by first time."""
+        return self._runs(view, first, last, has_blocks=True)
+
+    def runs_beside_blocks(self, view: SeriesView, first: int, last: int) -> Iterator[StoredRun]:
+        """Yield those of `runs` that summaries do not describe: of late blocks, the tail and segments."""
+        return self._runs(view, first, last, has_blocks=False)
+
+    def block_runs(
+        self, view: SeriesView, reaches: Times, firsts: Times, lasts: Times
+    ) -> Iterator[StoredRun]:
+        """Yield the runs of the table `blocks` that meet some ascending spans, each once, sorted by first time.
+
+        reaches: for each span, a time such that all blocks which begin earlier end before it.
+        """
+        ref = view.series_ref
+        begins, ends = firsts.tolist(), lasts.tolist()
+
+        def records() -> Iterator[tuple[bytes, bytes]]:
+            stop = b""
+            for reach, last in zip(reaches.tolist(), ends, strict=True):
+                start, stop = max(block_key(ref, reach, 0), stop), key_behind(ref, last)
+                yield from self._reader.scan("blocks", start, stop)
+
+        for run in runs_of_blocks(starmap(decode_block, records()), view.dropped, self.tombstones.of(ref)):
+            index = bisect_left(ends, run.chunk.min_time)
+            if index < len(ends) and begins[index] <= run.chunk.max_time:
+                yield run
+
+    def summaries(self, ref: int, first: int, last: int) -> Iterator[tuple[Span, Summaries]]:
+        """Yield a series' records of summaries that overlap first <= time <= last. Raises CorruptData."""
+        return scan_summaries(self._reader, ref, first, last)
+
+    def first_block_time(self, ref: int) -> int:
+        return first_block_time(self._reader, ref)
+
+    def dropped_spans(self, view: SeriesView) -> list[Span]:
+        """Return the spans in which a series' blocks may still hold readings that were dropped."""
+        return [*view.dropped, *(one.span for one in self.tombstones.of(view.series_ref))]
+
+    def _runs(self, view: SeriesView, first: int, last: int, *, has_blocks: bool) -> Iterator[StoredRun]:
         ref = view.series_ref
         dropped = view.dropped
         placement = self._placement(ref)
@@ -122,8 +163,8 @@ class StoredReadings:
         if placement.waiting_count:
             runs.append(self._tail_runs(ref, dropped + hidden_in_tail(tombstones, placement.compacted_index)))
         if placement.next_sequence:
-            scans = self._blocks(ref, placement, first, last)
-            runs += [_block_runs(scan, dropped, tombstones) for scan in scans]
+            scans = self._blocks(ref, placement, first, last) if has_blocks else self._late(ref, last)
+            runs += [runs_of_blocks(starmap(decode_block, scan), dropped, tombstones) for scan in scans]
         if placement.segment_count:
             runs.append(
                 self._runs_in_segments(view, placement.compacted_index, tombstones, Span(first, last))
@@ -276,14 +317,16 @@ class StoredReadings:
         self, ref: int, placement: Placement, first: int, last: int
     ) -> Iterator[Iterator[tuple[bytes, bytes]]]:
         """Yield a scan of `blocks`, and one of `late`, over a series' records that may overlap first..last."""
-        stop = key_behind(ref, last)
         # Blocks are keyed by their first time, so the scan starts one longest block earlier.
         start = max(first - (placement.span_max & SPAN_LIMIT), TIME_MIN)
-        yield self._reader.scan("blocks", block_key(ref, start, 0), stop)
+        yield self._reader.scan("blocks", block_key(ref, start, 0), key_behind(ref, last))
+        yield from self._late(ref, last)
+
+    def _late(self, ref: int, last: int) -> Iterator[Iterator[tuple[bytes, bytes]]]:
         if self._has_late is None:
             self._has_late = any(True for _ in self._reader.keys("late"))
         if self._has_late:
-            yield self._reader.scan("late", block_key(ref, TIME_MIN, 0), stop)
+            yield self._reader.scan("late", block_key(ref, TIME_MIN, 0), key_behind(ref, last))
 
     def tail_chunks(self, ref: int) -> tuple[Chunk, ...]:
         key = encode_id(ref)
@@ -366,13 +409,12 @@ def check_record(table: str, key: bytes, record: bytes) -> None:
             load_chunk(chunk, value_type=block.value_type, where=f"store blocks {key.hex()}")
 
 
-def _block_runs(
-    records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...], tombstones: Sequence[Tombstone]
+def runs_of_blocks(
+    blocks: Iterator[Block], dropped: tuple[Span, ...] = (), tombstones: Sequence[Tombstone] = ()
 ) -> Iterator[StoredRun]:
     """Yield the chunks of blocks as runs, sorted by first time. A heap merges them, because blocks may overlap."""
     waiting: list[tuple[int, Order, StoredRun]] = []
-    for key, record in records:
-        block = decode_block(key, record)
+    for block in blocks:
         while waiting and waiting[0][0] <= block.min_time:
             yield heapq.heappop(waiting)[2]
         hidden = dropped + hidden_in_block(tombstones, block) if tombstones else dropped

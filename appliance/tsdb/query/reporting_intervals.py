@@ -12,6 +12,8 @@ Memory: one interval per TICK_NS of about a month.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -19,11 +21,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
-from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.encoding.columns import Columns, Times
 from appliance.tsdb.query.held import Floats
 from appliance.tsdb.query.iterator import mean_distance, overlapping
 from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite
+from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.windows import WindowGrid
 
 TICK_NS: Final = 60 * SECOND_NS
 """Only the intervals that span a full minute are sampled. A shorter interval is never an outage."""
@@ -76,9 +80,9 @@ class ReportingIntervals:
     def __init__(self, readings: SeriesReader, until: int) -> None:
         self._readings = readings
         self._last_day = until // DAY_NS
-        is_fast = mean_distance(readings.view) < FAST_DISTANCE_NS
-        self._days_before = 0 if is_fast else DAYS_BEFORE
-        self._days_after = 0 if is_fast else DAYS_AFTER
+        self._is_fast = mean_distance(readings.view) < FAST_DISTANCE_NS
+        self._days_before = 0 if self._is_fast else DAYS_BEFORE
+        self._days_after = 0 if self._is_fast else DAYS_AFTER
         self._days = range(0)
         self._latest: tuple[int, SilenceLimits] | None = None
         # One item for each sampled interval: the day of its start, its length, the magnitude of its value, and
@@ -157,7 +161,7 @@ class ReportingIntervals:
         found = [(self._begins[:0], self._lengths[:0], self._magnitudes[:0], self._repeats[:0])]
         end = (days.stop + self._days_after) * DAY_NS
         pieces = chain(
-            self._readings.between((days.start - self._days_before) * DAY_NS, end - 1),
+            self._around_ticks((days.start - self._days_before) * DAY_NS, end - 1),
             [self._readings.first_from(end, 1, only_finite)],
         )
         for times, values in overlapping(self._readings.checked(pieces)):
@@ -170,6 +174,14 @@ class ReportingIntervals:
         self._begins, self._lengths, self._magnitudes, self._repeats = map(
             np.concatenate, zip(*found, strict=True)
         )
+
+    def _around_ticks(self, first: int, last: int) -> Iterator[Columns]:
+        """Return readings with first <= time <= last, among them the first and the last of each minute."""
+        # The summaries of a slower series are all longer than a minute.
+        if not self._is_fast:
+            return self._readings.between(first, last)
+        applies = partial(stand_ins.in_one_window, WindowGrid(TICK_NS))
+        return map(stand_ins.ends, self._readings.summarized(first, last, applies))
 
 
 def _is_interrupted_timer(lengths: Floats, is_timed: NDArray[np.bool_]) -> bool:

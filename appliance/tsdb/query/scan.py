@@ -9,6 +9,7 @@ one at a time.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 import numpy as np
@@ -27,6 +28,8 @@ from appliance.tsdb.query.many import PIECE_READINGS, LongSeries, read_many
 from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.pieces import Indexes, Piece, changes, join_pieces
 from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.summaries.reading import SummarizedRead
+from appliance.tsdb.query.summaries.stand_ins import Weights, in_one_window, weighted
 from appliance.tsdb.query.window_statistics import Statistic, Statistics, StatisticsTable
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
@@ -178,7 +181,8 @@ class Scan:
         met = self._chosen.meeting(positions, start, _last_of(end))
         first = max(start, int(self.first_times[met].min())) if len(met) else 0
         last = min(_last_of(end), int(self.last_times[met].max())) if len(met) else 0
-        numbering = Numbering(grid or WindowGrid(), first, last)
+        grid = grid or WindowGrid()
+        numbering = Numbering(grid, first, last)
         ranks = self._ranks if np.count_nonzero(self.kinds[positions] == TEXT_KIND) else None
         dtype = self._dtype(positions)
         table = StatisticsTable(wanted, group_of, numbering, dtype, ranks=ranks, reserve=self._reserve)
@@ -192,13 +196,52 @@ class Scan:
                     table.add(self._typed(self._ends(positions[~has_step], start, end, last=is_last), dtype))
             if not len(positions := positions[has_step]):
                 return table.finish()
-        for bits in self.bits(positions, start, _last_of(end), limit=0, descending=False, skips_nan=True):
-            piece = self._typed(bits, dtype)
-            # A corrected series has pieces of its own.
-            if levellings and (levelling := levellings.get(int(piece.series[0]))):
-                piece = piece._replace(values=levelling.moved(piece.times, piece.values))
-            table.add(piece)
+        for part in self._parts(positions, start, _last_of(end)):
+            if not isinstance(part, LongSeries):
+                table.add(self._typed(self._without_nan(part), dtype))
+            # A corrected series is always read by itself.
+            elif levelling := levellings.get(part.position):
+                for bits in self._read_long(part, first, last, descending=False):
+                    piece = self._typed(self._without_nan(bits), dtype)
+                    table.add(piece._replace(values=levelling.moved(piece.times, piece.values)))
+            else:
+                for piece, weights in self._summarized(part, first, last, grid, dtype):
+                    table.add(piece, weights)
         return table.finish()
+
+    def _summarized(
+        self, long: LongSeries, first: int, last: int, grid: WindowGrid, dtype: np.dtype[Any]
+    ) -> Iterator[tuple[Piece, Weights | None]]:
+        """Yield a series' readings without NaN, with stand-ins for the summaries that lie in one window."""
+        view = long.view
+        read = SummarizedRead(
+            view,
+            self._store,
+            partial(in_one_window, grid),
+            check=self._check,
+            at_once=PIECE_READINGS,
+            as_floats=dtype == np.float64,
+        )
+        for some, weights in map(
+            weighted, read.between(max(first, view.first_time), min(last, view.last_time))
+        ):
+            if count := len(some.times):
+                yield Piece(np.array([long.position]), np.array([count]), some.times, some.values), weights
+
+    def _parts(self, positions: Positions, first: int, last: int) -> Iterator[Piece | LongSeries]:
+        for layer in self._layers(positions):
+            yield from self._read_many(layer, first, last)
+
+    def _read_many(self, positions: Positions, first: int, last: int) -> Iterator[Piece | LongSeries]:
+        return read_many(
+            self._chosen,
+            self._store,
+            positions,
+            first=first,
+            last=last,
+            check=self._check,
+            at_once=PIECE_READINGS,
+        )
 
     def release(self, statistics: Statistics) -> None:
         """Return the memory of statistics that the caller has dropped to the request's budget."""
@@ -299,15 +342,7 @@ class Scan:
 
         missing: how many readings each position still needs, which this decrements, or None for all.
         """
-        for part in read_many(
-            self._chosen,
-            self._store,
-            positions,
-            first=first,
-            last=last,
-            check=self._check,
-            at_once=PIECE_READINGS,
-        ):
+        for part in self._read_many(positions, first, last):
             if isinstance(part, LongSeries):
                 pieces = self._read_long(part, first, last, descending)
             else:

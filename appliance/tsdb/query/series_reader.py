@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from itertools import islice
-from typing import Final, NamedTuple
+from itertools import groupby, islice
+from typing import Final, NamedTuple, TypeVar
 
 import numpy as np
 from msgspec import Struct
@@ -15,8 +15,9 @@ from appliance.model import FLOAT_TYPE
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import clip
 from appliance.tsdb.encoding.columns import Columns, concatenate, value_dtype
-from appliance.tsdb.query.iterator import Helper, mean_distance, read_ascending, read_descending
+from appliance.tsdb.query.iterator import Helper, mean_distance, read_ascending, read_descending, rechunk
 from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.summaries.reading import Applies, Summarized, SummarizedRead
 from appliance.tsdb.series.view import SeriesView
 
 AGGREGATED_READINGS: Final = 32_000
@@ -27,6 +28,8 @@ SEARCHED_READINGS: Final = 1_024
 
 Usable = Callable[[Columns], Columns]
 """A filter that returns the readings of a piece which the caller can use."""
+
+Item = TypeVar("Item")
 
 
 def only_finite(piece: Columns) -> Columns:
@@ -77,6 +80,24 @@ class SeriesReader(Struct, frozen=True, eq=False):
     def between(self, first: int, last: int) -> Iterator[Columns]:
         """Return the readings with first <= time <= last, for a caller that takes them all."""
         return self._read(first, last, self.at_once, self.helper)
+
+    def summarized(self, first: int, last: int, applies: Applies) -> Iterator[Summarized]:
+        """Return the readings of `between`, with summaries in place of those for which one `applies`."""
+        first, last = max(first, self.view.first_time), min(last, self.view.last_time)
+        if self._is_decoded(first, last):
+            return map(Summarized, self.between(first, last))
+        read = SummarizedRead(
+            self.view, self.store, applies, check=self.check, at_once=self.at_once, helper=self.helper
+        )
+        return read.between(first, last)
+
+    def evenly(self, pieces: Iterator[Summarized]) -> Iterator[Summarized]:
+        """Pass the pieces through, with the readings between those that have summaries cut as by `rechunk`."""
+        for is_plain, some in groupby(pieces, lambda piece: piece.rows is None):
+            if is_plain:
+                yield from map(Summarized, rechunk((piece.readings for piece in some), self.at_once))
+            else:
+                yield from some
 
     def gradually(self, first: int, last: int = TIME_MAX) -> Iterator[Columns]:
         """Return the readings with first <= time <= last, for a caller that may stop early.
@@ -147,18 +168,21 @@ class SeriesReader(Struct, frozen=True, eq=False):
     def _nothing(self) -> Columns:
         return Columns(np.empty(0, np.int64), np.empty(0, value_dtype(self.view.value_type or FLOAT_TYPE)))
 
+    def _is_decoded(self, first: int, last: int) -> bool:
+        return self.decoded is not None and self.decoded.first <= first and last <= self.decoded.last
+
     def _read(self, first: int, last: int, at_once: int, helper: Helper | None) -> Iterator[Columns]:
         first, last = max(first, self.view.first_time), min(last, self.view.last_time)
         if first > last:
             return iter(())
-        if self.decoded and self.decoded.first <= first and last <= self.decoded.last:
+        if self.decoded and self._is_decoded(first, last):
             clipped = (clip(piece, first, last) for piece in self.decoded.pieces)
             return (piece for piece in clipped if len(piece.times))
         return read_ascending(
             self.view, self.store, first=first, last=last, check=self.check, at_once=at_once, helper=helper
         )
 
-    def checked(self, pieces: Iterator[Columns]) -> Iterator[Columns]:
+    def checked(self, pieces: Iterator[Item]) -> Iterator[Item]:
         """Pass the pieces through, and call `check` before each, so that a cancelled query ends.
 
         `read_ascending` alone does not suffice: runs that overlap are one piece, of any length.

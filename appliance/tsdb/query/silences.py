@@ -26,15 +26,17 @@ import numpy as np
 
 from appliance.names.roll_ups import TIME_MEAN_FIGURE
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
-from appliance.tsdb.encoding.columns import Columns, Times
-from appliance.tsdb.query.aggregate import without_nan
+from appliance.tsdb.encoding.columns import Columns, Times, without_nan
+from appliance.tsdb.format.summaries import Mask, Summaries
 from appliance.tsdb.query.caveats import Caveats, Doubts, Reason
 from appliance.tsdb.query.held import Floats
 from appliance.tsdb.query.history import History, Part
 from appliance.tsdb.query.iterator import overlapping, rechunk
 from appliance.tsdb.query.pieces import Indexes
-from appliance.tsdb.query.reporting_intervals import ReportingIntervals
+from appliance.tsdb.query.reporting_intervals import TICK_NS, ReportingIntervals
 from appliance.tsdb.query.series_reader import SeriesReader, Usable, all_of
+from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.windows import WindowGrid
 
 SILENCE_NS: Final = 12 * HOUR_NS
 """A plug that reports only changes may be steady for a night, but seldom for longer."""
@@ -94,15 +96,52 @@ def holding(readings: SeriesReader, first: int, last: int, usable: Usable = all_
     return chain([readings.last_before(first, 1, usable)], map(usable, pieces))
 
 
+def _summarized_holding(
+    readings: SeriesReader, first: int, last: int, grid: WindowGrid, interval_ns_max: int, *, skips_nan: bool
+) -> Iterator[Columns]:
+    """Do as `holding`, with stand-ins for summaries. They have the same integral in each window of the grid.
+
+    interval_ns_max: the longest interval that the caller's rule never takes for a silence or a pause.
+    """
+
+    def applies(rows: Summaries) -> Mask:
+        # The value that holds at `first` is reported, so it must be a real one.
+        can: Mask = (
+            (rows.begin > first)
+            & stand_ins.in_one_window(grid, rows)
+            & stand_ins.can_hold(rows, interval_ns_max)
+        )
+        if skips_nan:
+            can &= (rows.nan_count == 0) | (rows.valid_count == 0)
+            return can
+        for times in _offline_times(readings, rows.begin.item(0), rows.end.item(-1)):
+            can[rows.holding(times)] = False
+        return can
+
+    usable = without_nan if skips_nan else all_of
+    pieces = (stand_ins.held(piece, interval_ns_max) for piece in readings.summarized(first, last, applies))
+    even = readings.checked(rechunk(pieces, readings.at_once))
+    return chain([readings.last_before(first, 1, usable)], map(usable, even))
+
+
 def held_through(
-    readings: SeriesReader, first: int, last: int, until: int, caveats: Caveats, *, is_power: bool
+    readings: SeriesReader,
+    first: int,
+    last: int,
+    until: int,
+    caveats: Caveats,
+    *,
+    is_power: bool,
+    grid: WindowGrid,
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, without NaN. Add a HELD caveat for each silence.
 
-    until: the end of the interval after the series' last reading.
+    until: the end of the interval after the series' last reading. grid: the windows that the caller integrates over.
+    Within them, readings may be stand-ins for summaries.
     """
     find = PowerSilences(readings).among
-    for edges, values in _intervals(holding(readings, first, last, without_nan), readings, last, until):
+    pieces = _summarized_holding(readings, first, last, grid, PAUSE_NS - 1, skips_nan=True)
+    for edges, values in _intervals(pieces, readings, last, until):
         doubts = _held_too_long(edges[:-1], edges[1:], values) if is_power else np.zeros(len(values))
         doubts[find(edges, values, edges[1:])] = np.inf
         held = np.flatnonzero(doubts > 0)
@@ -123,13 +162,18 @@ def _held_too_long(begins: Times, ends: Times, values: Floats) -> Floats:
 def _online_until(readings: SeriesReader, edges: Times, values: Floats) -> Times:
     """Return the end of each interval, or for a value other than 0 the time in it at which the device went offline."""
     ends = edges[1:].copy()
-    for sign in readings.offline_signs:
-        for piece in readings.of(sign.view).between(edges.item(0) + 1, edges.item(-1) - 1):
-            times = piece.times[np.isin(piece.values, sign.values)]
-            indexes = edges.searchsorted(times) - 1
-            is_on = values[indexes] != 0
-            np.minimum.at(ends, indexes[is_on], times[is_on])
+    for times in _offline_times(readings, edges.item(0) + 1, edges.item(-1) - 1):
+        indexes = edges.searchsorted(times) - 1
+        is_on = values[indexes] != 0
+        np.minimum.at(ends, indexes[is_on], times[is_on])
     return ends
+
+
+def _offline_times(readings: SeriesReader, first: int, last: int) -> Iterator[Times]:
+    """Yield the times within first..last at which the series' device said that it is offline."""
+    for sign in readings.offline_signs:
+        for piece in readings.of(sign.view).between(first, last):
+            yield piece.times[np.isin(piece.values, sign.values)]
 
 
 def held_until_silent(
@@ -142,16 +186,22 @@ def held_until_silent(
     is_power: bool,
     is_state: bool = False,
     part: Part | None = None,
+    grid: WindowGrid | None = None,
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, with a NaN and a caveat for each silence.
 
     until: the end of the interval after the series' last reading. part: the readings are the means of this part's
-    windows, each of which holds to the end of its own.
+    windows, each of which holds to the end of its own. grid: as for `held_through`. Without it, all readings are real.
     """
     powers, lines = PowerSilences(readings), ReportingIntervals(readings, until)
     # A line's lone reading holds for an instant, so that its window has a mean.
     instant_ns = 0 if is_power else 1
-    for edges, values in _intervals(holding(readings, first, last), readings, last, until):
+    if grid is None:
+        pieces = holding(readings, first, last)
+    else:
+        interval_ns_max = PAUSE_NS - 1 if is_power else TICK_NS
+        pieces = _summarized_holding(readings, first, last, grid, interval_ns_max, skips_nan=False)
+    for edges, values in _intervals(pieces, readings, last, until):
         times, ends = edges[:-1], _online_until(readings, edges, values)
         # The reading of a state holds however long, as in its timeline. The mean of a window does not.
         if is_state and not part:
@@ -175,12 +225,20 @@ def held_until_silent(
 
 
 def held_in_history(
-    history: History, first: int, last: int, until: int, caveats: Caveats, *, is_power: bool, is_state: bool
+    history: History,
+    first: int,
+    last: int,
+    until: int,
+    caveats: Caveats,
+    *,
+    is_power: bool,
+    is_state: bool,
+    grid: WindowGrid,
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, with a NaN and a caveat for each silence.
 
     Where the readings are gone, the means of roll-up windows stand in for them. until: the end of the interval after
-    the series' last reading.
+    the series' last reading. grid: as for `held_through`.
     """
     for part, low, high in history.spans(first, last):
         if part:
@@ -191,7 +249,15 @@ def held_in_history(
             end = next((one.start for one in history.parts if one.start > high), until)
         for readings, since, through in sources:
             pieces = held_until_silent(
-                readings, since, through, end, caveats, is_power=is_power, is_state=is_state, part=part
+                readings,
+                since,
+                through,
+                end,
+                caveats,
+                is_power=is_power,
+                is_state=is_state,
+                part=part,
+                grid=grid,
             )
             yield from _from(pieces, since) if history.parts else pieces
 

@@ -88,6 +88,8 @@ class QuerySpec(Struct, frozen=True):
     With `caveats_max`, the aggregates of some series are followed by an empty chunk with the `report` of each that
     has findings. A report has at most that many caveats for each reason.
 
+    With `may_skip_repeats`, a descending query of readings may leave out some that lie between two of the same value.
+
     `corrections` replace those of the state, as for a preview. With NO_CORRECTIONS, the query is raw.
     """
 
@@ -110,6 +112,7 @@ class QuerySpec(Struct, frozen=True):
     caveats_max: int = 0
     wants_silence_limits: bool = False
     corrections: Corrections | None = None
+    may_skip_repeats: bool = False
 
     def raw(self) -> QuerySpec:
         """Return the same query without corrections, so that it reads the readings as they are stored."""

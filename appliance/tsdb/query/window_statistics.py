@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.columns import Times, Values
 from appliance.tsdb.query.pieces import Indexes, Piece, changes, run_lengths
+from appliance.tsdb.query.summaries.stand_ins import Weights
 from appliance.tsdb.query.windows import Numbering
 
 Statistic = Literal[
@@ -100,13 +101,18 @@ class StatisticsTable:
         self._merged_count = 0
         self._row_count = 0
 
-    def add(self, piece: Piece) -> None:
-        """Reduce a piece to statistics, and add them. It must have no NaN, and each series in order of time."""
+    def add(self, piece: Piece, weights: Weights | None = None) -> None:
+        """Reduce a piece to statistics, and add them. It must have no NaN, and each series in order of time.
+
+        weights: those of its readings, if some stand in for summaries.
+        """
         if not len(piece.series):
             return
         with np.errstate(all="ignore"):
+            rows = self._reduce(piece, weights)
             # The rows of one series are sorted and distinct already.
-            rows = self._reduce(piece) if len(piece.series) == 1 else self._merge(self._reduce(piece))
+            if len(piece.series) > 1:
+                rows = self._merge(rows)
             self._hold(self._row_count + len(rows["group"]))
             self._parts.append(rows)
             # Merging only when the rows have doubled keeps the total work in proportion to them.
@@ -157,7 +163,7 @@ class StatisticsTable:
         self._merged_count = len(self._parts[0]["group"])
         self._hold(self._merged_count)
 
-    def _reduce(self, piece: Piece) -> Rows:
+    def _reduce(self, piece: Piece, weights: Weights | None) -> Rows:
         """Reduce a piece's readings to one row of statistics for each series and window."""
         times = piece.times
         values = piece.values
@@ -166,11 +172,12 @@ class StatisticsTable:
         needed = self._needed
         rows: Rows = {"group": self._groups[series], "window": windows}
         if "count" in needed:
-            rows["count"] = counts
+            rows["count"] = np.add.reduceat(weights.counts, begins) if weights else counts
         if "sum" in needed:
-            rows["sum"] = np.add.reduceat(values, begins)
+            rows["sum"] = np.add.reduceat(weights.sums if weights else values, begins)
         if "float_sum" in needed:
-            rows["float_sum"] = np.add.reduceat(values.astype(np.float64, copy=False), begins)
+            floats = weights.float_sums if weights else values.astype(np.float64, copy=False)
+            rows["float_sum"] = np.add.reduceat(floats, begins)
         for name, best in _EXTREMES.items():
             if name in needed:
                 rows[name] = best.reduceat(values, begins)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Protocol
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
 
 from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import Span
-from appliance.tsdb.encoding.columns import Columns
+from appliance.tsdb.encoding.columns import Columns, Values
 from appliance.tsdb.head import Cut, HeadView
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import RollUpProgress
@@ -18,6 +18,18 @@ from appliance.tsdb.series.stats import RollUpProgress
 class ReadStored(Protocol):
     def __call__(self, view: SeriesView, /, *, first: int, last: int) -> Iterator[Columns]:
         """Return the stored readings with first <= time <= last, ascending."""
+
+
+class StoredSpan(NamedTuple):
+    """A span in which a series has the readings of the stored series `view`, without the values that `hides` marks.
+
+    What it hides lies below or above what it keeps. Integers may have become floats.
+    """
+
+    view: SeriesView
+    first: int
+    last: int
+    hides: Callable[[Values], Any] | None = None
 
 
 class Corrected(Protocol):
@@ -33,6 +45,9 @@ class Corrected(Protocol):
 
     def read(self, read_stored: ReadStored, first: int, last: int) -> Iterator[Columns]:
         """Return the readings with first <= time <= last, ascending, in pieces of any length above 0."""
+
+    def stored_spans(self, first: int, last: int) -> Iterator[StoredSpan]:
+        """Yield parts of first <= time <= last in which the values are as stored, ascending. Summaries apply there."""
 
 
 class SeriesView(Struct, frozen=True, eq=False):
@@ -58,6 +73,19 @@ class SeriesView(Struct, frozen=True, eq=False):
     roll_up: RollUpProgress | None
     segment_count: int
     corrected: Corrected | None = None
+
+    @property
+    def where(self) -> str:
+        """The series' name in a message about damage."""
+        return f"series {self.sensor}/{self.metric}"
+
+
+def stored_spans(view: SeriesView, first: int, last: int) -> Iterator[StoredSpan]:
+    """Yield the parts of first <= time <= last in which a series, corrected or not, has values as they are stored."""
+    if view.corrected is not None:
+        yield from view.corrected.stored_spans(first, last)
+    elif first <= last:
+        yield StoredSpan(view, first, last)
 
 
 def view_series(series: Series) -> SeriesView:

@@ -15,6 +15,7 @@ from typing import Any, Final, Literal
 
 import numpy as np
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from appliance.node.budget import Budget
@@ -153,18 +154,22 @@ async def timeline(node: AnyNode, name: Name, start: int, end: int, *, is_state:
 async def _backwards(
     node: AnyNode, name: Name, start: int, end: int, *, is_text: bool
 ) -> AsyncGenerator[tuple[Times, NDArray[Any]]]:
-    """Yield times and values, from the end back to the reading that held at the start."""
+    """Yield times and values, from the end back to the reading that held at the start.
+
+    Of a long run of one value, only some readings come.
+    """
     if start >= end or not node.state.find_series(*name, is_text=is_text):
         return
-    spec = QuerySpec(*name, end=end, descending=True, include_text=is_text, include_numbers=not is_text)
-    async with aclosing(await node.query(as_previewed(spec))) as result:
-        async for chunks in result:
-            for chunk in chunks:
-                count = int(np.count_nonzero(chunk.times > start)) + 1
-                yield chunk.times[:count], chunk.values[:count]
-                if count <= len(chunk.times):
-                    return
-                await maybe_yield()
+    spec = QuerySpec(*name, descending=True, include_text=is_text, include_numbers=not is_text)
+    # A repeated number is a change if a text came between the two, and the other way round.
+    is_alone = not node.state.find_series(*name, is_text=not is_text)
+    within = replace(spec, start=start + 1, end=end, may_skip_repeats=is_alone)
+    for part in (within, replace(spec, end=start + 1, limit=1)):
+        async with aclosing(await node.query(as_previewed(part))) as result:
+            async for chunks in result:
+                for chunk in chunks:
+                    yield chunk.times, chunk.values
+                    await maybe_yield()
 
 
 def _add_changes(numbers: _Readings, times: Times, values: NDArray[Any] | None, text_times: Times) -> None:

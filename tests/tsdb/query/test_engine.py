@@ -184,7 +184,9 @@ def long_series(is_durable: bool) -> Cluster:
 
 
 @pytest.mark.parametrize("descending", [False, True])
-@pytest.mark.parametrize(("aggregations", "step"), [((), 0), ((Aggregation.MEAN,), 0), (ALL, 7)])
+@pytest.mark.parametrize(
+    ("aggregations", "step"), [((), 0), ((Aggregation.STDDEV,), 0), ((Aggregation.MEAN,), 7), (ALL, 7)]
+)
 @pytest.mark.parametrize("is_durable", [False, True])
 def test_an_abandoned_query_ends_within_a_series(
     is_durable: bool,
@@ -220,10 +222,10 @@ def test_an_abandoned_aggregate_ends_within_a_run(monkeypatch: pytest.MonkeyPatc
     fed: list[int] = []
     real = Aggregator._feed
 
-    def feed(self: Aggregator, piece: Columns) -> Iterator[Result]:
+    def feed(self: Aggregator, piece: Columns, weights: None) -> Iterator[Result]:
         fed.append(len(piece.times))
         prepared.abandon()
-        return real(self, piece)
+        return real(self, piece, weights)
 
     monkeypatch.setattr(Aggregator, "_feed", feed)
     assert list(prepared.run()) == []

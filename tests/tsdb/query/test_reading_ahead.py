@@ -8,6 +8,7 @@ from functools import cache
 import numpy as np
 import pytest
 
+from appliance import features
 from appliance.model import ValueType
 from appliance.tsdb.encoding.columns import encode_columns
 from appliance.tsdb.query.iterator import AHEAD_READINGS_MIN
@@ -22,7 +23,8 @@ COUNTS = {"a": AHEAD_READINGS_MIN - 1, "b": AHEAD_READINGS_MIN, "c": 400_000, "d
 
 @cache
 def filled() -> Cluster:
-    node = Cluster()
+    # Summaries would spare most of the decoding.
+    node = Cluster(level=features.V0_5)
     for sensor, count in COUNTS.items():
         for values in np.array_split(np.arange(count), count // 5_000 + 1):
             columns = encode_columns(sensor, "m", values * SECOND_NS, values, value_type=ValueType.INTEGER)

@@ -79,6 +79,19 @@ async def test_too_many_equal_numbers_are_cut_too(node, http, monkeypatch, limit
     assert (found["is_cut"], durations_of(found)[1] < 20_000) == (is_cut, is_cut)
 
 
+@pytest.mark.parametrize(("off", "on"), [(0, 1), ("idle and waiting", "running")])
+async def test_stored_blocks_of_one_value_are_skipped(node, http, monkeypatch, off, on) -> None:
+    monkeypatch.setattr(timeline, "NUMBERS_MAX", 20_000)
+    monkeypatch.setattr(timeline, "KEPT_MAX", 20_000)
+    for begin in range(0, 70_000, 4_000):
+        times = range(10 * begin, 10 * begin + 40_000, 10)
+        await store(node, DOOR, {at: on if 400_000 <= at < 403_000 else off for at in times})
+    await node.checkpoint()
+    found = (await chart(http, 45_005, 700_000))["timeline"]
+    assert [change["time_ms"] for change in found["changes"]] == [403_000, 400_000, 45_000]
+    assert (durations_of(found), found["is_cut"]) == ({off: 651_995, on: 3_000}, False)
+
+
 async def test_too_many_different_texts_become_one_other(node, http, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timeline, "CHANGES_MAX", 2)
     await store(node, DOOR, dict(enumerate("abcde")))

@@ -191,6 +191,13 @@ const KINDS = {
     "SD cards lose bits where nobody reads. Every record has a checksum, and now and then a node reads them all.",
     "Raftberry’s appliance/storage/DESIGN.md, Damage",
   ],
+  summaries_damaged: [
+    true,
+    (e) => `${e.node} has found a damaged summary, and computes all of them again.`,
+    "Summaries rebuilt",
+    "Summaries only speed up long queries. They are computed from the readings, so nothing is lost and no other node is asked.",
+    "Raftberry’s appliance/tsdb/DESIGN.md, Summaries",
+  ],
   quarantined: [
     true,
     (e) => `${e.node} is in doubt about its own data and stands aside.`,

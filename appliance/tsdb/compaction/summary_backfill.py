@@ -1,0 +1,106 @@
+"""Finds blocks without summaries and computes them, a bounded step at a time.
+
+They are missing in a store from before feature level 16, and after damage. The search reads keys only, so it costs
+little where nothing is missing. Any thread, while nothing else writes to the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.storage.store import Record, StoreBatch, StoreReader
+from appliance.times.nanoseconds import TIME_MAX
+from appliance.tsdb.compaction.summary_writer import ALL_SUMMARIES, SeriesSummaries, SummariesDamaged
+from appliance.tsdb.compaction.tail_writer import StoredSeries, stored_series
+from appliance.tsdb.format.blocks import key_behind
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.stats import GROUP_BITS, StoredStats
+from appliance.tsdb.options import SummarySizes
+from appliance.tsdb.series.stats import NEXT_SEQUENCE, READING_COUNT
+
+SERIES_PER_STEP: Final = 256
+"""The most series that one step examines. A checkpoint that becomes due waits for the step."""
+
+
+class BackfillPosition(NamedTuple):
+    """The series with which the next step begins. is_begun: the last step has summarized a part of it.
+
+    is_rebuild: this search began by deleting all summaries.
+    """
+
+    ref: int = 0
+    is_begun: bool = False
+    is_rebuild: bool = False
+
+
+class BackfillStep(NamedTuple):
+    """The changes for the store, if there are any, and where to go on, or None after the last series."""
+
+    changes: StoreBatch | None
+    following: BackfillPosition | None
+
+
+def discard_all(reader: StoreReader) -> BackfillStep:
+    """Return the step that deletes all summaries, and begins again."""
+    return BackfillStep(
+        StoreBatch(reader.position, delete_prefixes=[ALL_SUMMARIES]), BackfillPosition(is_rebuild=True)
+    )
+
+
+def backfill_some(reader: StoreReader, position: BackfillPosition, sizes: SummarySizes) -> BackfillStep:
+    """Compute the next missing summaries. It writes nothing. Raises CorruptData."""
+    puts: list[Record] = []
+    deletes: list[tuple[str, bytes]] = []
+    following = None
+    readings_left = sizes.backfill_readings_max
+    for count, series in enumerate(_long_series(reader, position.ref, sizes)):
+        if count == SERIES_PER_STEP or readings_left <= 0:
+            following = position._replace(ref=series.ref, is_begun=False)
+            break
+        try:
+            summaries = SeriesSummaries(reader, series.ref, sizes)
+            is_begun = position.is_begun and position.ref == series.ref
+            is_complete = summaries.fill(
+                reader,
+                series.value_type,
+                until=TIME_MAX if is_begun else _due_until(reader, series.ref, summaries, sizes),
+                span_max=series.stats.span_max,
+                readings_max=readings_left,
+            )
+        except SummariesDamaged as error:
+            if position.is_rebuild:
+                # The damage has outlived the table, so it lies beside it, or the disk goes on failing.
+                raise error.damage from None
+            return discard_all(reader)
+        new, gone = summaries.changes()
+        puts += new
+        deletes += gone
+        readings_left -= summaries.summarized_count
+        if not is_complete:
+            following = position._replace(ref=series.ref, is_begun=True)
+            break
+    return BackfillStep(StoreBatch(reader.position, puts, deletes) if puts else None, following)
+
+
+def _long_series(reader: StoreReader, first_ref: int, sizes: SummarySizes) -> Iterator[StoredSeries]:
+    """Yield the series from a ref on that have had enough blocks or readings for summaries."""
+    for key, record in reader.scan("facts", encode_id(first_ref >> GROUP_BITS)):
+        stats = StoredStats(key, record)
+        block_counts = stats.column(NEXT_SEQUENCE)
+        has_many_readings = (block_counts > 0) & (stats.column(READING_COUNT) >= sizes.due_readings)
+        is_long = has_many_readings | (block_counts >= sizes.due_blocks)
+        if len(indexes := np.flatnonzero(is_long & (stats.refs >= first_ref))):
+            yield from map(stored_series, stats.columns()[:, indexes].T.tolist())
+
+
+def _due_until(reader: StoreReader, ref: int, summaries: SeriesSummaries, sizes: SummarySizes) -> int:
+    """Return the time up to which a series should have summaries. Its few newest blocks may wait."""
+    if not summaries.spans:
+        return TIME_MAX
+    last = summaries.spans[-1].last
+    later = reader.keys("blocks", key_behind(ref, last), encode_id(ref + 1))
+    return TIME_MAX if len(list(islice(later, sizes.due_blocks))) == sizes.due_blocks else last

@@ -1,0 +1,108 @@
+"""A node computes missing summaries in the background, and rebuilds damaged ones without a quarantine."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from appliance import features
+from appliance.node.options import NodeOptions
+from appliance.state.checkpoint import stored_feature_level
+from appliance.storage.store import StoreBatch
+from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS
+from appliance.tsdb.compaction.summarize import check_summaries
+from appliance.tsdb.format.summaries import decode_summaries, decode_summary_key, encode_summaries
+from tests.node.harness import Cluster, Machine, cluster, put
+from tests.state.fakes import write
+
+pytestmark = pytest.mark.slow
+
+
+def checkpoint(made: Cluster, machine: Machine) -> None:
+    machine.core.submit(put(), made.clock.now_ns + 10**10, lambda _: None)
+    made.run_for(500)
+    machine.core.checkpoint(lambda _: None)
+    made.run_for(500)
+
+
+def fill(made: Cluster) -> Machine:
+    leader = made.elect()
+    for begin in range(0, 60_000, 20_000):
+        times = np.arange(begin, begin + 20_000) * 10 * MILLISECOND_NS
+        operation = write(times, np.random.default_rng(begin).normal(size=len(times)))
+        leader.core.submit(operation, made.clock.now_ns + 10**10, lambda _: None)
+    checkpoint(made, leader)
+    return leader
+
+
+def summaries_of(machine: Machine) -> list[tuple[bytes, bytes]]:
+    with machine.core.store.snapshot() as reader:
+        found = list(reader.scan("summaries"))
+        assert all(check_summaries(reader, *record)[0] for record in found)
+        return found
+
+
+def test_an_upgraded_node_stores_its_level_and_then_summaries_and_then_rests() -> None:
+    with cluster(size=1, levels={1: features.V0_5}) as made:
+        assert not summaries_of(fill(made))
+        machine = made.restart(1)
+        store, commit, levels = machine.core.store, machine.core.store.commit, []
+
+        def noting_level(batch: StoreBatch) -> None:
+            with store.snapshot() as reader:
+                levels.append(stored_feature_level(reader))
+            commit(batch)
+
+        store.commit = noting_level
+        made.elect()
+        assert summaries_of(machine)
+        assert levels[-2:] == [features.V0_5, features.V0_6], "a checkpoint, and then the summaries"
+        levels.clear()
+        made.run_for(60_000)
+        assert not levels
+
+
+def test_a_store_that_is_short_of_space_gets_no_summaries_until_it_has_room() -> None:
+    with cluster(size=1, levels={1: features.V0_5}) as made:
+        fill(made)
+        machine = made.restart(1)
+        machine.core.reconfigure(NodeOptions(store_bytes_max=machine.core.store.size_bytes()))
+        made.elect()
+        assert machine.core.state.feature_level >= features.V0_6
+        assert not summaries_of(machine)
+        machine.core.reconfigure(NodeOptions())
+        made.run_for(1_000)
+        assert summaries_of(machine)
+
+
+def test_missing_summaries_are_found_after_a_checkpoint_once_an_hour() -> None:
+    with cluster(size=1) as made:
+        leader = fill(made)
+        before = summaries_of(leader)
+        store = leader.core.store
+        store.commit(StoreBatch(store.checkpoint(), delete_prefixes=[("summaries", b"")]))
+        checkpoint(made, leader)
+        assert not summaries_of(leader)
+        made.clock.now_ns += HOUR_NS
+        made.elect()
+        checkpoint(made, leader)
+        assert summaries_of(leader) == before
+
+
+@pytest.mark.parametrize("damage", ["checksum", "number"])
+def test_the_scrub_has_a_damaged_summary_rebuilt_and_the_node_goes_on(damage: str) -> None:
+    with cluster(size=1) as made:
+        leader = fill(made)
+        ((key, record),) = before = summaries_of(leader)
+        rows = decode_summaries(key, record)
+        _, _, wrong = encode_summaries(*decode_summary_key(key), rows._replace(max=rows.max + 1))
+        if damage == "number":
+            leader.core.store.commit(StoreBatch(leader.core.store.checkpoint(), [("summaries", key, wrong)]))
+        else:
+            leader.disk.corrupt_record("summaries", key)
+        leader.core.scrub.ended_wall_ns = 0
+        made.run_for(120_000)
+        assert leader.core.events.counts["summaries_damaged"] == 1
+        assert leader.core.scrub.ended_wall_ns
+        assert not leader.core.quarantine_reason
+        assert summaries_of(leader) == before
