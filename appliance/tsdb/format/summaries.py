@@ -157,10 +157,8 @@ def decode_summaries(key: bytes, record: bytes) -> Summaries:
 
     def read(cursor: Cursor) -> Summaries:
         is_integer, count = cursor.unpack(_HEADER)
-        columns: list[NDArray[Any]] = []
-        for dtype in _dtypes(INTEGER_TYPE if is_integer else FLOAT_TYPE):
-            codec, size = cursor.unpack(_COLUMN)
-            columns.append(unpack_column(codec, count, _BITS, cursor.take(size)).view(dtype))
+        dtypes = _dtypes(INTEGER_TYPE if is_integer else FLOAT_TYPE)
+        columns = [_read_column(cursor, count).view(dtype) for dtype in dtypes]
         columns[_TIME_COLUMNS] = [column + columns[0] for column in columns[_TIME_COLUMNS]]
         rows = Summaries._make(columns)
         if count and not _is_in_order(rows, span):
@@ -170,18 +168,37 @@ def decode_summaries(key: bytes, record: bytes) -> Summaries:
     return decode("summaries", key, record, read)
 
 
+def decode_row_spans(key: bytes, record: bytes) -> tuple[Times, Lengths]:
+    """Return only the begins and the lengths of a record's rows, in a tenth of the time. Raises CorruptData."""
+
+    def read(cursor: Cursor) -> tuple[Times, Lengths]:
+        _, count = cursor.unpack(_HEADER)
+        begins, lengths = _read_column(cursor, count), _read_column(cursor, count)
+        cursor.rest()
+        return begins, lengths.view(np.uint64)
+
+    return decode("summaries", key, record, read)
+
+
+def _read_column(cursor: Cursor, count: int) -> Integers:
+    codec, size = cursor.unpack(_COLUMN)
+    return unpack_column(codec, count, _BITS, cursor.take(size))
+
+
 def _is_in_order(rows: Summaries, span: Span) -> bool:
     is_within = span.covers(Span(rows.begin.item(0), rows.end.item(-1)))
     return is_within and bool((rows.begin <= rows.end).all() and (rows.end[:-1] < rows.begin[1:]).all())
 
 
-def scan_summaries(reader: StoreReader, ref: int, first: int, last: int) -> Iterator[tuple[Span, Summaries]]:
-    """Yield the span and the rows of a series' records that overlap first <= time <= last. Raises CorruptData."""
+def scan_summaries(
+    reader: StoreReader, ref: int, first: int, last: int
+) -> Iterator[tuple[Span, bytes, bytes]]:
+    """Yield span, key and value of a series' records that overlap first <= time <= last. Raises CorruptData."""
     for key, record in reader.scan("summaries", summary_key(ref, Span(TIME_MIN, first)), encode_id(ref + 1)):
         _, span = decode_summary_key(key)
         if span.first > last:
             return
-        yield span, decode_summaries(key, record)
+        yield span, key, record
         if span.last >= last:
             return
 

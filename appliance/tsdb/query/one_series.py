@@ -125,7 +125,7 @@ class SeriesQuery:
             )
 
         def changes(low: int, high: int) -> Iterator[Columns]:
-            return map(stand_ins.ends, readings.summarized(low, high, stand_ins.have_one_value))
+            return map(stand_ins.ends, readings.summarized(low, high, stand_ins.OF_ONE_VALUE))
 
         return backwards(changes, first, last, mean_distance(readings.view))
 
@@ -273,7 +273,7 @@ class SeriesQuery:
         )
         is_levelled = earlier is not None and bool(self._new_meters)
         if FROM_SUMMARIES.issuperset(aggregations) and not is_levelled:
-            summarized = readings.summarized(first, last, partial(stand_ins.in_one_window, self.grid))
+            summarized = readings.summarized(first, last, stand_ins.in_one_window(self.grid, first))
             return aggregator.run_summarized(readings.checked(readings.evenly(summarized)))
         pieces = readings.between(first, last)
         if earlier is not None and is_levelled:

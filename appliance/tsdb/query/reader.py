@@ -35,7 +35,7 @@ from appliance.tsdb.format.row_groups import (
 )
 from appliance.tsdb.format.segments import COMPLETE, Segment, read_segments, segments_of
 from appliance.tsdb.format.stats import GROUP_BITS, StoredStats
-from appliance.tsdb.format.summaries import Summaries, first_block_time, scan_summaries
+from appliance.tsdb.format.summaries import first_block_time, scan_summaries
 from appliance.tsdb.format.tails import decode_tail
 from appliance.tsdb.format.tombstones import (
     StoredTombstones,
@@ -143,7 +143,7 @@ class StoredReadings:
             if index < len(ends) and begins[index] <= run.chunk.max_time:
                 yield run
 
-    def summaries(self, ref: int, first: int, last: int) -> Iterator[tuple[Span, Summaries]]:
+    def summaries(self, ref: int, first: int, last: int) -> Iterator[tuple[Span, bytes, bytes]]:
         """Yield a series' records of summaries that overlap first <= time <= last. Raises CorruptData."""
         return scan_summaries(self._reader, ref, first, last)
 

@@ -13,7 +13,6 @@ Memory: one interval per TICK_NS of about a month.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -180,8 +179,8 @@ class ReportingIntervals:
         # The summaries of a slower series are all longer than a minute.
         if not self._is_fast:
             return self._readings.between(first, last)
-        applies = partial(stand_ins.in_one_window, WindowGrid(TICK_NS))
-        return map(stand_ins.ends, self._readings.summarized(first, last, applies))
+        use = stand_ins.in_one_window(WindowGrid(TICK_NS), first)
+        return map(stand_ins.ends, self._readings.summarized(first, last, use))
 
 
 def _is_interrupted_timer(lengths: Floats, is_timed: NDArray[np.bool_]) -> bool:

@@ -9,7 +9,6 @@ one at a time.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from functools import partial
 from typing import Any, Final
 
 import numpy as np
@@ -217,7 +216,7 @@ class Scan:
         read = SummarizedRead(
             view,
             self._store,
-            partial(in_one_window, grid),
+            in_one_window(grid, first),
             check=self._check,
             at_once=PIECE_READINGS,
             as_floats=dtype == np.float64,

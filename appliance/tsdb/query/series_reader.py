@@ -17,7 +17,7 @@ from appliance.tsdb.encoding.chunks import clip
 from appliance.tsdb.encoding.columns import Columns, concatenate, value_dtype
 from appliance.tsdb.query.iterator import Helper, mean_distance, read_ascending, read_descending, rechunk
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.summaries.reading import Applies, Summarized, SummarizedRead
+from appliance.tsdb.query.summaries.reading import Summarized, SummarizedRead, Use
 from appliance.tsdb.series.view import SeriesView
 
 AGGREGATED_READINGS: Final = 32_000
@@ -81,13 +81,13 @@ class SeriesReader(Struct, frozen=True, eq=False):
         """Return the readings with first <= time <= last, for a caller that takes them all."""
         return self._read(first, last, self.at_once, self.helper)
 
-    def summarized(self, first: int, last: int, applies: Applies) -> Iterator[Summarized]:
-        """Return the readings of `between`, with summaries in place of those for which one `applies`."""
+    def summarized(self, first: int, last: int, use: Use) -> Iterator[Summarized]:
+        """Return the readings of `between`, with the summaries that the caller can `use` in place of theirs."""
         first, last = max(first, self.view.first_time), min(last, self.view.last_time)
         if self._is_decoded(first, last):
             return map(Summarized, self.between(first, last))
         read = SummarizedRead(
-            self.view, self.store, applies, check=self.check, at_once=self.at_once, helper=self.helper
+            self.view, self.store, use, check=self.check, at_once=self.at_once, helper=self.helper
         )
         return read.between(first, last)
 

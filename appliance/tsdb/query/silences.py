@@ -36,6 +36,7 @@ from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.reporting_intervals import TICK_NS, ReportingIntervals
 from appliance.tsdb.query.series_reader import SeriesReader, Usable, all_of
 from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries.reading import Use
 from appliance.tsdb.query.windows import WindowGrid
 
 SILENCE_NS: Final = 12 * HOUR_NS
@@ -103,14 +104,11 @@ def _summarized_holding(
 
     interval_ns_max: the longest interval that the caller's rule never takes for a silence or a pause.
     """
+    in_window = stand_ins.in_one_window(grid, first)
 
     def applies(rows: Summaries) -> Mask:
         # The value that holds at `first` is reported, so it must be a real one.
-        can: Mask = (
-            (rows.begin > first)
-            & stand_ins.in_one_window(grid, rows)
-            & stand_ins.can_hold(rows, interval_ns_max)
-        )
+        can: Mask = (rows.begin > first) & in_window.applies(rows) & stand_ins.can_hold(rows, interval_ns_max)
         if skips_nan:
             can &= (rows.nan_count == 0) | (rows.valid_count == 0)
             return can
@@ -118,8 +116,9 @@ def _summarized_holding(
             can[rows.holding(times)] = False
         return can
 
+    use = Use(applies, min(in_window.length_ns_max, stand_ins.HELD_STAND_INS_MAX * interval_ns_max))
     usable = without_nan if skips_nan else all_of
-    pieces = (stand_ins.held(piece, interval_ns_max) for piece in readings.summarized(first, last, applies))
+    pieces = (stand_ins.held(piece, interval_ns_max) for piece in readings.summarized(first, last, use))
     even = readings.checked(rechunk(pieces, readings.at_once))
     return chain([readings.last_before(first, 1, usable)], map(usable, even))
 

@@ -29,6 +29,7 @@ from appliance.tsdb.format.summaries import (
 )
 from appliance.tsdb.query import iterator
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.tsdb.query.summaries import reading
 from appliance.tsdb.query.windows import WindowGrid
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import NOW, Cluster, write
@@ -65,7 +66,7 @@ def settle(node: Cluster) -> None:
 
 def rows_of(node: Cluster) -> Summaries:
     found = scan_summaries(node.store.snapshot(), node.the_series().series_ref, TIME_MIN, TIME_MAX)
-    return join_summaries([rows for _, rows in found])
+    return join_summaries([decode_summaries(key, record) for _, key, record in found])
 
 
 @contextmanager
@@ -149,6 +150,12 @@ def test_aggregates_lines_and_scans_decode_only_the_tail_and_what_a_window_cuts(
             HOUR_READINGS
         ]
     assert sum(counts) <= FEW
+
+
+def test_windows_that_are_shorter_than_the_rows_decode_no_record() -> None:
+    node = an_hour()
+    with patch.object(reading, "decode_summaries", side_effect=AssertionError):
+        assert decoded_for_means(node, step_ns=10 * SECOND_NS) == HOUR_READINGS
 
 
 def test_a_late_reading_or_a_corrected_minute_costs_only_its_own_blocks() -> None:

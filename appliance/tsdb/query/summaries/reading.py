@@ -17,9 +17,16 @@ import numpy as np
 
 from appliance.errors import CorruptData
 from appliance.model import FLOAT_TYPE
+from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.chunks import Span, load_chunk
 from appliance.tsdb.encoding.columns import FLOAT_WHOLE_MAX, Columns, value_dtype
-from appliance.tsdb.format.summaries import Mask, Summaries, join_summaries
+from appliance.tsdb.format.summaries import (
+    Mask,
+    Summaries,
+    decode_row_spans,
+    decode_summaries,
+    join_summaries,
+)
 from appliance.tsdb.head_parts import ranges
 from appliance.tsdb.query.corrected import without_hidden
 from appliance.tsdb.query.iterator import Helper, memory_runs, merged_runs, read_ascending
@@ -33,8 +40,15 @@ ROWS_AT_ONCE: Final = 4_096
 RUN_ROWS_MIN: Final = 3
 """The fewest consecutive rows that are used. To skip fewer costs more than to decode them, as it takes a search."""
 
-Applies = Callable[[Summaries], Mask]
-"""Says which rows the caller can take in place of their readings."""
+SERIES_READINGS_MIN: Final = 32_000
+"""The readings from which a series may have summaries that are worth a search. Most series of a house have fewer."""
+
+
+class Use(NamedTuple):
+    """Which rows a caller can take in place of their readings. It takes none that is longer than `length_ns_max`."""
+
+    applies: Callable[[Summaries], Mask]
+    length_ns_max: int = TIME_MAX
 
 
 class Summarized(NamedTuple):
@@ -54,7 +68,7 @@ class SummarizedRead:
         self,
         view: SeriesView,
         store: StoredReadings,
-        applies: Applies,
+        use: Use,
         *,
         check: Callable[[], None],
         at_once: int,
@@ -63,7 +77,7 @@ class SummarizedRead:
     ) -> None:
         self._view = view
         self._store = store
-        self._applies = applies
+        self._use = use
         self._check = check
         self._at_once = at_once
         self._helper = helper
@@ -71,6 +85,8 @@ class SummarizedRead:
 
     def between(self, first: int, last: int) -> Iterator[Summarized]:
         """Return the readings with first <= time <= last, in order of time."""
+        if self._view.reading_count < SERIES_READINGS_MIN:
+            return self._decoded(first, last)
         batches = self._used_batches(first, last)
         if (leading := next(batches, None)) is None:
             # Not lazily, so that the helper begins to decode during this call.
@@ -115,23 +131,32 @@ class SummarizedRead:
         reached = stored.first - 1
         # The scrub finds the damage too, and has the records rebuilt.
         with suppress(CorruptData):
-            for span, whole in self._store.summaries(stored.view.series_ref, stored.first, stored.last):
+            for span, key, record in self._store.summaries(stored.view.series_ref, stored.first, stored.last):
                 self._check()
+                if not self._is_worth_decoding(stored, key, record):
+                    continue
                 if waiting and (span.first > reached + 1 or _row_count(waiting) >= ROWS_AT_ONCE):
                     yield join_summaries(waiting)
                     waiting = []
                 reached = span.last
+                whole = decode_summaries(key, record)
                 if (rows := whole.part(whole.meeting(stored.first, stored.last))).row_count:
                     waiting.append(rows)
         if waiting:
             yield join_summaries(waiting)
+
+    def _is_worth_decoding(self, stored: StoredSpan, key: bytes, record: bytes) -> bool:
+        """Return whether most of a record's rows in the span are short enough. A day's chart of a house has none."""
+        begins, lengths = decode_row_spans(key, record)
+        met = lengths[begins.searchsorted(stored.first) : begins.searchsorted(stored.last, side="right")]
+        return 2 * int(np.count_nonzero(met <= self._use.length_ns_max)) > len(met)
 
     def _usable(self, stored: StoredSpan, rows: Summaries) -> Mask:
         """Return which rows are right for this read, and of use to the caller."""
         is_usable = (rows.begin >= stored.first) & (rows.end <= stored.last)
         if not is_usable.any():
             return is_usable
-        is_usable &= self._applies(rows)
+        is_usable &= self._use.applies(rows)
         if not is_usable.any():
             return is_usable
         view = stored.view

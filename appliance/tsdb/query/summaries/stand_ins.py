@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from appliance.tsdb.encoding.columns import Columns, Times, Values, without_nan
 from appliance.tsdb.format.summaries import Floats, Integers, Mask, Summaries
 from appliance.tsdb.head_parts import ranges
-from appliance.tsdb.query.summaries.reading import Summarized
+from appliance.tsdb.query.summaries.reading import Summarized, Use
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
 HELD_STAND_INS_MAX: Final = 64
@@ -42,11 +42,18 @@ class Weighted(NamedTuple):
     weights: Weights | None = None
 
 
-def in_one_window(grid: WindowGrid, rows: Summaries) -> Mask:
-    """Return which rows no edge of a window cuts."""
-    numbering = Numbering(grid, rows.begin.item(0), rows.end.item(-1))
-    is_whole: Mask = numbering.numbers(rows.begin) == numbering.numbers(rows.end)
-    return is_whole
+def in_one_window(grid: WindowGrid, first: int) -> Use:
+    """Return the use of the rows that no edge of a window cuts. first: a time in the first window."""
+
+    def applies(rows: Summaries) -> Mask:
+        numbering = Numbering(grid, rows.begin.item(0), rows.end.item(-1))
+        is_whole: Mask = numbering.numbers(rows.begin) == numbering.numbers(rows.end)
+        return is_whole
+
+    # A calendar's windows differ in width, but by less than a factor of two.
+    return (
+        Use(applies, grid.width_at(first) * (2 if grid.calendar else 1)) if grid.has_steps else Use(applies)
+    )
 
 
 def weighted(piece: Summarized) -> Weighted:
@@ -115,9 +122,12 @@ def held(piece: Summarized, interval_ns_max: int) -> Columns:
     return Columns(merge.columns(readings.times, times), merge.columns(readings.values, values))
 
 
-def have_one_value(rows: Summaries) -> Mask:
+def _have_one_value(rows: Summaries) -> Mask:
     is_constant: Mask = (rows.min == rows.max) & (rows.nan_count == 0)
     return is_constant
+
+
+OF_ONE_VALUE: Final = Use(_have_one_value)
 
 
 def ends(piece: Summarized) -> Columns:

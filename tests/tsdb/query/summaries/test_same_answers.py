@@ -287,6 +287,7 @@ def assert_same(found: dict, expected: dict, question: object) -> None:
 def test_answers_are_the_same_with_and_without_summaries(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(summarize, "SUMMARIZED_READINGS", 128)
     monkeypatch.setattr(reading, "ROWS_AT_ONCE", 30)
+    monkeypatch.setattr(reading, "SERIES_READINGS_MIN", 0)
     monkeypatch.setattr(many, "LONG_READINGS", 50)
     monkeypatch.setattr(reporting_intervals, "FAST_DISTANCE_NS", 10 * SECOND_NS)
     monkeypatch.setattr(series_reader.SeriesReader, "with_decoded", lambda self, *_: self)
