@@ -310,6 +310,17 @@ class ProducerTable:
                 continue
         return None
 
+    def index_of(self, producer_id: str, sequence: int, *, token: str, fingerprint: int, result: int) -> int:
+        """Return the index at which exactly this operation was applied under this token, or 0 if none is known."""
+        producer = self.records.get(producer_key(producer_id, token))
+        try:
+            if producer is None or not self.requires_comparison or not producer.is_seen(sequence):
+                return 0
+            first = producer.first_time(sequence, fingerprint)
+        except (SequenceReused, SequenceTooOld):
+            return 0
+        return first.index if first.result == result else 0
+
     def record(
         self,
         producer_id: str,

@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 
 from appliance import features
-from appliance.model import Configuration, Member, Position
+from appliance.model import Configuration, Member, Position, Verdict
 from appliance.state.access import AccessTable
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.broker.table import BrokerTable
@@ -20,7 +20,7 @@ from appliance.state.descriptions.table import DescriptionTable
 from appliance.state.kept_spellings import keeps_spelling
 from appliance.state.keys import KeySlices
 from appliance.state.log_times import LogTimes
-from appliance.state.results import KeyRecord, SeriesInfo, SeriesLatest
+from appliance.state.results import KeyRecord, OperationResult, SeriesInfo, SeriesLatest
 from appliance.state.retention.policies import Retention
 from appliance.state.settings.table import SettingsTable
 from appliance.state.tables import Tables
@@ -197,6 +197,19 @@ class StateReads:
     def producer_highest(self, producer_id: str, token: str = "") -> int:
         """Return the highest sequence that took effect, or 0 if the producer is not known. token: the caller's."""
         return self._tables.producers.highest(producer_id, token)
+
+    def known_duplicate(self, operation: command_pb2.Operation) -> OperationResult | None:
+        """Return the result for a batch that exactly repeats an applied one. With None, only `apply` can tell."""
+        if not (operation.sequence and operation.HasField("write_batch")):
+            return None
+        index = self._tables.producers.index_of(
+            operation.producer_id,
+            operation.sequence,
+            token=operation.token,
+            fingerprint=operation.write_batch.fingerprint,
+            result=operation.times_checksum,
+        )
+        return OperationResult(Verdict.DUPLICATE, index, self.position.term) if index else None
 
     def remembers_producer(self, key: str) -> bool:
         """Return whether a retry by this producer would still be recognized. key: its `producer_key`.

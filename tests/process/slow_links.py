@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import os
+import random
 import re
 import ssl
 import threading
@@ -14,7 +16,7 @@ from pathlib import Path
 import httpx
 import numpy as np
 
-from appliance.limits import READINGS_PER_REQUEST_MAX
+from appliance.limits import MESSAGE_BYTES_MAX
 from raftberry.v1 import cluster_pb2, reading_pb2, reading_pb2_grpc
 from raftberry_grpc import Client
 from tests.process.support.client import readings_of
@@ -30,7 +32,7 @@ SHORT_LOG = {
     "RAFTBERRY_STORAGE__CHECKPOINT_BYTES": "16MiB",
     "RAFTBERRY_WATCH__KEEP_BYTES": "16MiB",
 }
-"""A log that holds three of the largest writes for an absent node, but not twenty."""
+"""A log that holds two of the largest writes for an absent node, but not twelve."""
 
 
 def noisy_readings(count: int) -> tuple[np.ndarray, np.ndarray]:
@@ -40,9 +42,12 @@ def noisy_readings(count: int) -> tuple[np.ndarray, np.ndarray]:
     return begin_ns + np.arange(count) * 10**7 + rng.integers(0, 10**6, count), rng.normal(size=count)
 
 
-def write_largest(node: Node, metric: str) -> None:
-    times, values = noisy_readings(READINGS_PER_REQUEST_MAX)
-    readings = reading_pb2.Readings(sensor="pump", metric=metric, time_unix_nano=times, value=values)
+def write_largest(node: Node) -> None:
+    """Write nearly as many bytes as a request may have, as texts that hardly compress. Each call replaces the last."""
+    rng = random.Random(1)
+    texts = [base64.b85encode(rng.randbytes(816)).decode() for _ in range(MESSAGE_BYTES_MAX // 1_040)]
+    times, _ = noisy_readings(len(texts))
+    readings = reading_pb2.Readings(sensor="pump", metric="log", time_unix_nano=times, text_value=texts)
     stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
     stub.Write(reading_pb2.WriteRequest(readings=[readings]), timeout=READY_TIMEOUT_S)
 
@@ -144,16 +149,16 @@ def try_slow_links(folder: Path, *, at_switch: bool) -> None:
     with slow(nodes, at_switch=at_switch):
         for role, node in (("the leader", leader), ("a follower", first)):
             with beside_a_sensor(f"the largest write through {role}", leader, second):
-                write_largest(node, "largest")
+                write_largest(node)
         for role, node, other in (("the leader", leader, second), ("a follower", first, first)):
             with beside_a_sensor(f"a backlog through {role}", leader, other) as waits_s:
                 write_backlog(node, token, f"backlog-{node.name}")
             assert max(waits_s) <= WAIT_S_MAX
 
-    for name, write_count, snapshot_count in (("a catch-up", 3, 0), ("a snapshot", 20, 1)):
+    for name, write_count, snapshot_count in (("a catch-up", 2, 0), ("a snapshot", 12, 1)):
         second.terminate()
         for _ in range(write_count):
-            write_largest(leader, "largest")
+            write_largest(leader)
         if snapshot_count:
             leader.checkpoint()
         with slow(nodes, at_switch=at_switch), beside_a_sensor(name, leader, first):
