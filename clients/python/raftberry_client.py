@@ -62,9 +62,13 @@ COLUMN_BYTES = 64 << 10
 """The size at which a series begins a new column."""
 
 REQUEST_BYTES_MIN = 128 << 10
-REQUEST_S = 0.2
-"""How long a larger request may take. The nodes replicate a request as a whole, and other sensors wait behind it. At
-5 Mbit/s, this is the time of REQUEST_BYTES_MIN."""
+"""The nodes replicate a request as a whole, and other sensors wait behind it: for half a second at 5 Mbit/s."""
+
+REQUEST_S = 0.5
+"""How long a larger request may take."""
+
+FAST_BYTES_PER_S = 1_250_000
+"""Below 10 Mbit/s, requests stay small. A link's buffers let a single one seem up to twice as fast as it is."""
 
 ATTEMPT_DELAY_S = 0.5
 """The head start of a node over the next one. It is twice that of RFC 8305, because it includes the name's lookup."""
@@ -1257,7 +1261,7 @@ class Transport(abc.ABC):
 
 
 class RequestSize:
-    """Lets requests grow beyond REQUEST_BYTES_MIN only while the cluster confirms them within REQUEST_S."""
+    """Lets requests grow beyond REQUEST_BYTES_MIN while the cluster confirms them quickly."""
 
     def __init__(self) -> None:
         self._proven_bytes = self._proven_s = 0.0
@@ -1271,7 +1275,9 @@ class RequestSize:
         """Learn from a confirmed request. A small and quick one tells nothing about the link."""
         took_s = max(ended_s - began_s, 1e-6)
         if took_s > REQUEST_S or 2 * size_bytes >= self.limit(began_s):
-            self._proven_bytes = min(size_bytes * REQUEST_S / took_s, 2 * size_bytes, BATCH_BYTES)
+            rate = size_bytes / took_s
+            is_fast = rate >= FAST_BYTES_PER_S
+            self._proven_bytes = min(rate * REQUEST_S, 2 * size_bytes, BATCH_BYTES) if is_fast else 0.0
             self._proven_s = ended_s
 
     def reset(self) -> None:

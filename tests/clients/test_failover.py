@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import socket
 import threading
+from contextlib import ExitStack
 
 import pytest
 
 import raftberry_client as base
 from appliance import errors
 from appliance.client.writer import Batch, write_batches
+from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import reading_pb2
 from raftberry_grpc import Client, NotServed, connection, endpoints, rounds
 from tests.cli.served_node import served_cluster
@@ -156,3 +158,20 @@ def test_a_silent_node_holds_up_neither_the_next_one_nor_its_election(nodes, han
         assert write(client)
     assert is_probing.wait(LONG_S)
     assert (nodes[0].calls, nodes[1].calls.count("Write")) == ([], 3)
+
+
+def test_the_attempt_at_a_silent_node_ends_when_another_one_has_served(nodes, monkeypatch):
+    monkeypatch.setattr(rounds, "HEAD_START_S", 0.01)
+    monkeypatch.setattr(connection, "SLOW_CONNECT_TIMEOUT_S", LONG_S)
+    with socket.create_server(("127.0.0.1", 0)) as silent, ExitStack() as stack:
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        with connection.Connection([address, nodes[0].address], timeout_s=LONG_S) as own:
+            serve = own.call_at
+
+            def call_once_both_are_dialled(*arguments, **named):
+                stack.enter_context(silent.accept()[0])
+                return serve(*arguments, **named)
+
+            monkeypatch.setattr(own, "call_at", call_once_both_are_dialled)
+            own.call(GET_STATUS, GET_STATUS.request())
+            assert list(own._channels) == [nodes[0].address]

@@ -72,13 +72,16 @@ def test_times_are_whole_microseconds_and_a_repeat_gets_one_more_nanosecond(monk
         assert clock.now() == (first + expected_ns, False)
 
 
-@pytest.mark.parametrize(("bytes_per_s", "largest"), [(625_000, 128 << 10), (2 * 10**7, 1 << 20)])
+@pytest.mark.parametrize(
+    ("bytes_per_s", "largest"),
+    [(625_000, 128 << 10), (10**6, 128 << 10), (1_500_000, 750_000), (2 * 10**7, 1 << 20)],
+)
 def test_requests_grow_only_on_a_link_that_carries_them_quickly(bytes_per_s, largest):
     size, now_s, sent = raftberry_client.RequestSize(), 100.0, []
     for _ in range(20):
         sent.append(size.limit(now_s))
         size.note(sent[-1], now_s, now_s := now_s + sent[-1] / bytes_per_s)
-    assert (sent[0], max(sent), sent[-1]) == (128 << 10, largest, largest)
+    assert (sent[0], max(sent), sent[-1]) == pytest.approx((128 << 10, largest, largest), abs=1)
     assert size.limit(now_s + 60) == 128 << 10
     size.note(largest, now_s, now_s + largest / 625_000)
     assert size.limit(now_s + 2) == 128 << 10

@@ -17,6 +17,7 @@ from raftberry_grpc import failures
 from raftberry_grpc.channels import NODE_NAME_OPTION, open_channel
 from raftberry_grpc.endpoints import host_and_port, target_of
 from raftberry_grpc.errors import ConfigurationError
+from raftberry_grpc.forks import call_in_progress
 from raftberry_grpc.messages import GET_AUTHORITY
 
 # Longer than for ordinary calls: a fetch is rare, and has no other endpoint to fall back on.
@@ -45,7 +46,8 @@ def fetch_authority(endpoint: str, fingerprint: bytes) -> bytes:
     with open_channel(target_of(endpoint), pinned, [NODE_NAME_OPTION]) as channel:
         call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(GET_AUTHORITY.path)
         try:
-            response = call(b"", timeout=RESPONSE_TIMEOUT_S)
+            with call_in_progress():
+                response = call(b"", timeout=RESPONSE_TIMEOUT_S)
         except grpc.RpcError as error:
             raise failures.from_call(error, endpoint, is_read=True) from error
     pem: bytes = GET_AUTHORITY.response.FromString(response).authority_pem

@@ -233,7 +233,6 @@ class Connection:
         self._check_not_aborted()
         return channel
 
-    @call_in_progress()
     def _connect(self, endpoint: str, address: str) -> grpc.Channel:
         """Probe the channel to an address, and open it first if there is none. Each address has its own thread."""
         self._check_not_aborted()
@@ -256,6 +255,7 @@ class Connection:
         details = _probe(channel, connect_s if len(self.endpoints) > 1 else max(connect_s, self.timeout_s))
         if details is not None:
             self.forget(address)
+            self._check_not_aborted()
             raise self._unreachable(name, details)
         return channel
 
@@ -342,6 +342,9 @@ class Connection:
                         ambiguous = error
                 else:
                     self.prefer(address)
+                    # A probe that lingers at a dead node would count as a call in progress at a fork.
+                    for other in self._rounds.connecting():
+                        self.forget(other)
                     return result
             is_late = time.monotonic() + ROUND_PAUSE_S + min(ROUND_S_MIN, self.timeout_s / 2) >= deadline
             # A node that has refused this call while it founds or joins closes its ports once before it serves.
@@ -368,15 +371,19 @@ def _probe(channel: grpc.Channel, timeout_s: float) -> str | None:
     A call is needed, because a stopped process still accepts connections. gRPC's own watch of a channel would cost a
     thread and 0.2 s.
     """
-    check: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_HEALTH_CHECK, bytes, bytes)
     try:
-        check(b"", timeout=timeout_s)
+        check: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_HEALTH_CHECK, bytes, bytes)
+        with call_in_progress():
+            check(b"", timeout=timeout_s)
     except grpc.RpcError as error:
         assert isinstance(error, grpc.Call)
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
             return f"no answer within {timeout_s:g} s; check its power, its load, and cable and firewalls between"
         if error.code() is grpc.StatusCode.UNAVAILABLE:
             return error.details() or ""
+    except ValueError:
+        # gRPC's answer to a call on a channel that another thread has closed.
+        return _ABORTED
     return None
 
 

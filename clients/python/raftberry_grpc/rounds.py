@@ -64,6 +64,10 @@ class Rounds:
     def has_choice(self) -> bool:
         return len(self.endpoints) > 1 or any(len(found) > 1 for found in list(self._addresses.values()))
 
+    def connecting(self) -> list[str]:
+        """Return the addresses whose attempts are unfinished."""
+        return [step.address for step, task in self._tasks.items() if step.address and not task.future.done()]
+
     def prefer(self, endpoint: str, address: str = "") -> None:
         """Begin the next rounds here. An address is not looked up again until it fails."""
         self.endpoints.rotate(-self.endpoints.index(endpoint))
