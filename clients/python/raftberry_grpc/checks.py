@@ -95,6 +95,21 @@ def typed(series: bytes, value: Any) -> tuple[Key, Any]:
 
 def columns_of(series: bytes, times_ns: Any, values: Any) -> Iterator[Column]:
     """Convert sequences or arrays, a slice at a time. Raises TypeError and ValueError."""
+    _check_shapes(times_ns, values)
+    if hasattr(values, "isna") and values.dtype.kind == "O":
+        # pandas spells a missing text as NaN.
+        values = [None if is_missing else value for value, is_missing in zip(values, values.isna())]
+    for given, some in zip(_slices(_without_datetime64(times_ns)), _slices(values)):
+        times = given if set(map(type, given)) == {int} else list(map(checked_time, given))
+        checked_time(min(times))
+        checked_time(max(times))
+        if set(map(type, some)) in ({float}, {int}):
+            yield _column_of_numbers(series, times, some)
+        else:
+            yield from _columns_of_any(series, times, some)
+
+
+def _check_shapes(times_ns: Any, values: Any) -> None:
     if (
         isinstance(values, (str, bytes, Mapping, Set))
         or getattr(values, "ndim", 1) != 1
@@ -107,6 +122,10 @@ def columns_of(series: bytes, times_ns: Any, values: Any) -> Iterator[Column]:
         raise TypeError("times_ns is a sequence in the order of the values, such as a list or one column")
     if len(times_ns) != len(values):
         raise ValueError(f"{len(times_ns)} times and {len(values)} values: each value needs one time")
+
+
+def _without_datetime64(times_ns: Any) -> Any:
+    """Return the times of numpy or pandas as nanoseconds, and others as they are."""
     if getattr(getattr(times_ns, "dtype", None), "kind", "") == "M":
         dates = getattr(times_ns, "dt", times_ns)
         if not hasattr(dates, "tz"):
@@ -114,34 +133,34 @@ def columns_of(series: bytes, times_ns: Any, values: Any) -> Iterator[Column]:
         elif dates.tz is None:
             raise ValueError('these times have no zone: name it, as in tz_localize("UTC") or "Europe/Rome"')
         times_ns = times_ns.__array__("datetime64[ns]").view("int64")
-    if hasattr(values, "isna") and values.dtype.kind == "O":
-        # pandas spells a missing text as NaN.
-        values = [None if is_missing else value for value, is_missing in zip(values, values.isna())]
-    for given, some in zip(_slices(times_ns), _slices(values)):
-        times = given if set(map(type, given)) == {int} else list(map(checked_time, given))
-        checked_time(min(times))
-        checked_time(max(times))
-        types = set(map(type, some))
-        if types == {float} or types == {int}:
-            # The extremes tell whether floats hold all integers.
-            is_large = types == {int} and INTEGER in [typed(series, end(some))[0][1] for end in (min, max)]
-            count = len(times)
-            rows = array("q", bytes(16 * count))
-            rows[0::2] = array("q", struct.pack(f"<{count}q", *times))
-            rows[1::2] = array("q", struct.pack(f"<{count}{'q' if is_large else 'd'}", *some))
-            column = Column((series, INTEGER if is_large else FLOAT))
-            column.extend(rows.tobytes())
-            yield column
-            continue
-        growing: dict[Key, Column] = {}
-        for time_ns, value in zip(times, some):
-            if base.is_given(value):
-                key, value = typed(series, value)
-                column = growing[key] = growing.get(key) or Column(key)
-                column.append(time_ns, value)
-                if column.size_bytes >= base.COLUMN_BYTES:
-                    yield growing.pop(key)
-        yield from growing.values()
+    return times_ns
+
+
+def _column_of_numbers(series: bytes, times: list[int], numbers: list[Any]) -> Column:
+    """Pack floats, or integers, without a step in Python for each."""
+    is_large = False
+    if type(numbers[0]) is int:
+        # The extremes tell whether floats hold all integers.
+        is_large = INTEGER in [typed(series, end(numbers))[0][1] for end in (min, max)]
+    count = len(times)
+    rows = array("q", bytes(16 * count))
+    rows[0::2] = array("q", struct.pack(f"<{count}q", *times))
+    rows[1::2] = array("q", struct.pack(f"<{count}{'q' if is_large else 'd'}", *numbers))
+    column = Column((series, INTEGER if is_large else FLOAT))
+    column.extend(rows.tobytes())
+    return column
+
+
+def _columns_of_any(series: bytes, times: list[int], values: list[Any]) -> Iterator[Column]:
+    growing: dict[Key, Column] = {}
+    for time_ns, given in zip(times, values):
+        if base.is_given(given):
+            key, value = typed(series, given)
+            column = growing[key] = growing.get(key) or Column(key)
+            column.append(time_ns, value)
+            if column.size_bytes >= base.COLUMN_BYTES:
+                yield growing.pop(key)
+    yield from growing.values()
 
 
 def _slices(items: Any) -> Iterator[list[Any]]:

@@ -8,8 +8,6 @@ file, which also frees the node.
 from __future__ import annotations
 
 import os
-import shutil
-import tempfile
 import threading
 from collections import deque
 from collections.abc import Generator, Iterator
@@ -111,12 +109,15 @@ class ReadAhead(Iterator[Any]):
             return True
 
     def _store(self, data: bytes) -> _Extent:
-        folder = (
-            _FOLDER if "TMPDIR" not in os.environ and os.access(_FOLDER, os.W_OK) else tempfile.gettempdir()
-        )
-        self._file = self._file or tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115 - until close
-        offset = self._file.tell()
+        if not hasattr(os, "pread"):
+            raise OSError("this system cannot read a file while it is written")
+        if self._file is None:
+            import tempfile  # noqa: PLC0415 - with the libraries that it loads, it would cost each sensor memory
+
+            is_ours = "TMPDIR" not in os.environ and os.access(_FOLDER, os.W_OK)
+            self._file = tempfile.TemporaryFile(dir=_FOLDER if is_ours else None, buffering=0)  # noqa: SIM115
+        offset, disk = self._file.tell(), os.fstatvfs(self._file.fileno())
         # A node may have its data on the same disk.
-        if offset > shutil.disk_usage(folder).free or self._file.write(data) != len(data):
-            raise OSError(f"it takes half of the free space in {folder}")
+        if offset > disk.f_bavail * disk.f_frsize or self._file.write(data) != len(data):
+            raise OSError("the temporary file takes half of the free space")
         return _Extent(offset, len(data))
