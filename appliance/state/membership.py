@@ -211,6 +211,12 @@ def _replace(current: Configuration, change: ReplaceMember) -> Configuration:
     successor = current.member(change.successor_id)
     if successor is not None:
         return _moved(current, successor, change.peer_address)
+    if change.successor_id in current.removed and current.member(change.member_id) is None:
+        # This repeats a request that was carried out. "No member" alone would sound as if it never had been.
+        raise NotFound(
+            f"{hex_id(change.member_id)} is no member of this cluster: it was replaced by "
+            f"{hex_id(change.successor_id)}, which was removed since"
+        )
     old = _known(current, change.member_id)
     promote = old.member_id not in current.copies
     joined = AddLearner(change.successor_id, change.name or old.name, change.peer_address, promote)

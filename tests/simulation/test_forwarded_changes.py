@@ -2,9 +2,9 @@
 
 import pytest
 
-from appliance.errors import ConditionFailed, NoLeader, OutcomeUnknown, Quarantined
-from appliance.model import Configuration, MemberId
-from appliance.state.membership import AddLearner, DemoteMember, PromoteMember, RemoveMember
+from appliance.errors import ConditionFailed, NoLeader, NotFound, OutcomeUnknown, Quarantined
+from appliance.model import Configuration, MemberId, hex_id
+from appliance.state.membership import AddLearner, DemoteMember, PromoteMember, RemoveMember, ReplaceMember
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS
 from tests.simulation.script import process_of, stage
@@ -103,3 +103,24 @@ def test_a_change_succeeds_although_each_answer_takes_longer_than_the_first_time
         s.links.delay_ns = 400 * MILLISECOND_NS
         change(s.world, asked, RemoveMember(gone.member_id))
         assert not has_member(leader, gone.member_id)
+
+
+def test_a_repeated_replacement_learns_that_its_successor_was_removed() -> None:
+    """That the old member is unknown is true too, but sounds as if the replacement had never been made."""
+    with stage(5) as s:
+        leader, asker, _, _, old = s.nodes
+        s.elect(leader)
+        s.wait(300)
+        s.hold(leader, asker)
+        successor = MemberId(99)
+        outcomes: list[object] = []
+        process, leading = process_of(asker), process_of(leader)
+        change = ReplaceMember(old.member_id, successor, "10.0.0.99:7441")
+        process.call(lambda: process.core.change_members(change, 1 << 62, outcomes.append))
+        s.until(lambda: leading.core.state.configuration.member(successor) is not None, "replaced")
+        leading.call(lambda: leading.core.change_members(RemoveMember(successor), 1 << 62, lambda _: None))
+        s.until(lambda: successor in leading.core.state.configuration.removed, "removed")
+        s.release(leader, asker)
+        s.until(lambda: bool(outcomes), "answered_in_time")
+        assert isinstance(outcomes[0], NotFound), "a node that asks to be rebuilt takes this class as final"
+        assert f"replaced by {hex_id(successor)}, which was removed since" in str(outcomes[0])

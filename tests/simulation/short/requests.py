@@ -7,8 +7,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from appliance.errors import ConditionFailed, NotApplied, OutcomeUnknown
-from appliance.model import Configuration, MemberId
+from appliance.errors import NotApplied, OutcomeUnknown
+from appliance.model import Configuration, MemberId, hex_id
 from appliance.state.membership import (
     AddLearner,
     Change,
@@ -125,7 +125,8 @@ class Requests:
         """Check that a machine was not added, unless the answer is that another change has removed it since."""
         self._refused.add(newcomer.member_id)
         was_added = newcomer.member_id not in self._newcomers
-        names_removal = isinstance(refusal, ConditionFailed) and newcomer.member_id in self._committed.removed
+        is_removed = newcomer.member_id in self._committed.removed
+        names_removal = is_removed and hex_id(newcomer.member_id) in str(refusal)
         finding = f"{newcomer.name} was added, and then the answer was: {refusal}"
         require(not was_added or names_removal, "refused_change_is_not_made", finding)
 
