@@ -1,0 +1,69 @@
+"""What the salvage of a damaged spool relies on: the flags of a row, the size of a page, and SQLite's integers."""
+
+from __future__ import annotations
+
+import sqlite3
+import zlib
+
+import pytest
+
+import raftberry_client as base
+from raftberry_client import FLOAT, Column, Spool
+
+BAR = base.series_of("pump", "bar")
+
+
+def floats(first, count):
+    return Column((BAR, FLOAT), ((number, number / 7) for number in range(first, first + count)))
+
+
+def stored_rows(path, table):
+    database = sqlite3.connect(path)
+    try:
+        return [data for (data,) in database.execute(f"SELECT data FROM {table}")]
+    finally:
+        database.close()
+
+
+@pytest.mark.parametrize(
+    ("is_refused", "count", "flags"), [(False, 3, 1), (False, 5_000, 0), (True, 3, 3), (True, 5_000, 2)]
+)
+def test_a_stored_row_says_whether_it_is_compressed_and_whether_it_was_refused(
+    tmp_path, is_refused, count, flags
+):
+    spool = Spool(tmp_path / "s")
+    (spool.hold if is_refused else spool.add)([floats(0, count)])
+    spool.close()
+    table = base._REFUSED if is_refused else base._PACKED
+    first, *_ = stored_rows(tmp_path / "s", table)
+    assert first[5] == flags
+    assert BAR in (zlib.decompress(first[6:]) if flags & 1 else first[6:])
+    assert {found for found, (_, readings, _) in base._readable_rows(tmp_path / "s") if readings} == {table}
+
+
+@pytest.mark.parametrize("last_id", [1, 2**7, 2**15, 2**23, 2**31 - 1, 2**31, 2**47])
+def test_the_last_id_is_read_from_the_pages_whatever_its_size(tmp_path, last_id):
+    """The ids count all readings that were ever spooled, and tell how many a damaged file has lost."""
+    spool = Spool(tmp_path / "s")
+    spool.add([floats(0, 1)])
+    spool.close()
+    database = sqlite3.connect(tmp_path / "s")
+    with database:
+        database.execute("UPDATE sqlite_sequence SET seq = ?", (last_id,))
+    database.close()
+    assert list(base._readable_rows(tmp_path / "s"))[-1] == (base._PACKED, (last_id, 0, b""))
+
+
+def test_a_spool_has_the_pages_that_a_salvage_reads_whatever_sqlite_would_choose(tmp_path, monkeypatch):
+    connect = sqlite3.connect
+
+    def with_small_pages(*arguments, **options):
+        connection = connect(*arguments, **options)
+        connection.execute("PRAGMA page_size = 1024")
+        return connection
+
+    monkeypatch.setattr(sqlite3, "connect", with_small_pages)
+    spool = Spool(tmp_path / "s")
+    spool.add([floats(0, 5_000)])
+    spool.close()
+    assert sum(readings for _, (_, readings, _) in base._readable_rows(tmp_path / "s")) == 5_000
