@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from appliance.node.upkeep.checkpoints import PACE_NS_MAX, PACED_FROM_FILL, UNAPPLIED_FROM_FILL, Checkpoints
+from tests.simulation.node import Process
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world, finish, leader_of, process_of
 
 
-def request_checkpoint(process) -> None:
+def request_checkpoint(process: Process) -> None:
     process.call(lambda: process.core.checkpoint(lambda _: None))
 
 
