@@ -43,8 +43,8 @@ class SummarySizes(Struct, frozen=True):
     row_readings_min: int = 2_048
     """The least readings of an average row: about a block's worth, so that summaries add about 1% to the store."""
 
-    record_rows_max: int = 1_024
-    """The most rows of a record: 60 KB. A cold disk reads few large records faster, and a late block rewrites one."""
+    record_rows_max: int = 4_096
+    """The most rows of a record: 250 KB. The kernel reads up to 512 KB around each, and a late block rewrites one."""
 
     due_blocks: int = 16
     """The newest blocks that wait for one record. A record for each block would add half to what it writes."""

@@ -33,12 +33,15 @@ from appliance.tsdb.query.reader import check_record
 
 SLICE_BYTES: Final = 256 * KIB
 """The bytes that one task of the pool checks. A small slice soon frees the thread and its read transaction."""
+SLICE_ROWS: Final = 256
+"""The summaries that one task computes again, from about 2 MB of blocks. Each task decodes their whole record."""
 SCRUB_KEY: Final = b"scrub"
 WALL_CLOCK_POLL_NS: Final = 60 * SECOND_NS
 """The period of the check whether a scrub is due. That depends on the wall clock, which may be set at any time."""
 
 _FORMAT: Final = b"\x01"
 _RECORD: Final = struct.Struct(">QqBH")
+_ROW_BYTES: Final = 2
 _SUMMARIES: Final = TABLES.index("summaries")
 _JOURNAL: Final = len(TABLES)
 """Number of the journal, which is read after the store's tables."""
@@ -47,7 +50,8 @@ _JOURNAL: Final = len(TABLES)
 class Cursor(Struct, frozen=True):
     """Position of the scrub.
 
-    table: index in TABLES, or _JOURNAL. key: next key, or for the journal the index before the next entry.
+    table: index in TABLES, or _JOURNAL. key: next key, or for the journal the index before the next entry. For
+    summaries, the number of the next row follows the key.
     """
 
     table: int = 0
@@ -191,21 +195,30 @@ def read_slice(store: StoreReader, journal: NodeJournal, cursor: Cursor, anchor:
 
 
 def _read_summaries(reader: StoreReader, start: bytes) -> Slice:
-    """Check records of summaries from a key on. After a wrong one, the rest is skipped: all will be rebuilt."""
-    size = 0
-    records = reader.scan("summaries", start)
-    while size < SLICE_BYTES:
-        try:
-            key, record = next(records)
-        except StopIteration:
-            return Slice(Cursor(_SUMMARIES + 1), size)
-        except CorruptData:
-            return Slice(Cursor(_SUMMARIES + 1), size, has_wrong_summary=True)
-        is_right, block_bytes = check_summaries(reader, key, record)
-        size += len(record) + block_bytes
-        if not is_right:
-            return Slice(Cursor(_SUMMARIES + 1), size, has_wrong_summary=True)
-    return Slice(Cursor(_SUMMARIES, key + b"\0"), size)
+    """Check SLICE_ROWS rows of summaries. After a wrong one, the rest is skipped: all will be rebuilt.
+
+    start: empty, or a key and the number of a row in its record.
+    """
+    start_key, first_row = start[:-_ROW_BYTES], int.from_bytes(start[-_ROW_BYTES:], "big")
+    following = Cursor(_SUMMARIES + 1)
+    try:
+        found = next(reader.scan("summaries", start_key), None)
+    except CorruptData:
+        return Slice(following, 0, has_wrong_summary=True)
+    if found is None:
+        return Slice(following, 0)
+    key, record = found
+    # The record may have been replaced since the last slice.
+    checked = check_summaries(
+        reader, key, record, first_row=first_row if key == start_key else 0, count_max=SLICE_ROWS
+    )
+    if not checked.is_right:
+        return Slice(following, checked.read_bytes, has_wrong_summary=True)
+    if checked.next_row is None:
+        following = Cursor(_SUMMARIES, key + b"\0" + bytes(_ROW_BYTES))
+    else:
+        following = Cursor(_SUMMARIES, key + checked.next_row.to_bytes(_ROW_BYTES, "big"))
+    return Slice(following, len(record) + checked.read_bytes)
 
 
 def check_store_record(table: str, key: bytes, record: bytes) -> None:

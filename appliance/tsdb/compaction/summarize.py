@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -142,26 +142,37 @@ def _row(times: Times, values: Values, reach: int) -> dict[str, Any]:
     }
 
 
-def check_summaries(reader: StoreReader, key: bytes, record: bytes) -> tuple[bool, int]:
-    """Compute a record's rows again. Return whether it is right, and the bytes of blocks that this read.
+class Checked(NamedTuple):
+    """The result of a check. read_bytes: of blocks. next_row: where to go on, or None at the record's end."""
 
-    Raises CorruptData only for a damaged block.
-    """
+    is_right: bool
+    read_bytes: int = 0
+    next_row: int | None = None
+
+
+def check_summaries(
+    reader: StoreReader, key: bytes, record: bytes, *, first_row: int = 0, count_max: int = 1 << 16
+) -> Checked:
+    """Compute up to `count_max` rows of a record again, and compare. Raises CorruptData only for a damaged block."""
     try:
-        ref, span = decode_summary_key(key)
+        ref, (first, last) = decode_summary_key(key)
         rows = decode_summaries(key, record)
     except CorruptData:
-        return False, 0
-    floor = first_block_time(reader, ref)
-    void_count = int(np.count_nonzero(rows.begin < floor))
-    first = rows.end.item(void_count - 1) + 1 if void_count else span.first
-    if first > span.last:
-        return True, 0
-    # A block that begins before all rows may still reach into the span before the first, and make the record wrong.
-    reach = min(first, rows.reach.item(0)) if rows.row_count else first
+        return Checked(is_right=False)
+    void_count = int(np.count_nonzero(rows.begin < first_block_time(reader, ref)))
+    begin = min(max(first_row, void_count), rows.row_count)
+    next_row = begin + count_max if begin + count_max < rows.row_count else None
+    # The time between the rows is read too, because it must be empty.
+    if begin:
+        first = rows.end.item(begin - 1) + 1
+    if next_row is not None:
+        last = rows.end.item(next_row - 1)
+    if first > last:
+        return Checked(is_right=True)
+    reach = min(first, rows.reach.item(max(begin - 1, 0))) if rows.row_count else first
     value_type = INTEGER_TYPE if rows.first.dtype == np.int64 else FLOAT_TYPE
-    blocks = BlockReadings(reader, ref, value_type, Span(first, span.last), reach)
-    return _describe(rows.part(slice(void_count, None)), blocks), blocks.read_bytes
+    blocks = BlockReadings(reader, ref, value_type, Span(first, last), reach)
+    return Checked(_describe(rows.part(slice(begin, next_row)), blocks), blocks.read_bytes, next_row)
 
 
 def _describe(rows: Summaries, blocks: BlockReadings) -> bool:

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from appliance import features
+from appliance.node.integrity import scrub
 from appliance.node.options import NodeOptions
 from appliance.state.checkpoint import stored_feature_level
 from appliance.storage.store import StoreBatch
@@ -90,12 +91,21 @@ def test_missing_summaries_are_found_after_a_checkpoint_once_an_hour() -> None:
 
 
 @pytest.mark.parametrize("damage", ["checksum", "number"])
-def test_the_scrub_has_a_damaged_summary_rebuilt_and_the_node_goes_on(damage: str) -> None:
+def test_the_scrub_has_a_damaged_summary_rebuilt_and_the_node_goes_on(
+    damage: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scrub, "SLICE_ROWS", 3)
     with cluster(size=1) as made:
         leader = fill(made)
+        leader.core.scrub.ended_wall_ns = 0
+        made.run_for(120_000)
+        assert leader.core.scrub.ended_wall_ns
+        assert not leader.core.events.counts["summaries_damaged"]
         ((key, record),) = before = summaries_of(leader)
         rows = decode_summaries(key, record)
-        _, _, wrong = encode_summaries(*decode_summary_key(key), rows._replace(max=rows.max + 1))
+        _, _, wrong = encode_summaries(
+            *decode_summary_key(key), rows._replace(max=np.append(rows.max[:-1], 99))
+        )
         if damage == "number":
             leader.core.store.commit(StoreBatch(leader.core.store.checkpoint(), [("summaries", key, wrong)]))
         else:

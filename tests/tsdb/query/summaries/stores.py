@@ -33,5 +33,12 @@ def without_summaries(node: Cluster) -> Iterator[None]:
 
 
 def are_summaries_right(node: Cluster) -> bool:
+    """Check each record in parts, as the scrub does."""
     with node.store.snapshot() as reader:
-        return all(check_summaries(reader, key, record)[0] for key, record in reader.scan("summaries"))
+        for key, record in reader.scan("summaries"):
+            row: int | None = 0
+            while row is not None:
+                is_right, _, row = check_summaries(reader, key, record, first_row=row, count_max=7)
+                if not is_right:
+                    return False
+    return True
