@@ -22,7 +22,7 @@ def start_in_daemon_thread(call: Callable[[], Result], *, name: str) -> Future[R
     def run() -> None:
         try:
             future.set_result(call())
-        except Exception as error:  # noqa: BLE001 - raised to the callers
+        except BaseException as error:  # noqa: BLE001 - raised to the callers
             future.set_exception(error)
 
     threading.Thread(target=run, name=name, daemon=True).start()

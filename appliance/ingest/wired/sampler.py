@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
 from appliance.errors import NotApplied
+from appliance.host.daemon_threads import in_daemon_thread, start_in_daemon_thread
 from appliance.host.wired.finding import find_sensors
 from appliance.host.wired.sensor import GONE, Sensor
 from appliance.ingest.readings import Row
@@ -49,8 +49,6 @@ NOT_READ: Final = (
 )
 NO_CLOCK: Final = "its values are not stored until this machine's clock is set"
 
-Result = TypeVar("Result")
-
 
 class Sampler:
     """The wired sensors of this machine. `wall_ns` gives the time of a reading, or raises NotApplied."""
@@ -78,7 +76,7 @@ class Sampler:
 
         node: this node's name, for the sensors' names.
         """
-        found = await asyncio.wrap_future(_in_thread(lambda: find_sensors(self._sys, node)))
+        found = await in_daemon_thread(find_sensors, self._sys, node)
         sensors = found[:WIRED_SENSORS_MAX]
         self.unread_count = sum(bool(sensor.channels) for sensor in found[WIRED_SENSORS_MAX:])
         self._note_present(sensors)
@@ -120,7 +118,7 @@ class Sampler:
             return {}, HANGS
         if len(self._reads) >= THREADS_MAX:
             return {}, TOO_MANY_HANG
-        read = self._reads[sensor.name] = _in_thread(sensor.read)
+        read = self._reads[sensor.name] = start_in_daemon_thread(sensor.read, name="wired")
         try:
             return await asyncio.wait_for(asyncio.wrap_future(read), self._read_s_max + sensor.wait_s)
         except TimeoutError:
@@ -136,21 +134,3 @@ class Sampler:
         if problem and problem != before.problem and is_due:
             self._logged_ns[name] = now_ns
             log.warning("no reading sensor=%s: %s", name, problem)
-
-
-def _in_thread(work: Callable[[], Result]) -> Future[Result]:
-    """Run `work` in a daemon thread, and return its future.
-
-    A pool's thread that hangs would block the process's exit.
-    """
-    future: Future[Result] = Future()
-    future.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except BaseException as error:  # noqa: BLE001 - the caller gets it
-            future.set_exception(error)
-
-    threading.Thread(target=run, name="wired", daemon=True).start()
-    return future
