@@ -57,7 +57,6 @@ from appliance.node.snapshots.sender import SnapshotSender
 from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.node.workers import Workers
 from appliance.node.writes.group_commit import GroupCommit
-from appliance.node.writes.next_entry import BULK_BYTES
 from appliance.node.writes.outcome import Done
 from appliance.node.writes.pauses import Pauses
 from appliance.node.writes.senders import Connection
@@ -297,8 +296,8 @@ class NodeCore:
         self.levels.check(operation)
         self.housekeeping.check_space(operation)
         operation = self.state.with_refs(operation)
-        if (duplicate := self.state.known_duplicate(operation)) and operation.ByteSize() > BULK_BYTES:
-            # On a slow link, each retry of a large write would miss its deadline again, and hold up all others.
+        if duplicate := self.state.known_duplicate(operation):
+            # On a slow link, each retry of a large batch would miss its deadline again, and hold up all others.
             done(duplicate)
             return
         pause_ns, done = self._pauses.measure(connection, operation, done)

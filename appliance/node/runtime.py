@@ -599,7 +599,7 @@ class Node:
 
         The call is idempotent. ConditionFailed, NotFound and Overloaded mean that the change was refused, and say
         what to do. NoLeader means that it did not begin before the deadline, because another change was running or
-        the learner to promote was still behind. OutcomeUnknown means that it began, but was not seen committed.
+        the learner to promote was still behind. OutcomeUnknown means that it may have begun, and may still commit.
 
         This node tries the address of an UpdateMember in any case, because the majority may depend on it.
         """

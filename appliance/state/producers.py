@@ -310,7 +310,9 @@ class ProducerTable:
                 continue
         return None
 
-    def index_of(self, producer_id: str, sequence: int, *, token: str, fingerprint: int, result: int) -> int:
+    def applied_index_of(
+        self, producer_id: str, sequence: int, *, token: str, fingerprint: int, result: int
+    ) -> int:
         """Return the index at which exactly this operation was applied under this token, or 0 if none is known."""
         producer = self.records.get(producer_key(producer_id, token))
         try:

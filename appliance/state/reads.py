@@ -202,7 +202,7 @@ class StateReads:
         """Return the result for a batch that exactly repeats an applied one. With None, only `apply` can tell."""
         if not (operation.sequence and operation.HasField("write_batch")):
             return None
-        index = self._tables.producers.index_of(
+        index = self._tables.producers.applied_index_of(
             operation.producer_id,
             operation.sequence,
             token=operation.token,

@@ -51,7 +51,7 @@ ASK_AGAIN_NS: Final = 50_000_000
 """The time between two requests to the leader. A change takes one commit on a majority. A learner takes longer to
 catch up, and is asked about as often."""
 
-RESPONSE_NS_MAX: Final = 500_000_000
+FIRST_RESPONSE_TIMEOUT_NS: Final = 500_000_000
 """The time after which an attempt or its answer counts as lost. It doubles with each such loss, for slow links."""
 
 ANNOUNCE_AGAIN_NS: Final = 30_000_000_000
@@ -72,7 +72,7 @@ class _Request(Struct, eq=False):
     done: ChangeDone
     ask_ns: int
     awaited: int | None = None
-    response_ns: int = RESPONSE_NS_MAX
+    response_timeout_ns: int = FIRST_RESPONSE_TIMEOUT_NS
     may_be_logged: bool = False
     reason: str = "no leader is known here"
 
@@ -159,7 +159,7 @@ class Changes:
         if pending.awaited is not None:
             pending.awaited = None
             pending.may_be_logged = True
-            pending.response_ns *= 2
+            pending.response_timeout_ns *= 2
         pending.ask_ns = now_ns + ASK_AGAIN_NS
         self._number += 1
         if node.engine.is_leader:
@@ -168,7 +168,7 @@ class Changes:
             leader, lambda frame: write_request(frame, self._number, pending.change)
         ):
             pending.awaited = self._number
-            pending.ask_ns = now_ns + pending.response_ns
+            pending.ask_ns = now_ns + pending.response_timeout_ns
 
     def on_reply(self, reply: peer_pb2.MembershipReply) -> None:
         """Process the answer to a request's latest attempt, and ignore others."""
@@ -178,7 +178,7 @@ class Changes:
         pending.awaited = None
         self._answered(pending, read_reply(reply))
         pending.ask_ns = self._node.clock.monotonic_ns() + ASK_AGAIN_NS
-        if pending.ask_ns + pending.response_ns > pending.deadline_ns and not pending.may_be_logged:
+        if pending.ask_ns + pending.response_timeout_ns > pending.deadline_ns and not pending.may_be_logged:
             # An attempt that the deadline cuts off would make a known outcome unknown.
             pending.ask_ns = pending.deadline_ns
         self._job.wake_at(pending.ask_ns)
