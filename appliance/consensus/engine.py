@@ -184,9 +184,9 @@ class Engine:
         elif not core.is_leader:
             self._election.tick()
         if core.is_leader:
+            self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
             if core.heartbeat_due_in_s() < 0:
                 self._overtaking.send_heartbeats()
-            self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
         if not core.is_idle:
             committed = core.raftCommitIndex
             core.doTick(0.0)
@@ -233,6 +233,7 @@ class Engine:
         replica = self._replica
         self._core.postpone_heartbeat()
         self._reads.begin_silent_round(replica.options.idle_round_ns)
+        self._overtaking.send_heartbeats()
         frame = replica.frame(replica.log.term)
         frame.heartbeat.round = self._reads.begun
         frame.heartbeat.confirmed_ms_ago = self._reads.confirmed_ms_ago() or 0
@@ -353,6 +354,7 @@ class Engine:
         assert len(command) <= ENTRY_BYTES_MAX
         self._deferral.before_entry(len(command), may_defer=may_defer)
         self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
+        self._overtaking.send_heartbeats()
         position = self._core.append(command)
         self._reschedule()
         return position

@@ -31,7 +31,8 @@ class ConsensusOptions(Struct, frozen=True):
         """Return the age of a round at which an idle leader's heartbeat begins the next, which followers answer.
 
         That is every second heartbeat, if there is time: the answers confirm the leader, and a confirmation is valid
-        for the shortest election timeout. A quarter of a period is for timers that are late.
+        for the shortest election timeout from the start of its round. The rest of that time is for the round trip. A
+        quarter of a period is for timers that are late.
         """
         has_time = 3 * self.heartbeat_ns < self.election_timeout_min_ns
         return self.heartbeat_ns * 5 // 4 if has_time else self.heartbeat_ns

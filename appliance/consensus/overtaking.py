@@ -29,18 +29,25 @@ class Overtaking:
         self._live_echoes: dict[MemberId, int] = {}
         """The latest round that each follower has echoed on the live lane."""
 
+        self._awaited_round = 0
+        self._due_ns = 0
+
     def note_live_echo(self, member: MemberId, round_number: int) -> None:
         self._live_echoes[member] = max(round_number, self._live_echoes.get(member, 0))
 
     def send_heartbeats(self) -> None:
-        """Begin a round, and send it to the followers that have not echoed the last one on the live lane.
+        """Once per period, send the latest round to the followers that lack a live echo of the last period's.
 
-        Call it when the leader's heartbeat is due. It has then sent nothing for a period, so an echo is overdue.
+        Call it just before that round leaves on the live lane, so that its echo is overdue at the next call.
         """
         replica, reads = self._replica, self._reads
+        now_ns = replica.now_ns()
+        if now_ns < self._due_ns:
+            return
+        self._due_ns = now_ns + replica.options.heartbeat_ns
         followers = replica.others + replica.learners
-        overdue = [member for member in followers if self._live_echoes.get(member, 0) < reads.begun]
-        reads.begin_silent_round(replica.options.heartbeat_ns)
+        overdue = [member for member in followers if self._live_echoes.get(member, 0) < self._awaited_round]
+        self._awaited_round = reads.begun
         for member in overdue:
             frame = replica.frame(replica.log.term)
             frame.heartbeat.is_overtaking = True

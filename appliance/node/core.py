@@ -234,7 +234,7 @@ class NodeCore:
             applied=applied,
             apply=self._apply,
             send=self._send,
-            send_bulk=partial(self._send, is_bulk=True),
+            send_bulk=self._send_overtaking,
             on_snapshot_needed=self._on_snapshot_needed,
             on_configured=partial(self.scheduler.emit, Event.MEMBERS),
             on_confirmed=partial(self.scheduler.emit, Event.CONFIRMED),
@@ -668,6 +668,10 @@ class NodeCore:
             and self._divergence.may_send(member)
             and self._hooks.send(member, frame, is_bulk)
         )
+
+    def _send_overtaking(self, member: MemberId, frame: peer_pb2.Frame) -> bool:
+        """Send a heartbeat or its answer on the bulk lane, unless a member would count it beside a stuck live lane."""
+        return self.state.feature_level >= features.V0_6 and self._send(member, frame, True)
 
     def send_frame(self, member: MemberId, fill: Callable[[peer_pb2.Frame], None]) -> bool:
         """Send a frame that `fill` completes. Returns False if the peer is not connected, or its queue is full."""

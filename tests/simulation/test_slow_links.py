@@ -6,8 +6,10 @@ from contextlib import contextmanager
 
 import pytest
 
+from appliance import features
 from appliance.node.options import NodeOptions
 from appliance.node.writes.outcome import Outcome
+from appliance.state import StateOptions
 from appliance.state.operations import put_key
 from appliance.state.settings.operations import set_broker
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
@@ -97,6 +99,31 @@ def test_the_broker_stays_on_its_node_during_a_large_write(is_leader_serving: bo
             assert [one for one in s.nodes if process_of(one).core.serving.duty.is_serving] == [serving]
         s.wait(2_000)
         assert process_of(serving).core.state.settings.epoch == epoch
+
+
+def test_a_follower_on_a_weak_link_knows_of_the_majority_while_the_others_keep_committing() -> None:
+    with stage() as s:
+        leader, _, weak = s.nodes
+        s.elect(leader)
+        s.wait(500)
+        s.links.hold(leader.member_id, weak.member_id, ("live",))
+        process = process_of(weak)
+        for _ in range(30):
+            s.put(leader)
+            process.call(lambda: process.on_receiving(leader.member_id))
+            s.wait(100)
+            assert weak.clock.monotonic_ns() - (process.core.engine.confirmed_ns() or 0) < SECOND_NS
+        s.finish()
+
+
+def test_no_heartbeat_overtakes_beside_a_member_that_would_not_check_the_live_lane() -> None:
+    with stage(state=StateOptions(feature_level_max=features.V0_5)) as s:
+        leader, follower, _ = s.nodes
+        s.elect(leader)
+        s.hold(leader, follower)
+        s.put(leader)
+        s.wait(1_000)
+        assert not s.links.under_way(leader.member_id, follower.member_id, "bulk")
 
 
 def test_a_snapshot_lets_no_election_timeout_expire() -> None:
