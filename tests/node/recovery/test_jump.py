@@ -74,14 +74,14 @@ def test_a_recovery_jumps_ahead_and_keeps_its_whole_log_wherever_it_is_cut_off(
     force(tmp_path, NEW)
     with open_directory(tmp_path) as directory, monkeypatch.context() as patched:
         left = iter(range(commits))
-        for part in (directory.store, directory.journal):
+        for kind in (type(directory.store), type(directory.journal)):
 
-            def commit(self, batch, commit=type(part).commit):
+            def commit(self, batch, commit=kind.commit):
                 if next(left, None) is None:
                     raise PowerCut
                 return commit(self, batch)
 
-            patched.setattr(type(part), "commit", commit)
+            patched.setattr(kind, "commit", commit)
         with contextlib.suppress(PowerCut):
             jump_ahead(directory, now_ns=0)
     check_recovered(tmp_path, removed=["b", "c"])
