@@ -519,6 +519,8 @@ class NodeCore:
         """Run one step of Raft (elect, commit, apply), and emit the scheduler's events for what has changed."""
         engine = self.engine
         if self.receiver.is_finishing:
+            # Raft rests during an install, but the last chunk may have named a new leader.
+            self._note_leadership()
             return
         applied_index = engine.applied_index
         is_apply_held = self.housekeeping.checkpoints.holds_apply
@@ -538,12 +540,15 @@ class NodeCore:
             self.scheduler.emit(Event.ADMINISTERED)
         elif engine.is_announcement_wanted:
             self._announcement_job.wake()
-        leadership = engine.leader, engine.term, engine.has_committed_in_term
+        self._note_leadership()
+        if engine.leader is None and (refusal := engine.silence()):
+            self._fail_callers(refusal)
+
+    def _note_leadership(self) -> None:
+        leadership = self.engine.leader, self.engine.term, self.engine.has_committed_in_term
         if leadership != self._leadership:
             self._leadership = leadership
             self.scheduler.emit(Event.LEADERSHIP)
-        if leadership[0] is None and (refusal := engine.silence()):
-            self._fail_callers(refusal)
 
     def _add_peer_memory(self) -> None:
         """Add the peers' latest boot counts and indexes to the next journal commit, at a limited rate."""

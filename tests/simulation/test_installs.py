@@ -254,3 +254,28 @@ def test_a_deposed_leader_sends_no_chunk_in_the_term_of_its_successor(
             s.until(lambda: not core.engine.is_leader, "deposed")
         assert not s.links.chunks_under_way(old.member_id, behind.member_id)
         s.finish()
+
+
+def test_a_waiting_write_goes_to_a_leader_that_only_the_last_chunk_has_named() -> None:
+    """It does not wait for the install, which takes long on a slow disk."""
+    with stage(node=KEEPS_NO_LOG) as s:
+        leader, _, follower = s.nodes
+        s.patch.setattr(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 1 << 20)
+        s.elect(leader)
+        s.cut(follower)
+        s.crash(follower)
+        s.propose(leader, 80, size=60)
+        s.wait(100)
+        s.checkpoint(leader)
+        s.start(follower)
+        s.put(follower)
+        s.hold(leader, follower)
+        s.connect(leader, follower)
+        way = leader.member_id, follower.member_id
+        s.until(lambda: bool(s.links.chunks_under_way(*way)), "snapshot")
+        s.stall(follower, 1_000)
+        s.links.deliver(*way, 1, "bulk")
+        s.wait(50)
+        assert process_of(follower).core.receiver.is_finishing
+        assert process_of(leader).core.state.key("k0") is not None
+        s.finish()
