@@ -18,7 +18,11 @@ from tests.cli.served_node import served_cluster
 
 T = 1_700_000_040 * 10**9
 LONG_S = 120
-REFUSALS = [errors.NoLeader("no majority"), errors.Unauthenticated("not known here")]
+REFUSALS = [
+    errors.NoLeader("no majority"),
+    errors.Unauthenticated("not known here"),
+    errors.PermissionDenied("its former rights"),
+]
 
 
 @pytest.fixture(autouse=True)
@@ -140,6 +144,24 @@ def test_a_read_waits_for_no_lookup_beyond_its_timeout(nodes):
         assert client.latest() == []
     with Client("dead.invalid", timeout_s=0.01) as client, pytest.raises(errors.NoLeader, match="not found"):
         client.latest()
+
+
+@pytest.mark.usefixtures("hanging")
+def test_a_dead_node_does_not_hold_up_the_series_beside_a_forbidden_one(nodes):
+    nodes[0].node.write_errors.append(errors.PermissionDenied("no right"))
+    with Client([nodes[0].address, "dead.invalid"], timeout_s=10**6) as client:
+        assert not write(client)
+        assert (client.waiting, client.undelivered) == (0, 1)
+        assert write(client)
+
+
+@pytest.mark.parametrize("call", [import_batch, Client.latest])
+def test_a_missing_right_takes_one_round_also_beside_a_node_that_stands_by(nodes, call):
+    nodes[0].answers["*"] = errors.PermissionDenied("no right")
+    nodes[1].answers["*"] = errors.NoLeader("stands by")
+    with Client([one.address for one in nodes]) as client, pytest.raises(errors.PermissionDenied):
+        call(client)
+    assert [len(one.calls) for one in nodes] == [1, 1]
 
 
 def test_a_silent_node_holds_up_neither_the_next_one_nor_its_election(nodes, hanging, monkeypatch):

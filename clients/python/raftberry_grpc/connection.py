@@ -212,7 +212,7 @@ class Connection:
         must_probe = is_stream and self.is_unattended
         offers = self._rounds.offers(
             is_ready=lambda address: address in self._channels and not must_probe,
-            is_patient=lambda: not refusals.may_pass,
+            is_patient=lambda: refusals.is_patient,
         )
         for endpoint, address, failure in offers:
             self._names[address] = endpoint
@@ -334,8 +334,8 @@ class Connection:
                     result = attempt(address, self._attempt_s(deadline))
                 except errors.RaftberryError as error:
                     if not refusals.add(error, is_repeatable=is_repeatable):
-                        # The node raises these before deduplication, so they say nothing about the earlier attempt.
-                        if ambiguous and isinstance(error, (failures.NotServed, errors.PermissionDenied)):
+                        # The node raises this before deduplication, so it says nothing about the earlier attempt.
+                        if ambiguous and isinstance(error, failures.NotServed):
                             raise _in_doubt(error, ambiguous) from error
                         raise
                     if error.leaves_doubt:

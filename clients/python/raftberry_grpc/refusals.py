@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
 
-_FINAL_AFTER_A_ROUND = (failures.NotServedHere, errors.HistoryGone)
+_FINAL_AFTER_A_ROUND = (failures.NotServedHere, errors.PermissionDenied, errors.HistoryGone)
 """What a node says from its own state alone. It may be behind, of an earlier version, or have a shorter log."""
 
 
@@ -23,9 +23,7 @@ class Refusals:
         self.endpoint = ""
         """The one that is being asked."""
 
-        self.may_pass = False
-        """Whether a node has answered with trouble that may be over in the next round, such as an election."""
-
+        self._has_passing_trouble = False
         self._errors: dict[str, errors.RaftberryError] = {}
 
     def add(self, error: errors.RaftberryError, *, is_repeatable: bool = True) -> bool:
@@ -33,7 +31,7 @@ class Refusals:
         is_passing = may_try_elsewhere(error, is_repeatable=is_repeatable)
         if not is_passing and not isinstance(error, _FINAL_AFTER_A_ROUND):
             return False
-        self.may_pass |= is_passing and not isinstance(error, failures.Unreachable)
+        self._has_passing_trouble |= is_passing and not isinstance(error, failures.Unreachable)
         self._errors[self.endpoint] = max(self._errors.get(self.endpoint, error), error, key=_rank)
         return True
 
@@ -41,6 +39,21 @@ class Refusals:
     def is_final(self) -> bool:
         """Whether a node has refused the request itself."""
         return any(isinstance(one, _FINAL_AFTER_A_ROUND) for one in self._errors.values())
+
+    @property
+    def may_pass(self) -> bool:
+        """Whether a node has answered with trouble that may be over in the next round, such as an election."""
+        return self._has_passing_trouble and not self._is_denied
+
+    @property
+    def is_patient(self) -> bool:
+        """Whether to wait for a node that has not answered within its head start."""
+        return not self._has_passing_trouble and not self._is_denied
+
+    @property
+    def _is_denied(self) -> bool:
+        # A forbidden series is refused in each request, and the others must not wait each time for a node that is out.
+        return any(isinstance(one, errors.PermissionDenied) for one in self._errors.values())
 
     @property
     def may_start(self) -> bool:
