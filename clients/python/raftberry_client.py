@@ -645,7 +645,8 @@ class _SpoolFile:
             self._execute(f"PRAGMA page_size = {_PAGE_BYTES}")
             self._execute("PRAGMA auto_vacuum = FULL")
         with self.transaction():
-            self._execute(f"PRAGMA user_version = {_PACKED_VERSION}")
+            # A write that changes nothing: a Writer may share its file with the program's own tables.
+            self._execute(f"PRAGMA user_version = {self._number('PRAGMA user_version')}")
             for table, layout in _LAYOUTS.items():
                 self._execute(f"CREATE TABLE IF NOT EXISTS {table} {layout}")
             # Up to 0.5.0, refused lines had falling ids below zero.
@@ -1712,6 +1713,10 @@ class Writer:
     def waiting(self) -> int:
         """Number of readings that are not yet on disk on a majority of the nodes."""
         return self._outbox.backlog.waiting
+
+    @property
+    def is_closed(self) -> bool:
+        return self._outbox.state is not OutboxState.OPEN
 
     def flush(self, timeout_s: float = 10.0) -> bool:
         """Wait until every reading so far is on disk on a majority, or refused.

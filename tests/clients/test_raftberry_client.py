@@ -100,6 +100,12 @@ def test_a_backlog_goes_in_small_bodies(monkeypatch):
     assert 100_000 < max(sizes) < 150_000
 
 
+def test_a_writer_tells_whether_it_is_closed():
+    with fake_node() as node, Writer(node.address) as writer:
+        assert not writer.is_closed
+    assert writer.is_closed
+
+
 def test_names_keep_their_letters():
     with fake_node() as node, Writer(node.address) as writer:
         writer.write("living room, left=1", {"°C, inside": 20.5, "#count": 2.0})

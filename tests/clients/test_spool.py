@@ -6,6 +6,7 @@ import binascii
 import random
 import sqlite3
 import zlib
+from contextlib import closing
 
 import pytest
 
@@ -141,6 +142,13 @@ def test_lines_are_salvaged_from_the_damaged_file_of_a_release(tmp_path):
         file.write(bytes(4_096))
     spool = Spool(tmp_path / "s", is_exclusive=True)
     assert 0 < spool.losses[0].readings == 2_999 - len(drain(spool)) < 100
+
+
+def test_a_writer_leaves_the_schema_version_of_a_programs_own_database(tmp_path):
+    with closing(sqlite3.connect(tmp_path / "s")) as database:
+        database.executescript("CREATE TABLE plants (name); PRAGMA user_version = 7")
+        Spool(tmp_path / "s").close()
+        assert database.execute("PRAGMA user_version").fetchone() == (7,)
 
 
 def test_the_longest_text_and_name_fit_into_a_page():
