@@ -16,8 +16,8 @@ from appliance import errors
 from appliance.rpc.methods import WRITE
 from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import reading_pb2
-from raftberry_grpc.connection import Connection, may_try_elsewhere
-from raftberry_grpc.refusals import Refusals
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.refusals import Refusals, may_try_elsewhere
 from raftberry_grpc.watcher import PAUSE_S_MAX, PAUSE_S_MIN
 
 RESPONSE_TIMEOUT_S: Final = 10.0

@@ -14,7 +14,7 @@ from appliance import errors, limits
 from appliance.api import calls, failures
 from appliance.rpc import CallOver
 from appliance.state.retention.policies import Policy, set_policy
-from raftberry_grpc.connection import may_try_elsewhere
+from raftberry_grpc.refusals import may_try_elsewhere
 from tests.state.fakes import Cluster
 
 CASES: list[tuple[Exception, StatusCode, str, str]] = [

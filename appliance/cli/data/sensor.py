@@ -17,8 +17,9 @@ from appliance.host.sensors import read_sensors
 from appliance.util.shell import shell_word
 from appliance.util.units import Duration
 from raftberry_grpc.client import Client
-from raftberry_grpc.connection import Connection, may_try_elsewhere
+from raftberry_grpc.connection import Connection
 from raftberry_grpc.records import Undelivered
+from raftberry_grpc.refusals import may_try_elsewhere
 
 NAME_FILE: Final = "~/.local/state/raftberry/sensor-name"
 

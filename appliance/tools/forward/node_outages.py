@@ -9,7 +9,8 @@ from typing import Final
 from appliance import errors
 from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2
-from raftberry_grpc.connection import Connection, may_try_elsewhere
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.refusals import may_try_elsewhere
 
 PAUSE_S: Final = 1.0
 """The polling interval during an outage of the cluster."""

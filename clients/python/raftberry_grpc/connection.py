@@ -24,7 +24,6 @@ from raftberry_grpc.endpoints import DefaultEndpoint, default_endpoint
 from raftberry_grpc.forks import call_in_progress
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, reason_of
 from raftberry_grpc.refusals import Refusals
-from raftberry_grpc.refusals import may_try_elsewhere as may_try_elsewhere
 from raftberry_grpc.rounds import Rounds
 
 Result = TypeVar("Result")

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from raftberry_grpc import errors, failures
-from raftberry_grpc.connection import Connection, Method, Response, may_try_elsewhere
+from raftberry_grpc.connection import Connection, Method, Response
 from raftberry_grpc.messages import GET_STATUS
-from raftberry_grpc.refusals import Refusals
+from raftberry_grpc.refusals import Refusals, may_try_elsewhere
 
 # The backoff between reconnects: fast for a simple failover, without spinning during a long outage.
 PAUSE_S_MIN: Final = 0.05
