@@ -13,6 +13,7 @@ from appliance.cli.main import run
 from appliance.daemon.joining import write_intent
 from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId, Member, MemberId
+from appliance.node.recovery.jump import JUMP_MIN
 from appliance.storage.directory import DataDirectory, discard
 from raftberry.v1 import cluster_pb2
 from tests.daemon.test_lifecycle import MISTYPED
@@ -37,6 +38,17 @@ def test_files_recovered_by_root_belong_to_the_owner_of_the_directory(
     assert run(["recover", "--force-new-cluster", "--yes", "--name", "n1", "--data", str(place)]) == 0
     assert given["identity"] == owner
     assert set(given) >= {path.name for path in place.rglob("*")}
+
+
+def test_the_log_of_a_recovered_cluster_jumps_ahead(tmp_path):
+    with DataDirectory.open(
+        tmp_path, name="n1", machine_id=machine_id(), founders=(), draw_member_id=lambda: MEMBER
+    ) as directory:
+        directory.set_cluster(CLUSTER, (Member(MEMBER, "n1", 1, "127.0.0.1:7441", is_voter=True),), 1)
+    for count in (1, 2):
+        assert run(["recover", "--force-new-cluster", "--yes", "--name", "n1", "--data", str(tmp_path)]) == 0
+        with DataDirectory.open_as_found(tmp_path) as directory:
+            assert directory.store.checkpoint().index // JUMP_MIN == count
 
 
 @pytest.mark.parametrize("further", [(), ("--yes",)])
