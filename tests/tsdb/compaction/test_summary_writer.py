@@ -188,6 +188,20 @@ def test_overwritten_deleted_and_older_readings_get_new_summaries_with_their_blo
     assert decoded_for_means(node) <= 2 * FEW
 
 
+def test_a_delete_counts_before_its_blocks_are_purged() -> None:
+    node = an_hour()
+    first = BEGIN + HOUR_NS // 2
+    delete = command_pb2.DeleteReadings(
+        sensor="s", metric="m", first_unix_nano=first, last_unix_nano=first + 60 * SECOND_NS - 1
+    )
+    node.commit(command_pb2.Operation(delete_readings=delete))
+    count = QuerySpec("s", "m", aggregations=(Aggregation.COUNT,))
+    assert node.query(count)[0].values.tolist() == [HOUR_READINGS - 6_000]
+    node.checkpoint()
+    assert node.store.count("tombstones")
+    assert node.query(count)[0].values.tolist() == [HOUR_READINGS - 6_000]
+
+
 def test_retention_rewrites_no_summaries_and_readings_that_return_count_once() -> None:
     node = an_hour()
     before = {key: node.store.tables[key] for key in summary_keys(node)}
