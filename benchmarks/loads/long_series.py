@@ -19,6 +19,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
+from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
@@ -258,9 +259,13 @@ def measure_one_series(
         for path in node.data.glob("store.*/data.mdb"):
             subprocess.run(["cat", path], stdout=subprocess.DEVNULL, check=True)
         for title in asked:
-            table[f"{title}, ms"][program.name] = median_ms(
-                node.pid, partial(answer, node, title), options.rounds
-            )
+            try:
+                table[f"{title}, ms"][program.name] = median_ms(
+                    node.pid, partial(answer, node, title), options.rounds
+                )
+            except HTTPError as error:
+                # A version that decodes every reading may pass InfluxQL's limits.
+                print(f"{program.name} has refused {title}: {error.read().decode()}", flush=True)
     table["after the start with the older days, until idle, s"][program.name] = filled.start_cpu_s
     series_bytes = filled.store_bytes_each * options.days * DAY_NS / STEP_NS
     for title, ask in zip(("chart", "InfluxQL", "gRPC", "odd windows"), asked.values(), strict=False):
@@ -331,6 +336,10 @@ def print_table(table: Table) -> None:
         print(f"| {title} | {' | '.join(cells)} |")
 
 
+def _are_same(values: list[float], others: list[float]) -> bool:
+    return len(values) == len(others) and np.allclose(values, others, rtol=1e-12, atol=0)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="script/benchmark long_series", description=__doc__)
     parser.add_argument(
@@ -372,7 +381,7 @@ def main() -> int:
         title
         for other in answers[1:]
         for title, values in answers[0].items()
-        if len(values) != len(other[title]) or not np.allclose(values, other[title], rtol=1e-12, atol=0)
+        if title in other and not _are_same(values, other[title])
     ]
     if len(answers) > 1:
         print(f"\nThe answers differ: {'; '.join(different)}" if different else "\nThe answers are the same.")
