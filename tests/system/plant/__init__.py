@@ -1,0 +1,1 @@
+"""A plant with a long history, and all upkeep at once: script/check plant."""
