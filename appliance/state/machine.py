@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Final
 
@@ -358,6 +359,10 @@ class StateMachine(StateReads):
         if self.feature_level < features.V0_1:
             return 0.0
         return self._tables.series.stats.head.weight / self._options.segments.memory_readings_max
+
+    def sharing_head(self) -> AbstractContextManager[None]:
+        """Return a context in which all views of series share one view of the head. Nothing may be applied in it."""
+        return self._tables.series.stats.head.sharing_view()
 
     def checkpoint_cost(self) -> int:
         """Return the estimated size in bytes of a checkpoint made now."""

@@ -10,6 +10,7 @@ Written on the loop thread. Any thread may read a view.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -77,6 +78,7 @@ class Head:
         """The number of single readings in all of _parts except the last."""
 
         self._chunked_count = 0
+        self._shared_view: HeadView | None = None
         self.epoch = object()
         """Replaced at each change of readings that `times_since` does not show, so that caches begin anew."""
 
@@ -146,7 +148,21 @@ class Head:
         self.epoch = object()
         return Cut(span, self.end_offset, self._chunk_offset + len(self._chunks))
 
+    @contextmanager
+    def sharing_view(self) -> Iterator[None]:
+        """Let `view` return one object, for series that one thread will read. Nothing may be written meanwhile.
+
+        Each view that is read twice keeps a sorted copy of the whole head, of tens of megabytes.
+        """
+        self._shared_view = self.view()
+        try:
+            yield
+        finally:
+            self._shared_view = None
+
     def view(self) -> HeadView:
+        if self._shared_view is not None:
+            return self._shared_view
         parts = [(part, part.count) for part in self._parts]
         return HeadView(parts, self._chunks, self._chunk_offset, self.texts.view)
 

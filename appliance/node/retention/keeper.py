@@ -340,7 +340,8 @@ class RetentionKeeper:
             self._mark(job)
             return
         generation = self._generation
-        prepared = prepare_comparison(job, node.state, node.store)
+        with node.state.sharing_head():
+            prepared = prepare_comparison(job, node.state, node.store)
 
         def done(found: Comparison) -> None:
             if generation == self._generation:
@@ -381,7 +382,8 @@ class RetentionKeeper:
         node = self._node
         job.phase = RollUpPhase.COMPUTING
         generation = self._generation
-        prepared = prepare(job, node.state, node.store, self.refusals)
+        with node.state.sharing_head():
+            prepared = prepare(job, node.state, node.store, self.refusals)
 
         def done(results: list[command_pb2.Operation]) -> None:
             if generation == self._generation:

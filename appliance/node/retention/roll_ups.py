@@ -153,8 +153,7 @@ class Prepared(Struct):
     raw: SeriesView
     written: dict[Aggregation, SeriesView] = field(default_factory=dict)
     emptiable: tuple[SeriesView, SeriesView] | None = None
-    """The series and its counts, if windows may have to be emptied. A view that is read twice sorts the readings of all
-    series in memory, so these are views of their own."""
+    """The series and its counts, if windows may have to be emptied."""
 
     whole_from: int = TIME_MIN
     """The first window from which no reading was dropped."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -34,6 +35,7 @@ from appliance.state.operations import (
 from appliance.state.retention.emptied_windows import Windows
 from appliance.state.retention.policies import Policy, Retention, RollUp, delete_policy, set_policy
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb import head
 from appliance.tsdb.format.texts import decode_texts
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.limit import SeriesLimit
@@ -660,3 +662,32 @@ def test_a_disk_filled_by_others_refuses_writes_and_recovers_by_itself() -> None
             leader.core.submit(write([1], [1.0]), made.clock.now_ns + 10**10, lambda _: None)
         house.observe_disk(leader.core.options.disk_free_bytes_min)
         submit(made, leader, write([1], [1.0]))
+
+
+def test_a_round_of_roll_ups_holds_one_sorted_copy_of_the_head(monkeypatch: pytest.MonkeyPatch) -> None:
+    sorts, counts, sort = [], [], head._sort
+    monkeypatch.setattr(head, "_sort", lambda parts: sorts.append(1) or sort(parts))
+
+    def counted(work: Any, *round_: Any) -> Any:
+        sorts.clear()
+        result = work(*round_)
+        counts.append(len(sorts))
+        return result
+
+    for name in ("compute", "compare"):
+        monkeypatch.setattr(keeper, name, partial(counted, getattr(roll_ups, name)))
+    with cluster(size=1, options=OPTIONS) as made:
+        leader = made.elect()
+        policy = Policy("*", "*", 2 * HOUR_NS, (RollUp(HOUR_NS, 0),))
+        uneven = [time + place % 3 * 15 * SECOND_NS for place, time in enumerate(minutes(made, 300))]
+        written = [
+            write(uneven, [place % 7.0 for place in range(300)], metric=f"t{number}") for number in range(10)
+        ]
+        submit(made, leader, set_policy(policy), *written)
+        made.run_for(10_000)
+        assert len(times_of(leader, "t9")) < 300
+        # These fall into windows that are stored, which a round reads several times.
+        late = [time + 1 for time in uneven[-110::10]]
+        submit(made, leader, *(write(late, [9.0] * len(late), metric=f"t{number}") for number in range(10)))
+        made.run_for(10_000)
+    assert max(counts) == 1
