@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import pickle
 import subprocess
 import sys
 import threading
 import time
 from datetime import UTC, datetime
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -165,6 +167,29 @@ async def test_a_cancelled_task_loses_no_reading_and_moves_no_bookmark(client, n
             assert (await anext(client.watch(after_index=watch.index))).value == value
             assert (await anext(watch)).value == value
     assert [one async for one in watch] == []
+
+
+@pytest.mark.parametrize("method", ["watch", "watch_keys"])
+async def test_a_watch_that_a_cancelled_task_leaves_behind_ends_its_thread(client, method):
+    watch = getattr(client, method)("quiet")
+    client.put("quiet", "1")
+    client.write("quiet", {"bar": 1})
+    await anext(watch)
+    waiting = asyncio.ensure_future(anext(watch))
+    await asyncio.sleep(0)
+    step = watch._pending.future
+    waiting.cancel()
+    await asyncio.wait([waiting])
+    del watch, waiting
+    gc.collect()
+    assert step.result(LONG_S) is False
+
+
+def test_a_zone_or_a_unit_that_is_no_text_is_refused_by_name(client):
+    with pytest.raises(TypeError, match='time_zone is a name such as "Europe/Rome"'):
+        client.query(aggregate="mean", step="1d", time_zone=ZoneInfo("Europe/Rome"))
+    with pytest.raises(TypeError, match="unit is a text"):
+        client.set_unit("pump", "bar", None)
 
 
 async def test_a_watch_in_an_event_loop_begins_when_its_node_is_back(client, node, monkeypatch):

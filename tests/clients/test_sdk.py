@@ -674,7 +674,7 @@ def test_a_watch_resumes_within_a_commit(client):
 def test_a_watch_that_awaits_its_first_node_ends_with_its_client(method, monkeypatch):
     client = Client(NOWHERE)
     monkeypatch.setattr("raftberry_grpc.watches.PAUSE_S_MAX", 0)
-    monkeypatch.setattr("raftberry_grpc.watches.Watch._warn", lambda *_: client.close())
+    monkeypatch.setattr("raftberry_grpc.watches.Feed._warn", lambda *_: client.close())
     assert list(method(client, "pump")) == []
 
 

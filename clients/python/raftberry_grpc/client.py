@@ -26,7 +26,7 @@ from raftberry_grpc.failures import NotServed, without_command_advice
 from raftberry_grpc.queries import Query, readings_of
 from raftberry_grpc.records import EPOCH, Change, Entry, Reading, Undelivered
 from raftberry_grpc.sending import Flushes, GrpcTransport, reports_to
-from raftberry_grpc.watches import KeyWatch, ReadingWatch, Watch
+from raftberry_grpc.watches import KeyFeed, ReadingFeed, Watch
 
 Value = Union[SupportsFloat, str, None]
 Time = Union[int, datetime, timedelta, str]
@@ -159,6 +159,8 @@ class Client:
         Repeating it changes nothing. Raises ConditionFailed if the series was given another unit in this way.
         """
         checked_series(sensor, metric)
+        if not isinstance(unit, str):
+            raise TypeError(f'unit is a text such as "bar", and not {unit!r}')
         request = messages.SET_SERIES.request(sensor=sensor, metric=metric, unit=unit)
         with self._borrowed() as connection:
             connection.call(messages.SET_SERIES, request)
@@ -234,6 +236,8 @@ class Client:
         raw: ignore corrections.
         local: take what one node has, also without a majority. It may be behind.
         """
+        if time_zone and not isinstance(time_zone, str):
+            raise TypeError(f'time_zone is a name such as "Europe/Rome", and not {time_zone!r}')
         if aggregate not in (None, *get_args(Aggregate)):
             raise ValueError(f"{aggregate!r} is none of the aggregates {', '.join(get_args(Aggregate))}")
         if (
@@ -279,7 +283,7 @@ class Client:
         request = messages.WATCH.request(
             sensor=sensor, metric=metric, after_index=after_index, include_text=text
         )
-        return ReadingWatch(self._connect(), request)
+        return Watch(ReadingFeed(self._connect(), request))
 
     # Keys. A change returns when it is on the disks of a majority.
 
@@ -316,7 +320,7 @@ class Client:
 
         It waits through outages, also in this call.
         """
-        return KeyWatch(self._connect(), messages.WATCH_KEYS.request(key=key, is_prefix=prefix))
+        return Watch(KeyFeed(self._connect(), messages.WATCH_KEYS.request(key=key, is_prefix=prefix)))
 
     def _change(self, method: messages.LoadedMethod, **fields: Any) -> Any:
         """Number a change, so that a retry cannot fail on the condition that its first attempt has used up."""

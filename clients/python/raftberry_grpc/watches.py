@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import importlib
 import sys
 import threading
@@ -11,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent import futures
 from contextlib import suppress
 from itertools import chain
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from raftberry_grpc import errors, messages
 from raftberry_grpc.connection import Connection
@@ -35,46 +36,50 @@ It stays one integer of 64 bits. A log would need 1,000 commits a second for 35 
 class Watch(Iterator[Item], AsyncIterator[Item]):
     """An endless iterator that continues at another node. It ends when any thread closes it or its client.
 
-    `index` is a bookmark after the last item that was returned. It is not ordered. A task that is cancelled while it
-    waits loses no item.
+    A task that is cancelled while it waits loses no item.
     """
 
-    def __init__(self, connection: Connection, request: Any) -> None:
-        self._connection = connection
-        self._request = request
-        self._next_warning_s = 0.0
-        self.index: int = request.after_index
-        self._entries: Iterator[list[tuple[Item, int]]] = iter(())
-        self._ready: deque[tuple[Item, int]] = deque()
-        """The rest of an entry's items, each with the index after it."""
-
+    def __init__(self, feed: Feed[Item]) -> None:
+        self._feed = feed
         self._pending: _Step | None = None
         """The step that a thread is taking for an event loop."""
 
         if _is_in_event_loop():
-            self._pending = _Step(self._start)
+            self._pending = _Step(feed.start)
             if futures.wait([self._pending.future], START_IN_LOOP_S).done:
                 self._finish_pending()
         else:
-            self._start()
+            feed.start()
+
+    @property
+    def index(self) -> int:
+        """A bookmark after the last item that was returned. It is not ordered."""
+        return self._feed.index
 
     def __next__(self) -> Item:
-        while self._pending or not self._ready:
-            if not (self._finish_pending() if self._pending else self._fetch()):
+        feed = self._feed
+        while self._pending or not feed.ready:
+            if not (self._finish_pending() if self._pending else feed.fetch()):
                 raise StopIteration
-        item, self.index = self._ready.popleft()
+        item, feed.index = feed.ready.popleft()
         return item
 
     async def __anext__(self) -> Item:
-        while self._pending or not self._ready:
-            self._pending = self._pending or _Step(self._fetch)
+        while self._pending or not self._feed.ready:
+            self._pending = self._pending or _Step(self._feed.fetch)
             await self._pending.wait()
             if not self._finish_pending():
                 raise StopAsyncIteration
         return next(self)
 
     def close(self) -> None:
-        self._connection.abort()
+        self._feed.close()
+
+    def __del__(self) -> None:
+        """End the step that a cancelled task has left behind. It would wait for the next item, perhaps for ever."""
+        if self._pending and not sys.is_finalizing():
+            # The collector may have interrupted code that holds a lock of gRPC, or of the module threading.
+            _thread.start_new_thread(self._feed.close, ())
 
     def __enter__(self) -> Watch[Item]:
         return self
@@ -88,11 +93,33 @@ class Watch(Iterator[Item], AsyncIterator[Item]):
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
+    def _finish_pending(self) -> bool:
+        assert self._pending
+        futures.wait([self._pending.future])
+        pending, self._pending = self._pending, None
+        return pending.future.result()
+
+
+class Feed(Generic[Item]):
+    """The blocking part of a watch. A step's thread refers only to this, so that a forgotten `Watch` is collected."""
+
+    def __init__(self, connection: Connection, request: Any) -> None:
+        self._connection = connection
+        self._request = request
+        self._next_warning_s = 0.0
+        self._entries: Iterator[list[tuple[Item, int]]] = iter(())
+        self.index: int = request.after_index
+        self.ready: deque[tuple[Item, int]] = deque()
+        """The rest of an entry's items, each with the index after it."""
+
+    def close(self) -> None:
+        self._connection.abort()
+
     def _begin(self) -> Iterator[list[tuple[Item, int]]]:
         """Fix the watch's start, and return the items of each entry from there."""
         raise NotImplementedError
 
-    def _start(self) -> bool:
+    def start(self) -> bool:
         try:
             self._entries = self._begin()
         except errors.RaftberryError:
@@ -100,10 +127,10 @@ class Watch(Iterator[Item], AsyncIterator[Item]):
                 raise
         return True
 
-    def _fetch(self) -> bool:
+    def fetch(self) -> bool:
         """Wait for the next entry. Return False if the watch has ended."""
         try:
-            self._ready.extend(next(self._entries))
+            self.ready.extend(next(self._entries))
         except StopIteration:
             return False
         except errors.RaftberryError:
@@ -111,12 +138,6 @@ class Watch(Iterator[Item], AsyncIterator[Item]):
                 return False
             raise
         return True
-
-    def _finish_pending(self) -> bool:
-        assert self._pending
-        futures.wait([self._pending.future])
-        pending, self._pending = self._pending, None
-        return pending.future.result()
 
     def _follow(
         self, method: messages.LoadedMethod, items_of: Callable[[Any], Iterable[Item]]
@@ -149,7 +170,7 @@ class Watch(Iterator[Item], AsyncIterator[Item]):
             log.warning("a watch waits for a node: %s", text)
 
 
-class ReadingWatch(Watch[Reading]):
+class ReadingFeed(Feed[Reading]):
     def _begin(self) -> Iterator[list[tuple[Reading, int]]]:
         connection, request = self._connection, self._request
         if not request.HasField("after_index"):
@@ -159,7 +180,7 @@ class ReadingWatch(Watch[Reading]):
         return self._follow(messages.WATCH, lambda response: readings_of(response.readings))
 
 
-class KeyWatch(Watch[Change]):
+class KeyFeed(Feed[Change]):
     def _begin(self) -> Iterator[list[tuple[Change, int]]]:
         self._revisions: dict[str, int] = {}
         return self._changes(self._differences())
