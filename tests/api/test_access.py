@@ -102,7 +102,8 @@ async def test_a_refusal_says_what_is_missing_in_a_rich_status(secured: Api) -> 
     refusal = await secured.using("writer").refusal(WRITE, readings=readings("kitchen"))
     assert refusal.code() is grpc.StatusCode.PERMISSION_DENIED
     assert "kitchen/m" in refusal.details()
-    assert reason_of(refusal) == ("PERMISSION_DENIED", {"outcome": "NOT_APPLIED"})
+    fields = {"sensor": "kitchen", "metric": "m", "write_scopes": '["greenhouse/*"]'}
+    assert reason_of(refusal) == ("PERMISSION_DENIED", {"outcome": "NOT_APPLIED", **fields})
     assert secured.node.operations == []
 
 
