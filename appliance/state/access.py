@@ -23,6 +23,7 @@ from appliance.errors import (
     CorruptData,
     InvalidArgument,
     NotFound,
+    Overloaded,
     limit_reached,
 )
 from appliance.limits import (
@@ -196,7 +197,7 @@ class AccessTable:
         for public_key in [key for key, old in self.invites.items() if elapsed_ns >= old.deadline_nano]:
             self._drop_invite(public_key)
         if len(self.invites) >= INVITES_MAX:
-            raise limit_reached(f"there are {INVITES_MAX} invites, the limit: wait until some have ended")
+            raise Overloaded(f"there are {INVITES_MAX} invites, the limit: wait until some have ended")
         self._set_invite(
             InviteRecord(
                 public_key=create.public_key,

@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import Final
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, limit_reached
+from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
 from appliance.names.globs import check_name
 from appliance.state.results import KeyRecord, StateOptions
 from appliance.times.nanoseconds import SECOND_NS
@@ -140,12 +140,12 @@ class KeyTable:
         if put.HasField("if_mod_revision"):
             _check_condition(put.key, old, put.if_mod_revision)
         if old is None and len(self.records) >= self._options.keys_max:
-            raise limit_reached(
+            raise Overloaded(
                 f"there are {len(self.records)} keys, the limit: nothing was put; delete keys first"
             )
         size = self.size_bytes - (_size(old) if old else 0) + len(put.key.encode()) + len(put.value)
         if size > self._options.key_value_bytes_max:
-            raise limit_reached(
+            raise Overloaded(
                 f"keys and values would have {size} bytes (limit {self._options.key_value_bytes_max}): "
                 "nothing was put; delete keys first"
             )

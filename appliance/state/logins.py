@@ -15,8 +15,8 @@ from appliance.errors import (
     ConditionFailed,
     InvalidArgument,
     NotFound,
+    Overloaded,
     Unauthenticated,
-    limit_reached,
 )
 from appliance.limits import LOGIN_IDLE_S, LOGIN_LINK_S, LOGINS_MAX
 from appliance.names.globs import check_name
@@ -100,7 +100,7 @@ class LoginTable:
             raise ConditionFailed("there is such a login already: nothing was changed; try again")
         over = [one for one in self.by_id.values() if is_over(one, wall_ns=wall_ns, elapsed_ns=elapsed_ns)]
         if len(self.by_id) - len(over) >= LOGINS_MAX:
-            raise limit_reached(
+            raise Overloaded(
                 f"there are {LOGINS_MAX} logins and links, the limit: nothing was made; see "
                 "`sudo raftberry login list`, and end some with `sudo raftberry login end ID`"
             )

@@ -35,3 +35,12 @@ def test_a_new_key_may_take_the_last_byte():
     node.commit(put_key("a", b"1"))
     assert isinstance(node.refusal(put_key("b", b"123")), Overloaded)
     node.commit(put_key("b", b"12"))
+
+
+@pytest.mark.parametrize("options", [StateOptions(keys_max=1), StateOptions(key_value_bytes_max=3)])
+def test_a_put_beyond_a_limit_stays_worth_a_retry_because_keys_expire(options):
+    node = Cluster(options)
+    node.commit(put_key("a", b"1", ttl_seconds=1))
+    error = node.refusal(put_key("b", b"1"))
+    assert isinstance(error, Overloaded)
+    assert "limit" not in error.fields
