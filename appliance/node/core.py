@@ -182,7 +182,7 @@ class NodeCore:
             self, self.housekeeping.add_space_report, lambda: self.housekeeping.shortage
         )
         self.scrub: Scrub = Scrub(self, me.member_id, journal, self.housekeeping.checkpoints.backfill.rebuild)
-        self.key_expiry = KeyExpiry(self)
+        self.key_expiry = KeyExpiry(self, self.housekeeping.checkpoints)
         self.retention: RetentionKeeper = RetentionKeeper(self, self.housekeeping.space)
         self.handover = Handover(self, self.housekeeping)
         self.levels = Levels(self, state_options.feature_level_max)

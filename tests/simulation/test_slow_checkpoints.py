@@ -4,10 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.node.upkeep.checkpoints import PACE_NS_MAX, PACED_FROM_FILL, UNAPPLIED_FROM_FILL, Checkpoints
+from appliance.node.upkeep.checkpoints import (
+    HELD_FROM_FILL,
+    PACE_NS_MAX,
+    PACED_FROM_FILL,
+    UNAPPLIED_FROM_FILL,
+    Checkpoints,
+)
+from appliance.state import StateMachine
+from appliance.state.operations import put_key
 from tests.simulation.node import Process
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, leader_of, process_of
+from tests.simulation.script import calm_world, finish, leader_of, process_of, stage
 
 
 def request_checkpoint(process: Process) -> None:
@@ -56,3 +64,26 @@ def test_a_follower_with_slow_checkpoints_stops_applying_and_catches_up_later(
         committed_index = slow.engine.commit_index
         world.run_until(lambda: slow.state.position.index >= committed_index)
         finish(world)
+
+
+def test_no_key_expires_while_its_renewal_waits_for_a_checkpoint() -> None:
+    with stage() as s:
+        leader = s.nodes[0]
+        s.elect(leader)
+        s.put(leader, "k2")
+        state = process_of(leader).core.state
+        for key, value in (("k0", b"1000 "), ("k1", b"1001 ")):
+            s.propose_operation(leader, put_key(key, value, ttl_seconds=2))
+        s.wait(100)
+        held = state.key("k0")
+        assert held is not None
+        with s.patch.context() as patch:
+            patch.setattr(StateMachine, "memory_weight", HELD_FROM_FILL)
+            renewal = s.put(leader, "k0", if_mod_revision=held.mod_revision)
+            s.wait(4_000)
+            assert not renewal.outcome
+            assert state.key("k0") == held
+        s.checkpoint(leader)
+        s.wait(500)
+        assert renewal.outcome == "ok"
+        assert state.key("k1") is None, "a key without a renewal expires afterwards"

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
+from appliance.node.upkeep.checkpoints import Checkpoints
 from appliance.node.writes.own_proposals import OwnProposals
 from appliance.state.operations import expire_keys
 
 
 class KeyExpiry:
-    def __init__(self, node: NodeParts) -> None:
+    def __init__(self, node: NodeParts, checkpoints: Checkpoints) -> None:
         self._node = node
+        self._checkpoints = checkpoints
         self._proposals = OwnProposals(node)
         self._job = node.isolated_jobs.add("expiry of keys", self._step, on=(Event.LEADERSHIP, Event.KEYS))
 
@@ -29,6 +31,10 @@ class KeyExpiry:
             return
         self._job.wake_on(Event.APPLIED)
         if self._proposals.is_pending:
+            return
+        if self._checkpoints.holds_writes:
+            # A key's renewal may be among the writes that wait.
+            self._job.wake_on(Event.STORAGE)
             return
         if due := node.state.due_expirations():
             self._proposals.propose([expire_keys(due)])

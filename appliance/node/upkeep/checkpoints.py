@@ -243,10 +243,15 @@ class Checkpoints:
 
     def pace_ns(self) -> int:
         """Return the least time between two entries, to slow writers that fill memory faster than it is stored."""
-        if self._node.state.memory_weight >= HELD_FROM_FILL:
+        if self.holds_writes:
             return HOUR_NS
         excess = self._node.state.memory_fill - PACED_FROM_FILL
         return int(min(excess, 1.0) ** 2 * PACE_NS_MAX) if excess > 0 else 0
+
+    @property
+    def holds_writes(self) -> bool:
+        """Whether memory is so full that a leader proposes no caller's operation until a checkpoint has ended."""
+        return self._node.state.memory_weight >= HELD_FROM_FILL
 
     @property
     def holds_apply(self) -> bool:
