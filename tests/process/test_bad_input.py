@@ -109,9 +109,11 @@ def test_a_sequence_has_one_content_and_a_window(shared_cluster: Cluster) -> Non
     again = stub.Write(write_request("seq", "m", [1], [1.0], producer_id="p", sequence=5_000), timeout=60)
     assert (first.duplicate, again.duplicate) == (False, True)
     assert again.index == first.index
-    other = refusal_of(shared_cluster, write_request("seq", "m", [2], [2.0], producer_id="p", sequence=5_000))
+    other = refusal_of(shared_cluster, write_request("seq", "m", [1], [2.0], producer_id="p", sequence=5_000))
     assert other.code() in (INVALID, grpc.StatusCode.FAILED_PRECONDITION)
     assert "sequence" in str(other.details())
+    newer = write_request("seq", "m", [2], [2.0], producer_id="p", sequence=5_000)
+    assert [stub.Write(newer, timeout=60).duplicate for _ in range(2)] == [False, True]
     old = refusal_of(shared_cluster, write_request("seq", "m", [], [3.0], producer_id="p", sequence=1))
     assert old.code() == grpc.StatusCode.OUT_OF_RANGE
     timed = write_request("seq", "m", [3], [3.0], producer_id="p", sequence=1)
