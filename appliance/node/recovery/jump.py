@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from appliance.model import Position
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.state.layouts import STATE_KEY, decode_meta, encode_meta
+from appliance.storage.batch import LOG_START
 from appliance.storage.directory import DataDirectory
 from appliance.storage.recovery import recover
 from appliance.storage.store import Record, StoreBatch
@@ -35,6 +36,9 @@ INDEX_MAX: Final = 1 << 38
 
 def jump_of(index: int, *, age_ns: int, earlier_index: int) -> int:
     """Return how far to go on from the data's last index. `earlier_index` is where the directory's last jump led."""
+    if index == LOG_START.index:
+        # A store before its first checkpoint has no state, and is valid only at this index.
+        return 0
     by_clock = age_ns // (SECOND_NS // JUMP_PER_S) if 0 < age_ns < AGE_NS_MAX else 0
     return JUMP_MIN + max(0, min(by_clock, INDEX_MAX - index), earlier_index - index)
 
