@@ -86,13 +86,14 @@ def _hidden_count(stats: StoredStats, group: TombstoneGroup, segments: list[Segm
     """
     newest = np.array([[segment.newest] for segment in segments])
     last_times = np.array([[segment.last_time] for segment in segments])
-    sizes = np.array([segment.reading_count for segment in segments])
+    sizes = np.array([[segment.reading_count] for segment in segments])
     owners = stats.refs.searchsorted(group.refs)
     # A row for each segment, and a column for each tombstone.
     is_read = newest > stats.column(COMPACTED_INDEX)[owners]
     is_hidden = (newest < group.checkpoint_indexes) & (group.firsts == TIME_MIN) & (last_times <= group.lasts)
-    shares = (sizes @ (is_read & is_hidden)) / np.maximum(sizes @ is_read, 1)
-    return float(shares @ stats.column(SEGMENT_COUNT)[owners])
+    read_sizes = sizes * is_read
+    shares = (read_sizes * is_hidden).sum(axis=0) / np.maximum(read_sizes.sum(axis=0), 1)
+    return float((shares * stats.column(SEGMENT_COUNT)[owners]).sum())
 
 
 class _Reclaim:
