@@ -292,6 +292,9 @@ class Machine:
     def shut_down(self) -> None:
         """Shut down in order, as the power button does."""
         assert self._nspawn is not None
+        if self._shell is not None:
+            # A shutdown stops all processes for a moment. The shell's nsenter would stop too, and never reap it.
+            self._shell.communicate("exit\n", timeout=120)
         self._nspawn.send_signal(signal.SIGTERM)
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._nspawn.wait(120)
