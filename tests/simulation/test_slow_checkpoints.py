@@ -15,7 +15,7 @@ from appliance.state import StateMachine
 from appliance.state.operations import put_key
 from tests.simulation.node import Process
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, leader_of, process_of, stage
+from tests.simulation.script import Call, calm_world, finish, leader_of, process_of, stage
 
 
 def request_checkpoint(process: Process) -> None:
@@ -81,7 +81,7 @@ def test_no_key_expires_while_its_renewal_waits_for_a_checkpoint() -> None:
             patch.setattr(StateMachine, "memory_weight", HELD_FROM_FILL)
             renewal = s.put(leader, "k0", if_mod_revision=held.mod_revision)
             s.wait(4_000)
-            assert not renewal.outcome
+            assert renewal == Call(), "it has no answer yet"
             assert state.key("k0") == held
         s.checkpoint(leader)
         s.wait(500)
