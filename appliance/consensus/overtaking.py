@@ -36,7 +36,7 @@ class Overtaking:
         self._live_echoes[member] = max(round_number, self._live_echoes.get(member, 0))
 
     def send_heartbeats(self) -> None:
-        """Once per period, send the latest round to the followers that lack a live echo of the last period's.
+        """Send the latest round to the followers whose echo on the live lane is overdue, at most once per period.
 
         Call it just before that round leaves on the live lane, so that its echo is overdue at the next call.
         """

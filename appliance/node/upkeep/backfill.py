@@ -39,7 +39,7 @@ class SummaryBackfill:
         self._on_written = on_written
         self._request_checkpoint = request_checkpoint
         self._position: BackfillPosition | None = BackfillPosition()
-        """Where the search goes on. None between two searches."""
+        """The position at which the search goes on. None between two searches."""
 
         self._must_discard = False
         self._searched_ns = 0

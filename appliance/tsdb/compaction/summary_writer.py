@@ -49,7 +49,7 @@ class SummariesDamaged(Exception):
 
 
 class BlockChanges(Struct):
-    """What one transaction does to the blocks of a series."""
+    """The changes of one transaction to the blocks of a series."""
 
     ref: int
     value_type: ValueType

@@ -142,7 +142,7 @@ class TailWriter:
         self._block_changes: dict[int, BlockChanges] = {}
         self.put_bytes = 0
         self._purged_spans: dict[int, list[Span]] = {}
-        """By ref, the spans whose blocks this transaction has changed already. The reader does not show that."""
+        """The spans whose blocks this transaction has changed already, by ref. The reader does not show that."""
 
     @property
     def deleted_count(self) -> int:

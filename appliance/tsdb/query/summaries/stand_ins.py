@@ -28,7 +28,7 @@ HELD_STAND_INS_MAX: Final = 64
 
 
 class Weights(NamedTuple):
-    """What each reading adds to the count and the sums of its window. `sums` has the type of the values."""
+    """The share of each reading in the count and the sums of its window. `sums` has the type of the values."""
 
     counts: Integers
     sums: Values
