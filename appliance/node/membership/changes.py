@@ -6,8 +6,8 @@ that the change is committed. Changes are idempotent, so nothing more is needed 
 leader that is asked to remove itself (it transfers leadership first).
 
 A caller hears that nothing was changed only if no attempt can still take effect (H53). A leader takes an attempt only
-in the term in which it was sent, and a link keeps their order. So a refusal of the latest attempt settles the earlier
-ones. Sans-IO; loop thread only.
+once, in the term in which it was sent, and in the sender's order. So a refusal of the latest attempt settles the
+earlier ones. Sans-IO; loop thread only.
 """
 
 from __future__ import annotations
@@ -96,6 +96,9 @@ class Changes:
         self._levels = levels
         self._requests: list[_Request] = []
         self._number = first_number
+        self._taken: dict[MemberId, int] = {}
+        """The number of the last attempt that came from each other node."""
+
         self._promotion = Promotion(node.engine, node.log, node.consensus_options)
         self._announce_ns = 0
         events = Event.LEADERSHIP, Event.LINKS, Event.MEMBERS, Event.ADMINISTERED
@@ -231,7 +234,12 @@ class Changes:
     # the leader ------------------------------------------------------------------------------------------
 
     def on_request(self, member: MemberId, term: int, request: peer_pb2.MembershipRequest) -> None:
-        """Answer another node's attempt, which it has sent in `term`."""
+        """Answer another node's attempt, which it has sent in `term`. Ignore a duplicate."""
+        # Older versions send all attempts of a request under one number.
+        if self._levels.of_peer(member) >= features.V0_6:
+            if request.request <= self._taken.get(member, 0):
+                return
+            self._taken[member] = request.request
         change = read_request(request)
         if term != self._node.engine.term:
             reply = Reply(reason="the leader has changed")

@@ -146,6 +146,10 @@ class Levels:
         self._peer_levels[MemberId(frame.from_member)] = known
         return None
 
+    def of_peer(self, member: MemberId) -> int:
+        """Return the highest level that a peer's software knows, by its last hello."""
+        return self._peer_levels.get(member, features.FIRST)
+
     def check(self, operation: command_pb2.Operation) -> None:
         """Check that every member of the cluster understands an operation. Raises ConditionFailed."""
         kind = operation.WhichOneof("kind") or ""
@@ -189,4 +193,4 @@ class Levels:
         others = [member for member in node.members if member != node.me.member_id]
         if not all(node.engine.is_connected(member) for member in others):
             return features.FIRST
-        return min([self._own, *(self._peer_levels.get(member, features.FIRST) for member in others)])
+        return min([self._own, *map(self.of_peer, others)])
