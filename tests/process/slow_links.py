@@ -10,6 +10,7 @@ import ssl
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -25,6 +26,7 @@ from tests.process.support.nodes import READY_TIMEOUT_S, Node, wait_for
 from tests.system.commands import enter, run
 
 MBIT = float(os.environ.get("RAFTBERRY_TEST_MBIT", "5"))
+QUEUE_MS = int(os.environ.get("RAFTBERRY_TEST_QUEUE_MS", "30"))
 BACKLOG_COUNT = 500_000
 WAIT_S_MAX = 2.0
 SHORT_LOG = {
@@ -66,7 +68,7 @@ def slow(nodes: list[Node], *, at_switch: bool) -> Iterator[None]:
     places = [
         (("tc",), f"port-{node.name}") if at_switch else ((*enter(node.name), "tc"), "eth0") for node in nodes
     ]
-    bucket = ("tbf", "rate", f"{MBIT}mbit", "burst", "64kb", "latency", "30ms")
+    bucket = ("tbf", "rate", f"{MBIT}mbit", "burst", "64kb", "latency", f"{QUEUE_MS}ms")
     for tc, device in places:
         run(*tc, "qdisc", "replace", "dev", device, "root", *bucket)
     try:
@@ -150,6 +152,11 @@ def try_slow_links(folder: Path, *, at_switch: bool) -> None:
         for role, node in (("the leader", leader), ("a follower", first)):
             with beside_a_sensor(f"the largest write through {role}", leader, second):
                 write_largest(node)
+        with (
+            beside_a_sensor("the largest write through each node at once", leader, second),
+            ThreadPoolExecutor() as pool,
+        ):
+            list(pool.map(write_largest, nodes))
         for role, node, other in (("the leader", leader, second), ("a follower", first, first)):
             with beside_a_sensor(f"a backlog through {role}", leader, other) as waits_s:
                 write_backlog(node, token, f"backlog-{node.name}")
