@@ -19,6 +19,7 @@ import faulthandler
 import logging
 import signal
 import sys
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -74,6 +75,7 @@ from appliance.node.advice import salvage_advice
 from appliance.node.failpoints import Failpoints
 from appliance.node.membership.search import PeerSearch
 from appliance.node.options import NodeOptions
+from appliance.node.recovery.jump import jump_ahead
 from appliance.node.recovery.roll_call import RollCall, knowledge_of
 from appliance.node.status.report import REUSE
 from appliance.node.waiting import wait_until
@@ -318,6 +320,7 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
         if not await _join_cluster(lifecycle, serving):
             return
         with more_time(lifecycle.notifier, "recovering journal and store"):
+            jump_ahead(serving.directory, time.time_ns())
             parts = assemble(
                 serving,
                 lifecycle.spool_keeper.spool,

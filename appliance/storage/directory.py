@@ -278,7 +278,7 @@ class DataDirectory:
 
     def remember_jump(self, index: int) -> None:
         """Store the log index at which a restore or a recovery goes on, so that a later one can pass it."""
-        self._write_identity(replace(self._identity, jumped_to=index))
+        self._write_identity(replace(self._identity, jumped_to=index, is_jump_pending=False))
 
     def bind(self, machine_id: str) -> None:
         """Store a new machine id. The node keeps its member id and its cluster, and so its vote."""
@@ -313,6 +313,7 @@ class DataDirectory:
                 recovered_index=last.index,
                 recovered_term=last.term,
                 returned=(),
+                is_jump_pending=True,
             )
         )
 

@@ -64,6 +64,9 @@ class Identity(Struct, frozen=True):
     jumped_to: int = 0
     """The log index at which the last restore or recovery in this directory went on, or 0."""
 
+    is_jump_pending: bool = False
+    """Whether a recovery has begun, and its log has not jumped ahead yet."""
+
 
 def encode_identity(identity: Identity) -> bytes:
     document: dict[str, Any] = {
@@ -102,6 +105,8 @@ def encode_identity(identity: Identity) -> bytes:
         document["restored_from"] = hex_id(identity.restored_from)
     if identity.jumped_to:
         document["jumped_to"] = identity.jumped_to
+    if identity.is_jump_pending:
+        document["jump_pending"] = True
     if identity.reached:
         document["reached"] = {hex_id(member_id): address for member_id, address in identity.reached}
     payload = json.dumps(document, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
@@ -138,6 +143,7 @@ def decode_identity(content: bytes) -> Identity:
             ),
             restored_from=int(document.get("restored_from", "0"), 16),
             jumped_to=int(document.get("jumped_to", 0)),
+            is_jump_pending=bool(document.get("jump_pending")),
             has_changed_board=bool(document.get("changed_board")),
             recovered_index=document.get("recovered_index", 0),
             recovered_term=document.get("recovered_term", 0),

@@ -11,6 +11,8 @@ from appliance.cli.cluster import own_service
 from appliance.cli.main import run
 from appliance.config.load import load
 from appliance.host import service
+from appliance.node.recovery.force_new_cluster import force_new_cluster
+from appliance.node.recovery.jump import JUMP_MIN
 from appliance.storage.batch import SetHardState
 from appliance.storage.directory import DataDirectory
 from raftberry.v1 import cluster_pb2
@@ -59,6 +61,22 @@ def test_superseded_members_stand_by_and_join_with_one_command(make_cluster, tmp
     cluster.wait_voters()
     assert "1" in third.command("kv", "get", "kept").stdout
     assert "may hold readings" not in first.command("status").stderr
+
+
+def test_a_start_makes_the_jump_of_an_interrupted_recovery(make_cluster) -> None:
+    cluster = make_cluster(size=1, secured=True)
+    cluster.form()
+    (node,) = cluster.nodes
+    node.command("write", "hall", "t", "1")
+    node.kill()
+    with DataDirectory.open_as_found(node.data) as directory:
+        machine = directory.identity.machine
+        force_new_cluster(
+            directory, draw_cluster_id=lambda: 7, peer_address=node.peer_address, machine_id=machine
+        )
+    node.serve()
+    assert node.wait_status().commit_index > JUMP_MIN
+    assert values_of(node, "hall", "t") == [1.0]
 
 
 def test_the_question_of_a_running_node_names_the_reading_that_the_recovery_keeps(

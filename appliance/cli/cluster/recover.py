@@ -184,8 +184,8 @@ def _recover(config: Config) -> tuple[dict[str, object], str]:
             jump_ahead(directory, time.time_ns())
         except StorageFailed as error:
             note(
-                f"the cluster is recovered, but its log could not jump ahead ({error}): start your programs' "
-                "watches anew, and let them read their keys again"
+                f"the cluster is recovered, but its log could not jump ahead ({error}): check the disk and "
+                "its free space. The node makes the jump at its start, and does not serve without it"
             )
         row = _row(config, holding) | {"cluster_id": hex_id(directory.identity.cluster_id)}
         return row, _describe_newest_from_disk(directory)

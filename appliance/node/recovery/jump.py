@@ -2,7 +2,7 @@
 
 Programs hold log indexes as bookmarks of their watches, and revisions as conditions on keys. If the new cluster used
 the lost ones again, a watch would skip readings, and a condition would hold for another value. After the jump, an old
-bookmark lies before the log and is refused, and an old revision is never given out. Runs before any thread exists.
+bookmark lies before the log and is refused, and an old revision is never given out. Runs before the node does.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from appliance.model import Position
+from appliance.node.recovery.force_new_cluster import examine
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.state.layouts import STATE_KEY, decode_meta, encode_meta
 from appliance.storage.batch import LOG_START
@@ -54,10 +55,16 @@ def with_revision_ahead(records: Iterable[Record], jump: int) -> Iterator[Record
 
 
 def jump_ahead(directory: DataDirectory, now_ns: int) -> None:
-    """Apply the whole log of a cluster of one, and go on with an empty log far ahead. Raises StorageFailed.
+    """Make a recovery's pending jump, if any: apply the whole log, and go on with an empty one far ahead.
 
-    Each step leaves a directory that a node can start on.
+    Each start calls this too, because `recover` may have been cut off. Raises StorageFailed and CorruptData.
     """
+    if not directory.identity.is_jump_pending:
+        return
+    voters = [one.member_id for one in examine(directory).configuration.members if one.is_voter]
+    if voters != [directory.identity.member_id]:
+        # The recovery has not removed the others yet. The node commits nothing until another run has.
+        return
     store = directory.store
     with store.snapshot() as checkpoint:
         state = state_with_log(checkpoint, directory.journal, store.page_bytes())
@@ -68,9 +75,10 @@ def jump_ahead(directory: DataDirectory, now_ns: int) -> None:
     with store.snapshot() as checkpoint:
         meta = checkpoint.get("meta", STATE_KEY)
     assert meta is not None, "each checkpoint writes it"
-    directory.remember_jump(index + jump)
     store.commit(
         StoreBatch(Position(index + jump, term), with_revision_ahead([("meta", STATE_KEY, meta)], jump))
     )
     # The store is ahead of the log, as after the install of a snapshot.
     recover(directory.journal, store)
+    # After a cut just before this, the log jumps twice, which does no harm.
+    directory.remember_jump(index + jump)

@@ -84,8 +84,20 @@ def test_a_recovery_jumps_ahead_and_keeps_its_whole_log_wherever_it_is_cut_off(
             patched.setattr(kind, "commit", commit)
         with contextlib.suppress(PowerCut):
             jump_ahead(directory, now_ns=0)
+    for _start in range(2):
+        with open_directory(tmp_path) as directory:
+            jump_ahead(directory, now_ns=0)
     check_recovered(tmp_path, removed=["b", "c"])
     with open_directory(tmp_path) as directory:
-        state, jump = state_of(directory), JUMP_MIN if commits >= 2 else 0
+        state, jump = state_of(directory), 2 * JUMP_MIN if commits == 2 else JUMP_MIN
         assert (examine(directory).last.index, state.revision) == (LAST + 1 + jump, 6 + jump)
         assert state.key_count == 6
+
+
+def test_a_log_with_other_voters_does_not_jump(tmp_path):
+    make_founder(tmp_path)
+    with open_directory(tmp_path) as directory:
+        last = examine(directory).last
+        directory.renew_cluster(NEW, directory.identity.members[:1], 2, machine_id="m1", last=last)
+        jump_ahead(directory, now_ns=0)
+        assert (examine(directory).last, directory.identity.is_jump_pending) == (last, True)
