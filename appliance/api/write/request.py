@@ -37,6 +37,9 @@ from raftberry.internal.v1 import command_pb2
 TEXTS_PER_STEP: Final = 4_096
 """The texts in one call of `dict.fromkeys`, which cannot yield."""
 
+FEW_AT_ONCE_BYTES_MAX: Final = 256 * limits.KIB
+"""The largest request of a few series that is converted without yielding. Compressing it takes about 4 ms."""
+
 
 class WriteRequests:
     """Converts the write requests of one node, each with the fastest reader that fits it.
@@ -57,12 +60,14 @@ class WriteRequests:
             return operation
         if (known := self._known.recognise(raw, caller)) is not None:
             return finish(self._operation_steps(sender, *known))
-        if (operation := self._few(raw, caller, sender)) is not None:
-            return operation
+        if len(raw) <= FEW_AT_ONCE_BYTES_MAX and (few := self._few(raw, caller, sender)) is not None:
+            return finish(few)
         return finish(self.steps(raw, caller, sender)) if len(raw) <= PART_BYTES else None
 
     def steps(self, raw: bytes, caller: Caller, sender: Sender | None = None) -> Steps[command_pb2.Operation]:
         """Convert any write request to its operation, in steps of a few milliseconds. Raises NotApplied."""
+        if len(raw) > FEW_AT_ONCE_BYTES_MAX and (few := self._few(raw, caller, sender)) is not None:
+            return (yield from few)
         elements = (yield from read_together(raw)) or (yield from read_elements(raw))
         bits = elements.bits
         texts: list[bytes] = []
@@ -132,8 +137,8 @@ class WriteRequests:
             operation.has_own_times = True
         return operation
 
-    def _few(self, raw: bytes, caller: Caller, sender: Sender | None) -> command_pb2.Operation | None:
-        """Return the operation of a request with a few elements of numbers whose series exist, or else None."""
+    def _few(self, raw: bytes, caller: Caller, sender: Sender | None) -> Steps[command_pb2.Operation] | None:
+        """Return the conversion of a request with a few elements of numbers whose series exist, or else None."""
         few = read_few(raw)
         if few is None or (rest := read_rest(raw, few[1])) is None:
             return None
@@ -151,7 +156,7 @@ class WriteRequests:
             series = series.repeat(lengths)
         batch = Batch(series, _column(times), _column(values), (), (), (), lengths)
         self._known.note(raw, batch, keys, caller)
-        return finish(self._operation_steps(sender, batch, None, producer_id, rest[1]))
+        return self._operation_steps(sender, batch, None, producer_id, rest[1])
 
 
 def _column(pieces: Sequence[memoryview]) -> Column:

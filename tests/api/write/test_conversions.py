@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from appliance import features
-from appliance.api.write import conversions
+from appliance.api.write import conversions, request
 from appliance.errors import ConditionFailed
 from appliance.node.access.access import EVERYONE
 from appliance.state.operations import raise_feature_level
@@ -46,3 +46,22 @@ async def test_text_is_refused_if_the_level_does_not_rise(monkeypatch):
 def test_text_is_refused_at_once_in_a_cluster_with_an_older_node():
     with pytest.raises(ConditionFailed):
         conversions.Conversions(WritingNode(features.V0_1)).convert_now(TEXT, EVERYONE)
+
+
+def long_runs(count):
+    numbers = range(count)
+    return request_of(
+        *(Readings(sensor="press", metric=metric, time_unix_nano=numbers, value=numbers) for metric in "abcd")
+    )
+
+
+@pytest.mark.parametrize("excess", [-1, 0, 1])
+def test_long_runs_of_a_few_series_are_compressed_in_steps_above_a_size(monkeypatch, excess):
+    node = WritingNode()
+    node.write(long_runs(1))
+    raw = long_runs(1_000)
+    expected = node.requests.at_once(raw, EVERYONE)
+    monkeypatch.setattr(request, "FEW_AT_ONCE_BYTES_MAX", len(raw) - excess)
+    monkeypatch.delattr(request, "read_together")
+    assert (node.requests.at_once(raw, EVERYONE) is None) == (excess > 0)
+    assert node.convert(raw) == expected
