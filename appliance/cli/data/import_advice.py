@@ -11,11 +11,11 @@ from functools import partial
 from msgspec import Struct
 
 from appliance.cli.common import note
-from appliance.cli.data.import_source import OpenSource, read_source
+from appliance.cli.data.import_source import OpenFile, OpenSource, read_source, source_name
 from appliance.names.buckets import Separated
 from appliance.tools.importer.advice import Outcome, advise, advise_keeping_all
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.conflict_check import check_conflicts
+from appliance.tools.importer.conflict_check import Conflicting, check_conflicts
 from appliance.tools.importer.refusal import FileRefused, Remedy
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.zones import UTC_ZONE
@@ -43,26 +43,54 @@ class Adviser(Struct, frozen=True):
             if refusal.remedies and sys.stderr.isatty():
                 note("refused; trying other options in dry runs")
             subject = "A dry run" if is_alone else "Without the other files, a dry run"
-            lines = advise(refusal, self.options, partial(self._dry_run, sources), subject)
+            lines = advise(
+                refusal,
+                self.options,
+                partial(self._dry_run, sources),
+                subject,
+                partial(self._explain, sources, refusal),
+            )
             raise FileRefused("\n".join((str(refusal), *lines))) from refusal
 
     def keeping_all(self, sources: Sequence[OpenSource], remedies: Sequence[Remedy]) -> list[str]:
         """Return indented lines that suggest those `remedies` with which a dry run loses no reading."""
-        lossless = [one for one in remedies if not one.is_last_resort]
-        lines = advise_keeping_all(lossless, self.options, partial(self._dry_run, sources))
+        lines = advise_keeping_all(remedies, self.options, partial(self._dry_run, sources))
         return [f"  {line}" for line in lines]
 
-    def _dry_run(self, sources: Sequence[OpenSource], options: ImportOptions) -> Outcome:
+    @contextmanager
+    def _collecting(self) -> Iterator[Collected]:
         # Hide the progress bars, which go to stderr.
         with (
             closing(Collected(self.prefix, self.start_unix_nano, self.separated)) as collected,
             redirect_stderr(io.StringIO()),
         ):
+            yield collected
+
+    def _explain(self, sources: Sequence[OpenSource], refusal: FileRefused) -> list[str]:
+        """Read the sources again, to show the rows that have two values for one time."""
+        if not isinstance(refusal, Conflicting):
+            return []
+        with self._collecting() as collected:
+            collected.trace = refusal.trace
+            for one in sources:
+                refusal.trace.source = source_name(one.named if isinstance(one, OpenFile) else one)
+                read_source(one, collected, self.options, self.policy)
+        return refusal.explanation()
+
+    def _dry_run(self, sources: Sequence[OpenSource], options: ImportOptions) -> Outcome:
+        with self._collecting() as collected:
             summaries = [read_source(one, collected, options, self.policy) for one in sources]
             collected.finish()
             tables = [plan for summary in summaries for plan in summary.tables]
             check_conflicts(collected, tables, keeps_last=options.keeps_last)
             series = collected.present()
+            bad = [one for summary in summaries for one in summary.bad if one.count]
+            untimed = [plan.untimed for plan in tables if plan.untimed]
+            # What the user's own options leave out is not the advice's loss.
+            loses_readings = not self.options.skips_bad_cells and (
+                any(one.count > one.without_reading_count for one in bad)
+                or bool(untimed and options.skips_bad_cells)
+            )
             return Outcome(
                 collected.reading_count,
                 len(series),
@@ -70,7 +98,14 @@ class Adviser(Struct, frozen=True):
                     min((one.first_unix_nano for one in series), default=0),
                     max((one.last_unix_nano for one in series), default=0),
                 ),
-                collected.conflicts.total + sum(bad.count for summary in summaries for bad in summary.bad),
+                collected.conflicts.total
+                + sum(one.count for one in bad)
+                + sum(count for _, count in untimed),
                 options.zone is UTC_ZONE and any(plan.times.zone_source == "--timezone" for plan in tables),
                 tuple(one for plan in tables for one in plan.remedies),
+                loses_readings,
+                (
+                    *(line for one in bad for line in one.listed),
+                    *(f"line {line}, numbers without a time" for line, _ in untimed),
+                ),
             )

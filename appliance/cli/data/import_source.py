@@ -16,6 +16,7 @@ import click
 from msgspec import Struct
 
 from appliance.tools.importer.backup import is_backup, read_backup
+from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant import check_is_history, is_sqlite, read_history
 from appliance.tools.importer.influxdb import Database, parse_address, read_database
@@ -32,7 +33,6 @@ from appliance.tools.importer.summary import (
     describe_typed_export,
     describe_workbook,
 )
-from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.number_times import WALL_UNITS
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import read_table

@@ -3,7 +3,7 @@
 The check that refuses a file knows only its own concern, so its *remedies* (option changes) are candidates. A candidate
 that leads to another refusal is extended by the remedies of that one.
 
-Invariant: only options with which a dry run has read the whole file are advised.
+Invariant: only options with which a dry run has read the whole file, and left out no reading, are advised.
 """
 
 from __future__ import annotations
@@ -42,7 +42,6 @@ _FLAGS: Final = {
     "has_end_times": "--end-times",
     "skips_bad_cells": "--skip-bad",
     "takes_switches": "--on-off",
-    "keeps_last": "--keep-last",
 }
 """The options that are not named as their fields of ImportOptions."""
 
@@ -62,6 +61,12 @@ class Outcome(Struct, frozen=True):
     remedies: tuple[Remedy, ...] = ()
     """Further options, in case the file has tables side by side."""
 
+    loses_readings: bool = False
+    """Whether what is left out may be readings, and not only text."""
+
+    left_out: tuple[str, ...] = ()
+    """The first lines that are left out, each with its cause."""
+
     @property
     def keeps_most(self) -> bool:
         """Whether more is imported than left out."""
@@ -76,15 +81,31 @@ _Solution = tuple[_Steps, Outcome]
 
 
 def advise(
-    refusal: FileRefused, options: ImportOptions, dry_run: DryRun, subject: str = "A dry run"
+    refusal: FileRefused,
+    options: ImportOptions,
+    dry_run: DryRun,
+    subject: str = "A dry run",
+    explain: Callable[[], list[str]] = list,
 ) -> list[str]:
-    """Search by dry runs for additional options that make a refused import succeed, and return the advice as lines."""
+    """Search by dry runs for additional options that make a refused import succeed, and return the advice as lines.
+
+    `explain` gives further lines about the refusal, if no option helps.
+    """
     search = _Search(options, dry_run)
-    solutions = search.solutions(refusal.remedies)
+    found = search.solutions(refusal.remedies)
+    solutions = [one for one in found if not one[1].loses_readings]
+    lossy = [one for one in found if one[1].loses_readings]
+    lines = []
+    is_doubtful = all(any(step.is_last_resort for step in steps) for steps, _ in solutions)
+    if lossy and is_doubtful:
+        lines += _describe_loss(*min(lossy, key=lambda one: one[1].lost_count))
     if solutions:
-        lines = [f"{subject} succeeds with{' each of' if len(solutions) > 1 else ''}:", *_describe(solutions)]
-    else:
-        lines = [refusal.hint] if refusal.hint else []
+        lines += [
+            f"{subject} succeeds with{' each of' if len(solutions) > 1 else ''}:",
+            *_describe(solutions),
+        ]
+    if not found:
+        lines = [refusal.hint] if refusal.hint else explain()
         lines += [
             f"{_as_flags(steps)} is not enough: {text}" for steps, text in search.dead_ends[:DEAD_ENDS_MAX]
         ]
@@ -144,7 +165,8 @@ class _Search:
             return []
         is_out_of_time = len(self._tried) > 1 and time.process_time() > self._deadline_s
         if len(self._tried) > DRY_RUNS_MAX or is_out_of_time:
-            self.untried.append(steps)
+            if not any(one.is_last_resort for one in steps):
+                self.untried.append(steps)
             return []
         self._tried.add(options)
         try:
@@ -186,6 +208,14 @@ def _as_flags(steps: _Steps) -> str:
     return " ".join(_flags(steps))
 
 
+def _describe_loss(steps: _Steps, outcome: Outcome) -> Iterator[str]:
+    flags = _as_flags(tuple(one for one in steps if one is not SKIP_BAD))
+    lost = counted(outcome.lost_count, "row or cell", "rows or cells")
+    yield f"{f'Even with {flags}, ' if flags else ''}{lost} would be lost, beside {counted(outcome.reading_count)}:"
+    yield from (f"  {line}" for line in outcome.left_out)
+    yield "Correct these lines, or move them to a file of their own. --help has the options that leave data out"
+
+
 def _describe(solutions: Sequence[_Solution]) -> Iterator[str]:
     for steps, outcome in solutions:
         yield f"  {_as_flags(steps)}"
@@ -201,5 +231,6 @@ def _describe(solutions: Sequence[_Solution]) -> Iterator[str]:
         span = ", " + " to ".join(map(format_time, outcome.span_unix_nano)) if outcome.reading_count else ""
         lost = f"; {outcome.lost_count} left out" if outcome.lost_count else ""
         yield f"      gives {counted(outcome.reading_count)} in {outcome.series_count} series{span}{lost}"
+        yield from (f"        {line}" for line in outcome.left_out)
     if any(outcome.assumes_utc for _, outcome in solutions):
         yield "If the times are local ones, add --timezone with their place. Otherwise they count as UTC."

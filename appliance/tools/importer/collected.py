@@ -16,7 +16,7 @@ from appliance.model import ValueType
 from appliance.names.buckets import Bucket, Separated, prefix_of, prefixed
 from appliance.names.origins import FieldType
 from appliance.names.roll_ups import is_roll_up
-from appliance.tools.importer.conflicts import Conflicts, numbers_differ
+from appliance.tools.importer.conflicts import Conflicts, Trace, numbers_differ
 from appliance.tools.importer.numbers import INTEGER_MAX, CellState, Values
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused, Unreadable
@@ -103,6 +103,7 @@ class Collected:
         self.conflicts = Conflicts()
         """The readings that a later one with their time and another value replaced. `finish` sets them."""
 
+        self.trace: Trace | None = None
         self._has_dropped_texts = False
         self._numbers: dict[tuple[str, str, bool], int] = {}
         self._counts: Counter[str] = Counter()

@@ -7,7 +7,7 @@ from typing import Final
 
 from appliance.times.text import format_time
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.conflicts import EXAMPLES_MAX
+from appliance.tools.importer.conflicts import EXAMPLES_MAX, Conflicts, Trace
 from appliance.tools.importer.refusal import FileRefused, Remedy, quoted
 from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import TableForm
@@ -18,11 +18,39 @@ from appliance.tools.plural import counted
 CORRECTIONS_SHARE_MAX: Final = 0.01
 """The fraction of readings that later rows may overwrite in a table that has only `timestamp` and `value`."""
 
-_HINT: Final = (
-    "No option was found that keeps them all. If a column's numbers name devices, give it to --sensor-column. If they "
-    "count parts of a day other than hours, no option reads them: put times in their place. With --keep-last, only the "
-    "later row counts"
-)
+ROW_CHARACTERS_MAX: Final = 100
+"""The length at which a message cuts a row off."""
+
+
+class Conflicting(FileRefused):
+    """Rows have different values for one series and time. A dry run with `trace` finds those of the first conflict."""
+
+    def __init__(self, text: str, *remedies: Remedy, conflicts: Conflicts, names: tuple[str, str]) -> None:
+        super().__init__(text, *remedies)
+        self.trace = Trace(names, int(conflicts.earlier.times[0]))
+        self._is_one_time = len(set(conflicts.earlier.times.tolist())) == 1
+
+    def explanation(self) -> list[str]:
+        """Return lines with the traced rows, and the cause that their places suggest."""
+        rows = list(self.trace.rows.values())
+        if len(rows) < 2 or rows[0].source != rows[1].source:
+            cause = "The files overlap. If they are of different devices, import each with its own --sensor"
+        elif self._is_one_time and len(rows) == 2:
+            cause = (
+                "One of these rows may be a total, a correction or a slip in the date: delete or correct it"
+            )
+        elif rows[1].line - rows[0].line > 1:
+            cause = (
+                f"The times come again in line {rows[1].line}. If another table or device begins there, make a file "
+                "of each. If such rows are totals, delete them. If a column names devices, give it to --sensor-column"
+            )
+        else:
+            cause = (
+                "Neighbouring rows share a time. If a column's numbers name devices, give it to --sensor-column. If "
+                "they count parts of a day, or the times are rounded, put exact times in their place"
+            )
+        shown = (f"  {one.source}, line {one.line}: {one.text[:ROW_CHARACTERS_MAX]!r}" for one in rows[:3])
+        return [*shown, cause]
 
 
 def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_last: bool) -> list[str]:
@@ -37,11 +65,12 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
     examples = [describe_conflict(collected, index) for index in range(conflicts.earlier.size)]
     are_few = conflicts.total <= max(EXAMPLES_MAX, CORRECTIONS_SHARE_MAX * collected.reading_count)
     if not keeps_last and not all(_takes_corrections(plan, are_few=are_few) for plan in tables):
-        raise FileRefused(
+        raise Conflicting(
             f"{counted(conflicts.total)} would be lost, because a series keeps one value per time: "
             f"{'; '.join(examples[:3])}. Nothing was written",
             *conflict_remedies(collected, tables),
-            hint=_HINT,
+            conflicts=conflicts,
+            names=collected.series[conflicts.earlier.series[0]].key[:2],
         )
     lines = [
         f"  warning: {counted(conflicts.total, 'reading is', 'readings are')} left out, because a later one "
@@ -66,22 +95,19 @@ def describe_conflict(collected: Collected, index: int) -> str:
 
 
 def conflict_remedies(collected: Collected, tables: Sequence[TablePlan]) -> list[Remedy]:
-    """Return option changes to try for rows with the same series and time, such as a time zone or --keep-last."""
+    """Return option changes to try for rows with the same series and time, such as a time zone."""
     are_many = collected.conflicts.total > CORRECTIONS_SHARE_MAX * collected.reading_count
     clocks: list[Remedy] = []
-    keep_last = [Remedy("the later row counts", is_last_resort=True, keeps_last=True)]
     for plan in tables:
         if remedies := plan.autumn_remedies(collected.conflicts.earlier.times):
-            # Both passes of the hour that a clock repeats are readings, so --keep-last is not offered for them.
             return remedies
         if plan.may_have_periods:
             clocks += plan.format_remedies(plan.times.columns)
         # A column of hours or of devices makes many rows collide, and leaves another column for the readings. Any
         # column that differs would pass a dry run as that of the devices, so none is offered.
         for column in plan.columns.values if are_many and len(plan.columns.values) > 1 else ():
-            keep_last = []
             if column.column_index == plan.times.columns[-1] + 1 or names_time(
                 plan.layout.names[column.column_index]
             ):
                 clocks += plan.clock_remedies(column.column_index)
-    return clocks + keep_last
+    return clocks

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 import numpy as np
+from msgspec import Struct, field
 from numpy.typing import NDArray
 
 from appliance.tools.importer.readings import NO_READINGS, Readings, join
@@ -31,6 +32,28 @@ class Conflicts(NamedTuple):
         every = join([self.earlier, earlier])
         first = np.lexsort((every.series, every.times))[:EXAMPLES_MAX]
         return Conflicts(self.total + earlier.size, every.at(first), join([self.later, later]).at(first))
+
+
+class TracedRow(NamedTuple):
+    source: str
+    line: int
+    text: str
+
+
+class Trace(Struct):
+    """Finds the rows of one conflict in a dry run. Readings do not carry their lines, which would cost memory."""
+
+    names: tuple[str, str]
+    time_unix_nano: int
+    source: str = ""
+    """The name of the file that is being read."""
+
+    rows: dict[str, TracedRow] = field(default_factory=dict)
+    """The first row with each value."""
+
+    def add(self, cell: str, line: int, text: str) -> None:
+        if len(self.rows) < EXAMPLES_MAX:
+            self.rows.setdefault(cell, TracedRow(self.source, line, text))
 
 
 def numbers_differ(first: Readings, second: Readings) -> NDArray[np.bool_]:

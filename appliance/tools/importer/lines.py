@@ -42,6 +42,9 @@ _DIRECTIVE: Final = re.compile(
     rb"^# (DDL|DML|CONTEXT-DATABASE:|CONTEXT-RETENTION-POLICY:)(.*)\n?", re.MULTILINE
 )
 
+_ENDS_IN_BARE_CR: Final = re.compile(rb'[^"\r\n]*(?:"[^"]*"[^"\r\n]*)*\r+[^\r\n]')
+"""A first line as old Macs and serial terminals end it."""
+
 
 class LinesReport(Struct):
     """Counts of what was read of a file, and of what was left out."""
@@ -71,6 +74,8 @@ class LinesReport(Struct):
 def holds_lines(path: Path) -> bool:
     """Return whether the start of a file looks like InfluxDB line protocol."""
     head = head_of(path).removeprefix(codecs.BOM_UTF8)
+    if _ENDS_IN_BARE_CR.match(head):
+        head = head.replace(b"\r", b"\n")
     # After an odd number of quotes, a directive is part of a quoted CSV cell.
     if any(head.count(b'"', 0, directive.start()) % 2 == 0 for directive in _DIRECTIVE.finditer(head)):
         return True
@@ -155,8 +160,13 @@ class _FileReader:
         if content.read(len(codecs.BOM_UTF8)) != codecs.BOM_UTF8:
             content.seek(0)
         unfinished = b""
+        has_bare_cr = None
         while piece := content.read(PIECE_BYTES):
             piece = unfinished + piece + content.readline(LINE_CHARACTERS_MAX)
+            if has_bare_cr is None:
+                has_bare_cr = _ENDS_IN_BARE_CR.match(piece) is not None
+            if has_bare_cr:
+                piece = piece.replace(b"\r", b"\n")
             end = piece.rfind(b"\n") + 1
             unfinished = piece[end:]
             if len(unfinished) > LINE_CHARACTERS_MAX:

@@ -10,6 +10,7 @@ from msgspec import Struct
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.names.buckets import Bucket, separating_command
 from appliance.times.text import format_time
+from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import describe_conflict
 from appliance.tools.importer.home_assistant import HistoryReport
@@ -19,7 +20,6 @@ from appliance.tools.importer.lines import LinesReport
 from appliance.tools.importer.numbers import COMMA
 from appliance.tools.importer.opening import encoding_name
 from appliance.tools.importer.refusal import listed, option_name, quoted
-from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.columns import Naming
 from appliance.tools.importer.table.number_times import BY_SIZE, SECONDS_OR_NANO
 from appliance.tools.importer.table.reader import TableReport
@@ -155,7 +155,10 @@ def describe_file(name: str, report: TableReport, *, is_sheet: bool = False) -> 
     decimal = ", decimal comma" if first.columns.decimal == COMMA else ""
     text = f", {encoding_name(report.encoding)}, {separator} between columns{decimal}"
     yield f"{name}: {counted(report.row_count, 'row', 'rows')}{'' if is_sheet else text}"
-    yield from dict.fromkeys(line for plan in report.plans for line in _describe_plan(plan))
+    has_channels = len(report.plans) > 1 and first.layout == report.plans[1].layout
+    yield from dict.fromkeys(
+        line for plan in report.plans for line in _describe_plan(plan, is_channel=has_channels)
+    )
     yield from (f"  {note}" for note in report.notes)
     if report.rows_left_out:
         yield f"  {report.rows_left_out} rows without readings left out: titles, units, comments, totals"
@@ -170,7 +173,7 @@ def _describe_bad(bad: BadCells) -> Iterator[str]:
         yield from (f"    {one}" for one in bad.listed)
 
 
-def _describe_plan(plan: TablePlan) -> Iterator[str]:
+def _describe_plan(plan: TablePlan, *, is_channel: bool) -> Iterator[str]:
     """Yield lines that say how the columns of a table are read."""
     times = plan.times
     columns = plan.columns
@@ -182,7 +185,8 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     unit = f", as {form}" if form else ""
     zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
     hours = ", in hours since midnight" if times.counts_hours else ""
-    yield f"  time: {' + '.join(names(times.columns))}{unit}{hours}{zone}"
+    whose = f" of {listed(one.name for one in columns.values)}" if is_channel and columns.values else ""
+    yield f"  time{whose}: {' + '.join(names(times.columns))}{unit}{hours}{zone}"
     if columns.naming is Naming.INFLUX_1 and (
         tags := names(index for index in columns.keys if index > times.columns[0])
     ):

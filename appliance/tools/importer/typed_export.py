@@ -19,11 +19,11 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE, ValueType
+from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.cells import distinct_cells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, open_bytes
 from appliance.tools.importer.refusal import FileRefused, column_label, quoted
-from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block, Row
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.row_times import RowTimes
@@ -37,8 +37,8 @@ CELLS_AT_ONCE: Final = 20_000
 WIDE_HEADER_BYTES_MAX: Final = 64 << 20
 """The longest row of names: 200,000 series with long names."""
 
-_LONG_HEADER: Final = re.compile(rb"(?:\xef\xbb\xbf)?time([,;])sensor\1metric\1value\1value_type\r?\n")
-_WIDE_HEADER: Final = re.compile(rb"(?:\xef\xbb\xbf)?sensor([,;])")
+_LONG_HEADER: Final = re.compile(r"(?:\xef\xbb\xbf)?time([,;])sensor\1metric\1value\1value_type\n")
+_WIDE_HEADER: Final = re.compile(r"(?:\xef\xbb\xbf)?sensor([,;])")
 _TYPES: Final = {value_type.value: value_type for value_type in ValueType}
 
 
@@ -59,14 +59,23 @@ class TypedReport(Struct):
 def typed_form(path: Path) -> TypedForm | None:
     """Detect by its header whether `export --text` wrote a file. Return its separator and layout, or None."""
     with open_bytes(path) as (content, _):
-        first = content.readline(WIDE_HEADER_BYTES_MAX)
-        if found := _LONG_HEADER.fullmatch(first):
-            return TypedForm(found[1].decode(), is_wide=False)
-        found = _WIDE_HEADER.match(first)
-        if found and content.readline(WIDE_HEADER_BYTES_MAX).startswith(b"time"):
-            third = TYPE_COLUMN.encode() + found[1]
-            if content.read(len(third)) == third:
-                return TypedForm(found[1].decode(), is_wide=True)
+        # Latin-1 takes any bytes, and the wrapper any line ends.
+        text = io.TextIOWrapper(content, "latin-1")
+        try:
+            return _form_of(text)
+        finally:
+            text.detach()
+
+
+def _form_of(text: io.TextIOWrapper) -> TypedForm | None:
+    first = text.readline(WIDE_HEADER_BYTES_MAX)
+    if found := _LONG_HEADER.fullmatch(first):
+        return TypedForm(found[1], is_wide=False)
+    found = _WIDE_HEADER.match(first)
+    if found and text.readline(WIDE_HEADER_BYTES_MAX).startswith("time"):
+        third = TYPE_COLUMN + found[1]
+        if text.read(len(third)) == third:
+            return TypedForm(found[1], is_wide=True)
     return None
 
 

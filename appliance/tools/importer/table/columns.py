@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from appliance.names.from_tags import switch_value
 from appliance.tools.importer.numbers import COMMA, POINT, Kind, separator_in, value_shape
@@ -193,6 +194,35 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
     )
 
 
+def split_columns(
+    whole: ColumnPlan, number_of: Mapping[int, int], time_indexes: set[int]
+) -> list[ColumnPlan]:
+    """Return a plan for each channel. `number_of` has the channel of each column that is not in channel 0."""
+    numbers = range(max(number_of.values()) + 1)
+    values: list[list[ValueColumn]] = [[] for _ in numbers]
+    reasons: list[dict[int, str]] = [{} for _ in numbers]
+    units: list[list[UnitColumn]] = [[] for _ in numbers]
+    for value in whole.values:
+        if value.column_index not in time_indexes:
+            values[number_of.get(value.column_index, 0)].append(value)
+    for index, reason in zip(whole.left_out, whole.reasons, strict=True):
+        if index not in time_indexes:
+            reasons[number_of.get(index, 0)][index] = reason
+    for unit in whole.unit_columns:
+        for number in {number_of.get(index, 0) for index in unit.readings}:
+            units[number].append(unit)
+    return [
+        replace(
+            whole,
+            values=tuple(values[number]),
+            left_out=tuple(reasons[number]),
+            reasons=tuple(reasons[number].values()),
+            unit_columns=tuple(units[number]),
+        )
+        for number in numbers
+    ]
+
+
 def check_named_columns(names: Sequence[str], options: ImportOptions) -> None:
     """Raise FileRefused if --leave-out or --sensor-column names a column that does not exist."""
     folded = column_indexes(names)
@@ -339,7 +369,8 @@ def _is_value(name: str, table: TableStats, index: int, options: ImportOptions) 
         texts = {shape: example for shape, example in texts.items() if shape not in switches}
     if numbers and texts and not options.skips_bad_cells:
         example = next(iter(texts.values()))
-        raise _not_a_number(name, example, SKIP_BAD, Remedy(is_last_resort=True, left_out=(name,)))
+        as_notes = Remedy("only if that column holds no readings", is_last_resort=True, left_out=(name,))
+        raise _not_a_number(name, example, SKIP_BAD, *([as_notes] if len(texts) > len(numbers) else []))
     return bool(numbers)
 
 

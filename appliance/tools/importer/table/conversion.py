@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from appliance.tools.importer.cells import Distinct
+from appliance.tools.importer.bad_cells import BadCells
+from appliance.tools.importer.cells import Distinct, repeated_cell
 from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.conflicts import Trace
 from appliance.tools.importer.numbers import GAPS, CellState, read_values
-from appliance.tools.importer.refusal import column_label
-from appliance.tools.importer.table.bad_cells import BadCells
+from appliance.tools.importer.refusal import column_label, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import Holds
 from appliance.tools.importer.table.layout import TableForm
@@ -22,6 +25,7 @@ from appliance.tools.importer.table.row_sources import Origins, RowSources
 from appliance.tools.importer.table.row_times import RowTimes
 from appliance.tools.importer.table.short_rows import ShortRows
 from appliance.tools.importer.table.survey import TablePlan
+from appliance.tools.importer.table.time_plan import is_no_reading
 
 _BOOLEANS: Final = {"true": "1", "True": "1", "TRUE": "1", "false": "0", "False": "0", "FALSE": "0"}
 
@@ -37,6 +41,7 @@ class Converter:
         collected: Collected,
         bad: BadCells,
         origins: Origins,
+        bad_times: BadCells | None = None,
     ) -> None:
         """Prepare to convert one table by its plan. All tables of a file share `bad` and `origins`."""
         self.plan = plan
@@ -58,7 +63,9 @@ class Converter:
         self._guesses = Guesses(collected)
         self._short_rows = ShortRows(plan)
         names = " + ".join(plan.layout.names[index] for index in plan.times.columns)
-        self._times = RowTimes(plan.times, column_label(names or "of times"), self.bad, self._is_blank)
+        self._times = RowTimes(
+            plan.times, column_label(names or "of times"), bad_times or bad, self._is_blank
+        )
 
     def add(self, block: Block) -> None:
         """Parse the times and values of the next block, and add them to the import as readings."""
@@ -79,6 +86,8 @@ class Converter:
                 self._collected.gap_count += len(good)
                 continue
             series = self._sources.series(sources[good], number)
+            if self._collected.trace:
+                self._trace(self._collected.trace, block, cells, good, series, times[good])
             if column.holds is Holds.TEXT:
                 is_text = np.array([bool(cell) for cell in cells.cells])[cells.rows[good]]
                 self._collected.gap_count += int((~is_text).sum())
@@ -99,6 +108,7 @@ class Converter:
                 self._add_texts(self._collected.text_series_of(series[is_text]), times, cells, good[is_text])
             else:
                 self.bad.refuse_cells(values.are(CellState.TEXT), cells, block, where, "is not a number")
+                self.bad.without_reading_count += _count_words(cells, values.are(CellState.TEXT))
             self.bad.refuse_cells(
                 values.are(CellState.TOO_LARGE),
                 cells,
@@ -111,6 +121,22 @@ class Converter:
                     values.have_fractions(), cells, block, where, "is not a whole number of 64 bits"
                 )
             self._collected.add(series, times[good], values.at(cells.rows[good]))
+
+    def _trace(
+        self,
+        trace: Trace,
+        block: Block,
+        cells: Distinct[str],
+        rows: NDArray[np.intp],
+        series: NDArray[np.uint32],
+        times: NDArray[np.int64],
+    ) -> None:
+        """Record which of these rows give the traced reading a value."""
+        for index in np.flatnonzero(times == trace.time_unix_nano).tolist():
+            row = int(rows[index])
+            cell = cells.cells[cells.rows[row]].strip()
+            if self._collected.series[series[index]].key[:2] == trace.names and cell.lower() not in GAPS:
+                trace.add(cell, block.lines[row], self.plan.layout.separator.join(block.row(row)))
 
     def _is_blank(self, block: Block, row: int) -> bool:
         return all(
@@ -138,3 +164,79 @@ class Converter:
             *self._times.notes(),
             *self._guesses.notes(),
         )
+
+
+class ChannelConverter:
+    """Converts a table whose channels have their own times. A channel has only the rows in which it has a time."""
+
+    def __init__(
+        self,
+        plan: TablePlan,
+        options: ImportOptions,
+        file_sensor: str,
+        collected: Collected,
+        bad: BadCells,
+        origins: Origins,
+    ) -> None:
+        self.plan = plan
+        self.row_count = 0
+        # Releases imported such files whatever the further columns of times held, so these refuse none.
+        self._untimed = BadCells(skips=True)
+        self._converters = [
+            Converter(one, options, file_sensor, collected, bad, origins, self._untimed if number else bad)
+            for number, one in enumerate(plan.channels)
+            if one.columns.values
+        ]
+
+    def add(self, block: Block) -> None:
+        self.row_count += block.row_count
+        for converter in self._converters:
+            plan = converter.plan
+            has_time = _filled(block.columns[plan.times.columns[0]])
+            has_value = np.any(
+                [_filled(block.columns[one.column_index]) for one in plan.columns.values], axis=0
+            )
+            if plan.times.dated_clock is not None:
+                has_time &= _filled(block.columns[plan.times.columns[-1]])
+            if (lost := np.flatnonzero(has_value & ~has_time)).size:
+                name = quoted(plan.columns.values[0].name)
+                self._untimed.refuse(block.lines[lost[0]], f"where {name} has no time", lost.size)
+            if has_time.all():
+                converter.add(block)
+            elif has_time.any():
+                converter.add(_channel_rows(block, plan, np.flatnonzero(has_time)))
+
+    def finish(self) -> Iterator[str]:
+        for converter in self._converters:
+            yield from converter.finish()
+        if self._untimed.count:
+            yield (
+                f"warning: {self._untimed.count} rows of channels have no time that can be read, and are left out, "
+                f"such as {self._untimed.listed[0]}"
+            )
+
+
+def _count_words(cells: Distinct[str], is_text: NDArray[np.bool_]) -> int:
+    """Count the rows whose cell is a text without any digit."""
+    words = [
+        index for index in np.flatnonzero(is_text).tolist() if not any(map(str.isdigit, cells.cells[index]))
+    ]
+    return int(np.bincount(cells.rows)[words].sum()) if words else 0
+
+
+def _filled(column: Distinct[str]) -> NDArray[np.bool_]:
+    cells = (cell.strip().lower() for cell in column.cells)
+    return np.array([cell not in GAPS and not is_no_reading(cell) for cell in cells], np.bool_)[column.rows]
+
+
+def _channel_rows(block: Block, plan: TablePlan, rows: NDArray[np.intp]) -> Block:
+    """Return some rows with only one channel's cells. Copying all cells for each channel would take quadratic time."""
+    used = [*plan.times.columns, *plan.columns.keys, *plan.columns.left_out]
+    used += [one.column_index for one in plan.columns.values]
+    used += [one.column_index for one in plan.columns.unit_columns]
+    if plan.times.dated_clock is not None:
+        used.append(plan.times.dated_clock)
+    columns = [repeated_cell("", len(rows))] * len(block.columns)
+    for index in used:
+        columns[index] = block.columns[index].at(rows)
+    return replace(block, columns=columns, lines=[block.lines[row] for row in rows.tolist()])

@@ -64,6 +64,7 @@ LOOSE_TIME_WORDS: Final = frozenset(
 SHORT_TIME_NAMES: Final = frozenset(("", "t", "dt", "unix", "s", "sec", "seconds", "ms"))
 """Names that mark a first column as times only if its numbers can be times since 1970."""
 
+_DATE_IN_DIGITS: Final = re.compile(r"(?:19|20)\d\d[01]\d[0-3]\d(?:\d\d){0,3}", re.ASCII)
 _NUMBERED_COLUMN: Final = re.compile(r"column ([1-9]\d{0,5})", re.ASCII | re.IGNORECASE)
 
 
@@ -157,6 +158,8 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
         )
     )
     layout = _instead_of_legend(filled, layout, options) or layout
+    if options.time_column and not options.time_columns(layout.names):
+        layout = _with_chosen_header(filled, separator, options) or layout
     skipped = [row for row in filled if row[0] <= layout.skipped_lines and row[0] != layout.header_line]
     above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
     return replace(
@@ -175,7 +178,7 @@ def _instead_of_legend(rows: Sequence[Row], found: Layout, options: ImportOption
     for first, (line, reading) in enumerate(rows):  # noqa: B007
         if (
             line > found.skipped_lines
-            and has_time(reading)
+            and (has_time(reading) or any(map(_DATE_IN_DIGITS.fullmatch, reading)))
             and _has_number(reading)
             and not is_title(reading)
         ):
@@ -192,6 +195,16 @@ def _instead_of_legend(rows: Sequence[Row], found: Layout, options: ImportOption
         if names[0] and fits(names) and _names_columns(names, reading) and not _has_number(list(names)):
             return _with_header(rows, index, found.separator)
     return None
+
+
+def _with_chosen_header(rows: Sequence[Row], separator: str, options: ImportOptions) -> Layout | None:
+    """Return the layout by the widest row that has the columns of --time. A legend names them in narrower ones."""
+    widths = {
+        index: len(_trimmed(cells))
+        for index, (_, cells) in enumerate(rows[:-1])
+        if options.time_columns([_name(cells[0], 0), *cells[1:]]) and not has_time(cells)
+    }
+    return _with_header(rows, max(widths, key=widths.__getitem__), separator) if widths else None
 
 
 def _with_usual_times(rows: Sequence[Row], options: ImportOptions) -> list[Row]:

@@ -16,13 +16,13 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
 from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
-from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block, read_blocks
 from appliance.tools.importer.table.columns import check_named_columns
-from appliance.tools.importer.table.conversion import Converter
+from appliance.tools.importer.table.conversion import ChannelConverter, Converter
 from appliance.tools.importer.table.influx_tables import influx_layout, read_tables
 from appliance.tools.importer.table.layout import (
     Layout,
@@ -64,7 +64,7 @@ class TableReport(Struct, frozen=True):
     """The result of reading a file."""
 
     plans: tuple[TablePlan, ...]
-    """The plan of each table that has rows."""
+    """The plan of each table that has rows, or of each of its channels."""
 
     encoding: str
     row_count: int
@@ -176,7 +176,7 @@ class _Conversion:
     """Converts the tables of a file, each by its own plan."""
 
     def __init__(self, source: _TableFile, collected: Collected) -> None:
-        self.converters: dict[Layout, Converter] = {}
+        self.converters: dict[Layout, Converter | ChannelConverter] = {}
         self.bad = BadCells(skips=source.options.skips_bad_cells)
         self._origins: Origins = {}
         self._source = source
@@ -186,8 +186,9 @@ class _Conversion:
         """Convert a block. The first block of a table fixes its plan, by what the survey has seen so far."""
         if layout not in self.converters:
             source = self._source
-            self.converters[layout] = Converter(
-                survey.plan(), source.options, source.file_sensor, self._collected, self.bad, self._origins
+            plan = survey.plan()
+            self.converters[layout] = (ChannelConverter if plan.channels else Converter)(
+                plan, source.options, source.file_sensor, self._collected, self.bad, self._origins
             )
         self.converters[layout].add(block)
 
@@ -236,7 +237,7 @@ class _TableReader:
         notes = [first.note, self._cut_note, *(plan.note for plan in plans.values())]
         notes += [note for one in converters for note in one.finish()]
         return TableReport(
-            tuple(plans.values()),
+            tuple(one for plan in plans.values() for one in plan.channels or (plan,)),
             self._encoding,
             sum(one.row_count for one in converters),
             first.rows_above + sum(survey.rows_left_out for survey in self._surveys.values()),

@@ -7,11 +7,11 @@ from itertools import pairwise
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.cells import Distinct, distinct_cells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.numbers import GAPS
 from appliance.tools.importer.refusal import FileRefused, Remedy, Unreadable, quoted
-from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import ColumnPlan, Holds, Naming
 from appliance.tools.importer.table.naming import name_series

@@ -10,9 +10,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.cells import Distinct, distinct_cells, group_by_shape, shapes_of
 from appliance.tools.importer.refusal import FileRefused, Remedy, Unreadable, quoted
-from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.date_order import order_remedies
 from appliance.tools.importer.table.number_times import (
@@ -28,6 +28,8 @@ from appliance.tools.importer.time_format import format_remedies, formatted_shap
 
 _WHOLE_HOUR: Final = re.compile(r"(\d\d?)(?::00){0,2}", re.ASCII)
 _NO_HOUR: Final = -1
+_TIME_IN_TEXT: Final = re.compile(r"^\W*\d|\d:\d\d")
+"""A cell that may be a whole row with another separator."""
 
 
 def _joined(date: str, clock: str) -> str:
@@ -42,6 +44,15 @@ def _whole_hours(block: Block, index: int) -> NDArray[np.int64]:
     column = block.columns[index]
     matches = (_WHOLE_HOUR.fullmatch(cell.strip()) for cell in column.cells)
     return np.array([int(match[1]) if match else _NO_HOUR for match in matches], np.int64)[column.rows]
+
+
+def _days_after(clocks: Distinct[str], dated: Distinct[str]) -> NDArray[np.int64]:
+    """Return 1 or -1 for each row in which a logger's scan ran across midnight from the `dated` clock, else 0."""
+
+    def begin(column: Distinct[str], *hours: str) -> NDArray[np.int64]:
+        return np.array([cell.strip().startswith(hours) for cell in column.cells], np.int64)[column.rows]
+
+    return begin(dated, "23:") * begin(clocks, "00:", "0:") - begin(dated, "00:", "0:") * begin(clocks, "23:")
 
 
 class RowTimes:
@@ -98,6 +109,8 @@ class RowTimes:
         if not is_good.all():
             self._refuse_bad(block, cells, is_good)
         times = nano[cells.rows]
+        if self._plan.dated_clock is not None:
+            times += DAY_NS * _days_after(block.columns[indexes[-1]], block.columns[self._plan.dated_clock])
         is_valid = is_good[cells.rows]
         rows = np.flatnonzero((is_wall & is_good)[cells.rows])
         if self._plan.counts_hours:
@@ -161,6 +174,11 @@ class RowTimes:
             others = (order for order in DATE_ORDERS if order != self._plan.order)
             remedies = order_remedies(*others, is_last_resort=True)
         self._bad.refuse_cells(~is_good, cells, block, self._where, complaint, *remedies)
+        is_text = ~is_good & [not _TIME_IN_TEXT.search(cell) for cell in cells.cells]
+        rows = np.flatnonzero(is_text[cells.rows]).tolist()
+        self._bad.without_reading_count += sum(
+            self._is_blank(block, row) or not any(map(str.isdigit, "".join(block.row(row)))) for row in rows
+        )
 
     def _add_hours(self, dates: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> NDArray[np.int64]:
         """Add each row's count of hours to the local midnight in `dates`, and return UTC times.

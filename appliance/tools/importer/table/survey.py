@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from datetime import datetime
 from typing import Final
 
@@ -11,9 +12,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
+from appliance.names.from_tags import metric_name
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.importer.cells import shapes_of
-from appliance.tools.importer.numbers import Kind, value_shape
+from appliance.tools.importer.numbers import GAPS, Kind, value_shape
 from appliance.tools.importer.refusal import (
     SKIP_BAD,
     FileRefused,
@@ -25,8 +27,15 @@ from appliance.tools.importer.refusal import (
     quoted,
 )
 from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.channels import Channel
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
-from appliance.tools.importer.table.columns import ColumnPlan, ValueColumn, plan_columns, plan_wide_columns
+from appliance.tools.importer.table.columns import (
+    ColumnPlan,
+    ValueColumn,
+    plan_columns,
+    plan_wide_columns,
+    split_columns,
+)
 from appliance.tools.importer.table.date_order import DateEvidence
 from appliance.tools.importer.table.header_rows import names_time, units_in, words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
@@ -35,9 +44,12 @@ from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import (
     END_TIMES,
     TimePlan,
+    channels_beside,
     find_time_columns,
     is_no_reading,
+    plan_channel_times,
     plan_times,
+    zone_note,
 )
 from appliance.tools.importer.table.written_times import is_clock, time_shape
 from appliance.tools.importer.table.zones import zone_remedies
@@ -66,8 +78,18 @@ class TablePlan(Struct, frozen=True):
     remedies: tuple[Remedy, ...] = ()
     """Options that leave out the columns that may belong to other times."""
 
+    channels: tuple[TablePlan, ...] = ()
+    """If groups of columns have their own times: a plan for each, which takes the place of this one."""
+
+    untimed: tuple[int, int] | None = None
+    """The first line and the number of the rows that have numbers and no time."""
+
     def reads_like(self, other: TablePlan) -> bool:
         """Return whether both plans make the same readings of a table, whatever they tell the user."""
+        if len(self.channels) != len(other.channels):
+            return False
+        if not all(map(TablePlan.reads_like, self.channels, other.channels)):
+            return False
         columns = replace(self.columns, reasons=other.columns.reasons)
         return (self.layout, self.times, columns) == (other.layout, other.times, other.columns)
 
@@ -139,8 +161,11 @@ class Survey:
         self._units: dict[int, dict[str, int]] = {}
         """The units that rows without a time give to each column, each with its first line."""
 
-        self._namesakes: dict[int, bool] = {}
-        """The columns that are named like that of the times, and whether each has had other times."""
+        self._channels: dict[Channel, DateEvidence] = {}
+        """The channels beside that of the time columns."""
+
+        self._differing: set[Channel] = set()
+        """Those that have had other times than the time columns."""
 
         self._dates = DateEvidence(now_unix_nano)
 
@@ -154,10 +179,11 @@ class Survey:
             stats = self._empty_stats(frozenset())
             stats.add(whole)
             self._time_columns = find_time_columns(self._layout, stats, whole, self._options)
-            self._stats = self._empty_stats(frozenset(self._time_columns[:1]))
-            words = list(map(words_of, self._layout.names))
-            if self._layout.header_line and (own := words[self._time_columns[0]]):
-                self._namesakes = {index: False for index, one in enumerate(words) if one == own}
+            channels = channels_beside(self._layout, stats, self._time_columns, self._options)
+            self._channels = {one: DateEvidence(self._now_unix_nano) for one in channels}
+            self._stats = self._empty_stats(
+                frozenset((self._time_columns[0], *(one.times[0] for one in channels)))
+            )
         if self._layout.form is TableForm.PLAIN:
             index = [name.casefold() for name in self._layout.names].index("value")
             block.columns[index] = with_usual_digits(block.columns[index])
@@ -176,7 +202,9 @@ class Survey:
         kept = []
         filled = [index for index, one in enumerate(block.columns) if one.cells != [""]]
         for index, cell in enumerate(column.by_row()):
-            if cell not in others:
+            if cell not in others or (
+                not cell.lstrip().startswith("#") and self._is_row_of_channel(block, index)
+            ):
                 kept.append(index)
             elif any(block.cell(index, one).strip() for one in filled):
                 self._leave_out(block, index)
@@ -186,14 +214,21 @@ class Survey:
         """Update the column statistics and the evidence on the date order with the next block."""
         self._stats.add(block)
         self._remark = self._remark or block.remark
-        for index, differs in self._namesakes.items():
-            self._namesakes[index] = differs or self._has_other_times(block, index - self._time_columns[0])
         self._first_row = self._first_row or tuple(cell.strip() for cell in block.row(0))
-        shapes = map(time_shape, self._stats.columns[self._time_columns[0]].shapes)
-        if not (self._options.dates or self._options.time_format) and any(
-            shape and shape.needs_order for shape in shapes
-        ):
-            self._dates.add(block, self._time_columns)
+        self._add_dates(self._dates, block, self._time_columns)
+        for channel, dates in self._channels.items():
+            self._add_dates(dates, block, channel.times)
+            if channel not in self._differing and self._has_other_times(block, channel):
+                self._differing.add(channel)
+
+    def _add_dates(self, dates: DateEvidence, block: Block, indexes: tuple[int, ...]) -> None:
+        if not (self._options.dates or self._options.time_format) and self._needs_order(indexes):
+            dates.add(block, indexes)
+
+    def _needs_order(self, indexes: tuple[int, ...]) -> bool:
+        return any(
+            shape and shape.needs_order for shape in map(time_shape, self._stats.columns[indexes[0]].shapes)
+        )
 
     def plan(self) -> TablePlan:
         """Decide from the statistics how to read the times and columns.
@@ -213,7 +248,7 @@ class Survey:
         if self._layout.form is TableForm.OTHER:
             columns = replace(columns, values=tuple(self._with_unit(one, columns) for one in columns.values))
         doubt, remedies = self._check_side_by_side(columns)
-        notes = [note, doubt]
+        notes = [note, doubt, zone_note(self._layout, times, self._options)]
         if self._remark:
             notes.append(
                 f"text beyond the named columns is left out, such as {quoted(self._remark[1])} "
@@ -235,7 +270,17 @@ class Survey:
                 "Each becomes a series, with its readings at 00:00. No option joins them: for one series, rearrange "
                 "the table to a row for each time"
             )
-        plan = TablePlan(self._layout, times, columns, first_row=self._first_row, remedies=remedies)
+        plan = TablePlan(
+            self._layout,
+            times,
+            columns,
+            first_row=self._first_row,
+            remedies=remedies,
+            untimed=(self._first_untimed_line, self._untimed_count) if self._untimed_count else None,
+        )
+        if self._differing:
+            plan = replace(plan, channels=tuple(self._plan_channels(plan)))
+            notes += [one.note for one in plan.channels]
         if plan.may_have_periods:
             notes.append(
                 f"warning: {quoted(self._first_row[times.columns[-1]])} is read as a time and its offset from UTC; "
@@ -243,28 +288,54 @@ class Survey:
             )
         return replace(plan, note="; ".join(filter(None, notes)))
 
-    def _has_other_times(self, block: Block, shift: int) -> bool:
-        """Return whether the columns that lie `shift` beside those of the times have other cells, apart from gaps."""
-        return bool(shift) and any(
-            other.strip() not in ("", own.strip())
-            for index in self._time_columns
-            if index + shift < len(block.columns)
-            for own, other in zip(
-                block.columns[index].by_row(), block.columns[index + shift].by_row(), strict=True
-            )
+    def _is_row_of_channel(self, block: Block, row: int) -> bool:
+        cells = (block.cell(row, one.times[0]).strip() for one in self._channels)
+        return any(cell not in self._names and any(map(str.isdigit, cell)) for cell in cells)
+
+    def _has_other_times(self, block: Block, channel: Channel) -> bool:
+        """Return whether a channel's times differ from the cells of the time columns, apart from gaps."""
+        return len(channel.times) != len(self._time_columns) or any(
+            other.strip() != own.strip() and other.strip().lower() not in GAPS
+            for first, second in zip(self._time_columns, channel.times, strict=True)
+            for own, other in zip(block.columns[first].by_row(), block.columns[second].by_row(), strict=True)
         )
 
-    def _check_side_by_side(self, columns: ColumnPlan) -> tuple[str, tuple[Remedy, ...]]:
-        """Return a warning and its remedy if readings follow a column with other times, which may be theirs.
+    def _plan_channels(self, whole: TablePlan) -> Iterator[TablePlan]:
+        """Split a plan by channels. Their series keep the names that they have in the whole table."""
+        if len({metric_name(one.name) for one in whole.columns.values}) < len(whole.columns.values):
+            raise FileRefused("two columns of numbers would be one series", hint="--leave-out skips one")
+        beside = [one for one in self._channels if one in self._differing]
+        number_of = {index: number for number, one in enumerate(beside, 1) for index in one.members}
+        time_indexes = {index for one in beside for index in one.times}
+        first, *others = split_columns(whole.columns, number_of, time_indexes)
+        yield replace(whole, columns=first)
+        for channel, columns in zip(beside, others, strict=True):
+            order, note = self._order_of(channel, whole.times.order)
+            times = plan_channel_times(
+                self._layout, self._stats, channel.times, whole.times, order, self._options
+            )
+            yield TablePlan(self._layout, times, columns, note, self._first_row)
 
-        Raises FileRefused if that is named like the column of the times. Else it may be a note, such as `Time of max`.
-        """
+    def _order_of(self, channel: Channel, first_order: str) -> tuple[str, str]:
+        """Return the order in a channel's dates, and a note. If they leave a doubt, the first channel's holds."""
+        try:
+            return (first_order, "") if self._options.dates else self._channels[channel].decide()
+        except FileRefused:
+            if self._needs_order(self._time_columns):
+                return first_order, ""
+            raise
+
+    def _check_side_by_side(self, columns: ColumnPlan) -> tuple[str, tuple[Remedy, ...]]:
+        """Return a warning and its remedy if readings follow other times, of which the header makes no channel."""
         names, own = self._layout.names, self._time_columns[0]
-        values = {one.column_index for one in columns.values}
+        in_channels = {index for one in self._channels for index in (*one.times, *one.members)}
+        values = {one.column_index for one in columns.values} - in_channels
+        own_words = words_of(names[own]) if self._layout.header_line else None
         starts = {own} | {
             index
             for index, reason in zip(columns.left_out, columns.reasons, strict=False)
-            if reason and self._namesakes.get(index, reason == "times")
+            if index not in in_channels
+            and (reason == "times" or (reason and words_of(names[index]) == own_words))
         }
         # Numbers that an option leaves out still stand between two tables.
         numbers = {
@@ -282,9 +353,6 @@ class Survey:
             return "", ()
         foreign_names = [names[index] for index in foreign]
         text = f"{listed(map(quoted, foreign_names))} may belong to the times in column {others[0][0] + 1}"
-        rivals = [
-            index for table in others for index in table if index in starts and index in self._namesakes
-        ]
         shares_names = not {names[one] for one in values.difference(foreign)}.isdisjoint(foreign_names)
         leaving_out = Remedy(
             "give each table its own --sensor, because their columns have the same names"
@@ -292,20 +360,8 @@ class Survey:
             else "",
             left_out=tuple(f"column {index + 1}" for index in foreign),
         )
-        if not rivals:
-            advice = "if so, import each table by itself, with --time and --leave-out"
-            return f"warning: {text}; {advice}", (leaving_out,)
-        raise FileRefused(
-            f"it has tables side by side: {text}. Import one after the other",
-            leaving_out,
-            *(
-                Remedy(
-                    time_column="+".join(f"column {index + rival - own + 1}" for index in self._time_columns)
-                )
-                for rival in rivals
-                if not self._options.time_column
-            ),
-        )
+        advice = "if so, import each table by itself, with --time and --leave-out"
+        return f"warning: {text}; {advice}", (leaving_out,)
 
     def check_has_times(self) -> None:
         """Raise FileRefused if rows with numbers were skipped for lack of a time.

@@ -22,6 +22,7 @@ from appliance.tools.importer.refusal import (
     quoted,
 )
 from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.channels import Channel, find_channels
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import Layout, TableForm
@@ -96,6 +97,9 @@ class TimePlan(Struct, frozen=True):
     time_format: str = ""
     """The format of the cells of all `columns`, joined by spaces. Empty if their shapes decide."""
 
+    dated_clock: int | None = None
+    """If a channel shares the date of another one: the column of that one's time of day."""
+
 
 def is_no_reading(cell: str) -> bool:
     """Return whether a time cell marks its row as no data: it is empty, a comment, or a word such as `total`."""
@@ -118,19 +122,76 @@ def find_time_columns(
         return (layout.time_index,)
     if options.time_format:
         fitting: list[tuple[int, ...]] = [
-            (index,)
-            for index, stats in enumerate(table.columns)
-            if any(formatted_shape(shape, options.time_format) for shape in stats.shapes)
+            (index,) for index, stats in enumerate(table.columns) if _fits_format(stats, options)
         ]
-        return _preferred(names, fitting, block)
+        return _first_channel(layout, table, fitting, options) or _preferred(names, fitting, block)
     candidates = _candidates(names, table.columns, table.now_unix_nano)
     if len(candidates) == 2:
         twins = {find_twin(one, names, table, block) for one in candidates}
         if len(twins) == 1:
             return twins.pop()
-    return _with_hour(
-        find_twin(_preferred(names, candidates, block), names, table, block), names, table.columns
+    try:
+        preferred = _preferred(names, candidates, block)
+    except FileRefused:
+        if first := _first_channel(layout, table, candidates, options):
+            return first
+        raise
+    return _with_hour(find_twin(preferred, names, table, block), names, table.columns)
+
+
+def channels_beside(
+    layout: Layout, table: TableStats, own: tuple[int, ...], options: ImportOptions
+) -> list[Channel]:
+    """Return the groups of columns that have other time columns than `own`."""
+    written = [
+        one
+        for one in _candidates(layout.names, table.columns, table.now_unix_nano)
+        if any(map(time_shape, table.columns[one[0]].shapes))
+    ]
+    others = [
+        (index,)
+        for index, stats in enumerate(table.columns)
+        if may_be_epoch(stats, now_unix_nano=table.now_unix_nano) or _fits_format(stats, options)
+    ]
+    return find_channels(layout, table, own, written + others, options)
+
+
+def _fits_format(stats: ColumnStats, options: ImportOptions) -> bool:
+    return bool(options.time_format) and any(
+        formatted_shape(one, options.time_format) for one in stats.shapes
     )
+
+
+def _first_channel(
+    layout: Layout, table: TableStats, candidates: list[tuple[int, ...]], options: ImportOptions
+) -> tuple[int, ...]:
+    """Return the first candidate if all others are the times of channels, so that nothing is left to choose."""
+    if len(candidates) < 2:
+        return ()
+    beside = {one.times for one in channels_beside(layout, table, candidates[0], options)}
+    return candidates[0] if beside.issuperset(candidates[1:]) else ()
+
+
+def plan_channel_times(
+    layout: Layout,
+    table: TableStats,
+    indexes: tuple[int, ...],
+    first: TimePlan,
+    order: str,
+    options: ImportOptions,
+) -> TimePlan:
+    """Plan the times of a channel beside that of `first`. Options for times apply to it only if they fit its cells."""
+    stats = table.columns[indexes[0]]
+    is_alike = len(indexes) == len(first.columns)
+    has_format = _fits_format(stats, options) if len(indexes) == 1 else is_alike
+    fitting = replace(
+        options,
+        skips_bad_cells=True,
+        time_format=options.time_format if has_format else "",
+        counts_hours=options.counts_hours and is_alike,
+    )
+    plan = plan_times(layout, table, indexes, order, fitting)
+    return replace(plan, dated_clock=first.columns[-1]) if indexes[0] == first.columns[0] else plan
 
 
 def plan_times(
@@ -341,13 +402,33 @@ def _continues_header(line: int, table: TableStats) -> bool:
     return sum(one.line == line for one in texts) > 1 and all(one.line > line for one in numbers)
 
 
+def zone_note(layout: Layout, plan: TimePlan, options: ImportOptions) -> str:
+    """Return a note if both --timezone and the heading of the times give a zone, and they differ."""
+    zone, source = _zone_of([layout.names[index] for index in plan.columns], None, ImportOptions())
+    if (
+        not plan.zone_source
+        or options.zone is UTC_ZONE
+        or source == "--timezone"
+        or zone.rule == options.zone.rule
+    ):
+        return ""
+    if plan.zone is UTC_ZONE:
+        return f"--timezone does not apply, because {source} has no local times"
+    return (
+        f"warning: --timezone overrides the {zone.name} of {source}; leave it out if that holds for all rows"
+    )
+
+
 def _zone_of(names: Sequence[str], stated: StatedZone | None, options: ImportOptions) -> tuple[Zone, str]:
     """Return the zone for local times, and where it comes from: a column name, a line of the file, or --timezone."""
     for name in names:
         # A name such as `UTC+99` names no zone.
         with suppress(ValueError):
             if match := _ZONE_IN_NAME.search(name):
-                return parse_zone(match[1].replace(" ", "")), f"column {name}"
+                zone = parse_zone(match[1].replace(" ", ""))
+                # An offset may be only that of the day of the export. Times in plain UTC are no local ones.
+                if options.zone is UTC_ZONE or zone is UTC_ZONE:
+                    return zone, f"column {name}"
             if (match := PLACE.search(name)) and options.zone is UTC_ZONE:
                 return parse_zone(match[0]), f"column {name}"
     if stated and options.zone is UTC_ZONE:

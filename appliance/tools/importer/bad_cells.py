@@ -27,6 +27,9 @@ class BadCells(Struct):
     remedies: tuple[Remedy, ...] = ()
     """The options that may read the first of them."""
 
+    without_reading_count: int = 0
+    """How many of them cannot have held a reading: a line of text, or a word in place of a number."""
+
     def refuse(self, line: int, complaint: str, count: int = 1, remedies: tuple[Remedy, ...] = ()) -> None:
         """Report an unreadable cell or row: raise Unreadable, or with --skip-bad count and list it."""
         text = f"line {line}, {complaint}"

@@ -1,0 +1,158 @@
+"""Finds the channels of a table: groups of columns that have their own times. Pure functions.
+
+A logger writes `Time 1,Temp 1,Time 2,Temp 2`, and a spreadsheet has tables side by side. But a further column of times
+may as well be a note, such as `Time of max`. So only the header makes a channel of it.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from appliance.tools.importer.numbers import GAPS, Kind
+from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
+from appliance.tools.importer.table.header_rows import words_of
+from appliance.tools.importer.table.layout import Layout, TableForm
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.written_times import is_clock, time_shape
+
+_DIGITS: Final = re.compile(r"\d+")
+
+TimeColumns = tuple[int, ...]
+
+
+class Channel(NamedTuple):
+    """The columns of a channel's times, and the other columns that belong to it."""
+
+    times: TimeColumns
+    members: frozenset[int]
+
+
+def find_channels(
+    layout: Layout, table: TableStats, own: TimeColumns, found: Sequence[TimeColumns], options: ImportOptions
+) -> list[Channel]:
+    """Return the channels beside that of the time columns `own`. `found` are all columns that look like times."""
+    names = layout.names
+    is_ordinary = (
+        layout.form is TableForm.OTHER and not layout.sensors and not options.takes_plain_form(names)
+    )
+    if not is_ordinary or not layout.header_line:
+        return []
+    starts = [own]
+    taken = set(own)
+    further = (one for one in found if _begins_table(names, table.columns, own, one))
+    for times in (*_namesakes(names, table.columns, own), *further):
+        if times[-1] not in taken:
+            starts.append(times)
+            taken.update(times)
+    if len(starts) == 1:
+        return []
+    starts.sort(key=max)
+    others = [index for index in range(len(names)) if index not in taken]
+    readings = {index for index in others if names[index] and _may_hold_readings(table.columns[index])}
+    channels = _by_position(starts, others, readings)
+    labelled_channels = _by_label(names, starts, sorted(readings))
+    # In `Temp 1,Time 1,Temp 2,Time 2,Battery`, the position alone would give Temp 2 the wrong times.
+    pairs = zip(channels, labelled_channels, strict=False)
+    if not channels or any(one.members.isdisjoint(named.members) for one, named in pairs):
+        channels = labelled_channels
+    wanted = {index for index in readings if not options.leaves_out(names[index], index)}
+    own_count = sum(len(one.members & readings) for one in channels if one.times == own)
+    return [
+        Channel(times, members)
+        for times, members in channels
+        if times != own
+        and members & wanted
+        and not any(options.leaves_out(names[index], index) for index in times)
+        # A bare time of day is often that of a peak, as in `Date,Time,Temp,High,Time,Rain`.
+        and (times[0] != own[0] or len(members & readings) == own_count)
+    ]
+
+
+def _may_hold_readings(stats: ColumnStats) -> bool:
+    return bool(stats.shapes_of_kind(Kind.NUMBER)) or not any(map(time_shape, stats.shapes))
+
+
+def _stem(name: str) -> set[str]:
+    """Return the words of a name, without the number or the letter of a channel."""
+    words = words_of(name)
+    return {word for word in words if len(word) > 1} or words
+
+
+def _namesakes(
+    names: Sequence[str], columns: Sequence[ColumnStats], own: TimeColumns
+) -> Iterator[TimeColumns]:
+    """Yield the columns of times that are named like `own`. One that has only a time of day shares their date."""
+    stems = list(map(_stem, names))
+
+    def repeats(index: int, shift: int) -> bool:
+        other = index + shift
+        is_named = 0 <= other < len(names) and bool(stems[index]) and stems[other] == stems[index]
+        return is_named and _holds_like(columns[other], columns[index])
+
+    for shift in range(-own[-1], len(names) - own[-1]):
+        if repeats(own[-1], shift):
+            yield tuple(index + shift if repeats(index, shift) else index for index in own)
+
+
+def _holds_like(stats: ColumnStats, own: ColumnStats) -> bool:
+    """Return whether a column has times like those of `own`, or nothing so far."""
+
+    def forms(column: ColumnStats) -> set[str]:
+        return {
+            "date" if time_shape(shape) else "clock" if is_clock(shape) else re.split("[.,]", shape)[0]
+            for shape in column.shapes
+            if "0" in shape
+        }
+
+    return all(shape.lower() in GAPS for shape in stats.shapes) or not forms(stats).isdisjoint(forms(own))
+
+
+def _begins_table(
+    names: Sequence[str], columns: Sequence[ColumnStats], own: TimeColumns, other: TimeColumns
+) -> bool:
+    """Return whether times are named like `own`, stand behind an empty column, or both are named after readings."""
+    if not set(own).isdisjoint(other):
+        return False
+    before = max(min(own), min(other)) - 1
+    if _stem(names[own[0]]) == _stem(names[other[0]]) or not (names[before] or any(columns[before].shapes)):
+        return True
+
+    def names_neighbour(times: TimeColumns, rival: TimeColumns) -> bool:
+        label = _parts(names[times[0]]) - _parts(names[rival[0]])
+        neighbours = (index for index in (min(times) - 1, max(times) + 1) if 0 <= index < len(names))
+        return any(label & _parts(names[index]) for index in neighbours)
+
+    return names_neighbour(own, other) and names_neighbour(other, own)
+
+
+def _parts(name: str) -> set[str]:
+    return words_of(name).union(_DIGITS.findall(name))
+
+
+def _by_position(starts: Sequence[TimeColumns], others: Sequence[int], readings: set[int]) -> list[Channel]:
+    """Give each channel the columns after its times, or else before them. Empty if that leaves one without readings."""
+    edges = list(map(max, starts))
+    between: list[set[int]] = [set() for _ in range(len(starts) + 1)]
+    for index in others:
+        between[bisect_left(edges, index)].add(index)
+    for groups in (between[1:], between[:-1]):
+        if all(group & readings for group in groups):
+            return [Channel(times, frozenset(group)) for times, group in zip(starts, groups, strict=True)]
+    return []
+
+
+def _by_label(names: Sequence[str], starts: Sequence[TimeColumns], readings: Sequence[int]) -> list[Channel]:
+    """Match columns as in `Time 1,Time 2,Temp 1,Temp 2`. Empty if that leaves a channel without readings."""
+    common = set.intersection(*(_parts(names[times[-1]]) for times in starts))
+    by_label = {label: times for times in starts for label in _parts(names[times[-1]]) - common}
+    groups: dict[TimeColumns, set[int]] = {times: set() for times in starts}
+    for index in readings:
+        owners = {by_label[part] for part in _parts(names[index]) if part in by_label}
+        if len(owners) == 1:
+            groups[owners.pop()].add(index)
+    return (
+        [Channel(times, frozenset(group)) for times, group in groups.items()] if all(groups.values()) else []
+    )

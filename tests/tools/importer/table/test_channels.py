@@ -1,0 +1,84 @@
+"""Tables whose channels have their own times."""
+
+import pytest
+
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
+from tests.tools.importer.table.test_files import read, read_with_report
+
+A, B, C = "2026-01-13 10:00:00", "2026-01-14 10:00:05", "2026-01-15 10:00:09"
+
+
+def metrics(folder, *lines, **options):
+    return {metric: found for (_, metric), found in read(folder, "\n".join((*lines, "")), **options).items()}
+
+
+@pytest.mark.parametrize(
+    ("header", "row", "first", "second", "options"),
+    [
+        ("Time 1,Temp 1,Time 2,Temp 2", f"{A},1,{B},2", "Temp 1", "Temp 2", {}),
+        ("Time 1,Temp 1,Time 2,Temp 2", f"{A},1,{B},2", "Temp 1", "Temp 2", {"time_column": "Time 2"}),
+        ("Time,Value,Time,Value", f"{A},1,{B},2", "Value", "Value 2", {}),
+        ("time,T (°C),time.1,T (°F)", f"{A},1,{B},2", "T (°C)", "T (°F)", {}),
+        ("Time A,oven,Time B,hall", f"{A},1,{B},2", "oven", "hall", {}),
+        ("oven_time,oven,hall_time,hall", f"{A},1,{B},2", "oven", "hall", {}),
+        ("Date,gas,,Read on,water", f"{A},1,,{B},2", "gas", "water", {}),
+        ("a,Time,b,Time", f"1,{A},2,{B}", "a", "b", {}),
+        ("T1,Time 1,T2,Time 2,Note", f"1,{A},2,{B},ok", "T1", "T2", {}),
+        ("Time 1,Time 2,T1,T2", f"{A},{B},1,2", "T1", "T2", {}),
+        ("Date,Time,a,Date,Time,b", "2026-01-13,10:00,1,2026-01-14,10:00:05,2", "a", "b", {}),
+        ("time,a,time 2,b", f"{A},1,1768384805000,2", "a", "b", {}),
+        ("t1,a,t2,b", "1768298400,1,1768384805,2", "a", "b", {"time_column": "t1"}),
+        ("time,a,time,b", "20260113:100000,1,20260114:100005,2", "a", "b", {"time_format": "%Y%m%d:%H%M%S"}),
+    ],
+)
+def test_each_channel_gets_its_own_time(tmp_path, header, row, first, second, options):
+    assert metrics(tmp_path, header, row, **options) == {first: [(A, 1)], second: [(B, 2)]}
+
+
+@pytest.mark.parametrize(
+    ("header", "row", "options"),
+    [
+        ("time,a,time of max,b", f"{A},1,{B},2", {}),
+        ("Start time,a,End time,b", f"{A},1,{B},2", {"time_column": "Start time"}),
+        ("time,a,time 2,b", f"{A},1,{B},2", {"left_out": ("time 2",)}),
+        ("time,a,time 2,b", f"{A},1,,2", {}),
+        ("time,a,time 2,b", f"{A},1,noon,2", {}),
+        ("Date,Time,a,high,Time,b", "2026-01-13,10:00,1,5,09:12,2", {}),
+    ],
+)
+def test_other_times_move_no_reading(tmp_path, header, row, options):
+    found = metrics(tmp_path, header, row, **options)
+    assert (found["a"], found["b"]) == ([(A, 1)], [(A, 2)])
+
+
+@pytest.mark.parametrize("block_characters", [1, 1000])
+def test_channels_begin_and_end_in_any_row(tmp_path, monkeypatch, block_characters):
+    monkeypatch.setattr(blocks, "block_characters", lambda _: block_characters)
+    found = metrics(tmp_path, "time,a,time,b", f"{A},1,,", f"{B},2,{B},3", f",,{C},4", "Total,3,Total,7")
+    assert found == {"a": [(A, 1), (B, 2)], "b": [(B, 3), (C, 4)]}
+
+
+def test_the_total_of_a_short_table_hides_no_row_of_a_long_one(tmp_path):
+    found = metrics(tmp_path, "time,a,time,b", f"{A},1,{B},3", f"Total,1,{C},4")
+    assert found == {"a": [(A, 1)], "b": [(B, 3), (C, 4)]}
+
+
+@pytest.mark.parametrize("cell", ["", "ERR"])
+def test_a_reading_without_its_time_is_named_and_gets_no_other(tmp_path, cell):
+    found, report = read_with_report(tmp_path, f"time,a,time 2,b\n{A},1,{B},2\n{C},3,{cell},4\n")
+    assert found["logger", "b"] == [(B, 2)]
+    assert any(note.startswith("warning") and "line 3" in note for note in report.notes)
+
+
+def test_a_scan_across_midnight_ends_on_the_next_day(tmp_path):
+    found = metrics(tmp_path, "Date,Time 1,a,Time 2,b", "2026-01-13,23:59:59,1,00:00:01,2")
+    assert found == {"a": [("2026-01-13 23:59:59", 1)], "b": [("2026-01-14 00:00:01", 2)]}
+
+
+def test_doubtful_dates_have_the_order_of_the_first_channel_or_are_refused(tmp_path):
+    assert metrics(tmp_path, "date,a,date,b", "01/13/2026,1,02/03/2026,2")["b"] == [
+        ("2026-02-03 00:00:00", 2)
+    ]
+    with pytest.raises(FileRefused, match="2 March or 3 February"):
+        metrics(tmp_path, "date,a,date,b", "2026-01-13,1,02/03/2026,2")
