@@ -76,6 +76,9 @@ ATTEMPT_DELAY_S = 0.5
 PROBE_TIMEOUT_S = 2.0
 """If no node has accepted by then, the network is slow, and the search would only delay the first request."""
 
+OVERDUE_S = 2 * REQUEST_S
+"""When a request counts as trouble. A node without a majority holds it for much longer, in case one returns."""
+
 RESPONSE_TIMEOUT_S = 10.0
 SPOOL_AFTER_S = 5.0
 RETRY_DELAY_S = 0.2
@@ -98,7 +101,10 @@ _LINE = re.compile(rb"(.*?(?<!\\) .*?(?<!\\)=)(.*) (-?\d+)\n", re.DOTALL)
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 FLOAT, INTEGER, BOOLEAN, TEXT = "float", "integer", "boolean", "text"
-ROW = {FLOAT: struct.Struct("<qd"), INTEGER: struct.Struct("<qq"), BOOLEAN: struct.Struct("<qq")}
+EXACT_INTEGER = "exact integer"
+"""Integers that raftberry_grpc has promised not to round. By line protocol, a new series would hold floats."""
+
+ROW = {FLOAT: struct.Struct("<qd"), **dict.fromkeys((INTEGER, EXACT_INTEGER, BOOLEAN), struct.Struct("<qq"))}
 """The time and the value of a number."""
 
 Number = Union[int, float, bool]
@@ -284,7 +290,7 @@ _ROW_BYTES = 2_000
 
 _PACKED_VERSION = 1
 _IS_COMPRESSED, _IS_REFUSED = 1, 2
-_KINDS = (FLOAT, INTEGER, BOOLEAN, TEXT)
+_KINDS = (FLOAT, INTEGER, BOOLEAN, TEXT, EXACT_INTEGER)
 _COLUMN_HEAD = struct.Struct("<BIH")
 _TEXT_HEAD = struct.Struct("<qH")
 
@@ -316,6 +322,7 @@ class _Loss(NamedTuple):
     subject: str
     text: str
     readings: int
+    columns: Sequence[Column] = ()
 
 
 class _Span(NamedTuple):
@@ -344,7 +351,8 @@ class Spool:
         self.problem = ""
         self.count = 0
         self.losses: list[_Loss] = []
-        """Those that are not reported yet."""
+        self.log_lines: list[str] = []
+        """Both wait here until the spool's user holds no lock, and reports them."""
 
         self._file = _SpoolFile(self.path, is_exclusive=is_exclusive)
         self._lent: _Span | None = None
@@ -453,11 +461,11 @@ class Spool:
     def _drop_held(self, columns: int) -> None:
         # They were reported when they were refused.
         if lost := count_of(self._held.pop() for _ in range(columns)):
-            log.error("the spool cannot keep %d refused readings: they are lost", lost)
+            self.log_lines.append(f"the spool cannot keep {lost} refused readings: they are lost")
 
     def _open(self) -> None:
         try:
-            self._file.open(self.losses)
+            self._file.open(self.losses, self.log_lines)
             if self._retried_until is None:
                 self._retried_until = self._file.last_id(_REFUSED)
             self.count = self._count_unsent()
@@ -515,7 +523,7 @@ class Spool:
                 _Loss("full", f"the spool is full: {lost} of the oldest readings are lost", lost)
             )
         if lost_held:
-            log.error("the spool is full: %d refused readings are lost", lost_held)
+            self.log_lines.append(f"the spool is full: {lost_held} refused readings are lost")
 
     def _make_room(self) -> tuple[int, int]:
         """Drop rows until the file is within its limit. Return the numbers of waiting and of held readings in them."""
@@ -597,7 +605,7 @@ class _SpoolFile:
     def is_open(self) -> bool:
         return self._connection is not None
 
-    def open(self, losses: list[_Loss]) -> None:
+    def open(self, losses: list[_Loss], log_lines: list[str]) -> None:
         """Open the file. If it is damaged, put it aside, begin a new one with its readable rows, and note the loss."""
         os.makedirs(os.path.dirname(self.path), exist_ok=True)
         try:
@@ -612,7 +620,7 @@ class _SpoolFile:
                 raise OSError("it is no spool, and was left as it is") from None
             aside = f"{self.path}.damaged-{time.time_ns()}"
             os.replace(self.path, aside)
-            log.error("the spool is damaged, or is no spool (%s): the file is now %s", error, aside)
+            log_lines.append(f"the spool is damaged, or is no spool ({error}): the file is now {aside}")
             losses.append(self._salvage(aside))
             self._connect(must_check=True)
         if self.last_id(_LINES):
@@ -1057,6 +1065,9 @@ class Backlog:
 
     Invariant: a reading is in the queue, or counted in `_dequeued` (batch or spool), or in `settled` (stored or
     reported). Nobody holds the lock `changed` during I/O, so a write never waits for a disk or a node.
+
+    Nobody logs or reports while holding it, or while moving readings. The handler of SIGTERM needs both, and may have
+    interrupted the main thread while that holds a lock of the log.
     """
 
     def __init__(self, spool: Spool | None, reports: Reports) -> None:
@@ -1071,6 +1082,12 @@ class Backlog:
         self._reports = reports
         self._dequeued = spool.count if spool else 0
         self._is_moving = False
+        self._losses: list[_Loss] = []
+        self._reporters = 0
+
+    @property
+    def is_all_reported(self) -> bool:
+        return not self._losses and not self._reporters
 
     @property
     def waiting(self) -> int:
@@ -1085,6 +1102,20 @@ class Backlog:
         """Return whether the first `count` readings have settled."""
         is_spooled = self.spool is not None and (self.spool.count > 0 or self.spool.is_lending)
         return self.settled >= count and (self._is_in_order or not is_spooled)
+
+    def has_readings_before(self, moment_s: float) -> bool:
+        """Return whether readings wait in the spool, or in the queue since before a moment."""
+        if self.spool and self.spool.has_readings:
+            return True
+        with self.changed:
+            return bool(self.queue.columns) and self.queue.columns[0].began_s < moment_s
+
+    def waits_for_clock(self) -> bool:
+        """Return whether the next readings cannot be sent, because they have no time yet."""
+        if self.batch or (self.spool and self.spool.has_readings):
+            return False
+        with self.changed:
+            return bool(self.queue.columns) and not self.queue.is_ready()
 
     def begin_batch(self, bytes_max: int, size_of: SizeOf) -> None:
         """Make the oldest readings the batch."""
@@ -1161,6 +1192,7 @@ class Backlog:
             if self.spool:
                 advice = self.spool.problem or "the spool does not keep up"
             self._lose("memory", lost, f"memory is full, and they are the oldest; {advice}")
+        self._report_losses()
 
     def close(self) -> None:
         """Spool what is left, for the next program with this spool. Report what cannot be spooled."""
@@ -1181,6 +1213,9 @@ class Backlog:
             if self.spool:
                 self.spool.close()
             self._lose("end", lost + rest, why)
+        with self.changed:
+            # Another thread may be reporting. The wait has a limit, because that thread may be waiting for this one.
+            self.changed.wait_for(lambda: self.is_all_reported, 1.0)
 
     def _pop(self, bytes_max: int, size_of: SizeOf) -> list[Column]:
         with self.changed:
@@ -1190,7 +1225,22 @@ class Backlog:
 
     def _lose(self, subject: str, columns: Sequence[Column], why: str) -> None:
         if count := count_of(columns):
-            self._reports.lost(subject, f"{count} readings are lost: {why}", count, columns)
+            with self.changed:
+                self._losses.append(_Loss(subject, f"{count} readings are lost: {why}", count, columns))
+
+    def _report_losses(self) -> None:
+        while self._losses:
+            with self.changed:
+                if not self._losses:
+                    return
+                loss = self._losses.pop(0)
+                self._reporters += 1
+            try:
+                self._reports.lost(*loss)
+            finally:
+                with self.changed:
+                    self._reporters -= 1
+                    self.changed.notify_all()
 
     @contextlib.contextmanager
     def _moving(self) -> Iterator[None]:
@@ -1204,16 +1254,22 @@ class Backlog:
         try:
             with contextlib.suppress(SpoolFailed):
                 yield
-            if self.spool and self.spool.problem:
-                self._reports.warn("spool", self.spool.problem)
-            while self.spool and self.spool.losses:
-                self._reports.lost(*self.spool.losses.pop(0))
         finally:
             with self.changed:
+                log_lines = []
+                if self.spool:
+                    self._losses += self.spool.losses
+                    log_lines = self.spool.log_lines
+                    self.spool.losses, self.spool.log_lines = [], []
                 left = (self.spool.count if self.spool else 0) + (self.batch.count if self.batch else 0)
                 self.settled += self._dequeued - left
                 self._dequeued, self._is_moving = left, False
                 self.changed.notify_all()
+        for line in log_lines:
+            log.error("%s", line)
+        if self.spool and (problem := self.spool.problem):
+            self._reports.warn("spool", problem)
+        self._report_losses()
 
 
 # Sending.
@@ -1309,6 +1365,13 @@ class Delivery:
         self._next_send_s = 0.0
         self._flush_until = 0
         self._give_up_s = math.inf
+        self._sent_s = math.inf
+        self._failed_s = -math.inf
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the request in flight should have been answered by now."""
+        return time.monotonic() - self._sent_s >= OVERDUE_S
 
     def flush(self, timeout_s: float) -> bool:
         """Send now, and return whether all readings so far have settled within `timeout_s`."""
@@ -1319,7 +1382,7 @@ class Delivery:
             backlog.changed.notify_all()
 
             def is_done() -> bool:
-                return backlog.is_empty or backlog.has_settled(until)
+                return backlog.is_all_reported and (backlog.is_empty or backlog.has_settled(until))
 
             backlog.changed.wait_for(
                 lambda: is_done() or self._is_given_up(), min(timeout_s, threading.TIMEOUT_MAX)
@@ -1343,13 +1406,18 @@ class Delivery:
     def run(self) -> None:
         delay_s = RETRY_DELAY_S
         while self._wait_for_work():
+            if self._backlog.waits_for_clock():
+                self._reports.warn("clock", "this machine's clock is not set: readings wait until it is")
+                # Nothing announces that the clock was set.
+                self._pause(1.0)
+                continue
             try:
                 self._send_batch()
                 delay_s = RETRY_DELAY_S
             except Exception as error:  # noqa: BLE001 - whatever went wrong, the readings are kept and retried
                 if self._is_given_up():
                     break
-                self.failure = error
+                self.failure, self._failed_s = error, time.monotonic()
                 self._size.reset()
                 self._reports.warn("nodes", f"{error}; {self._backlog.waiting} readings wait")
                 self._pause(delay_s * random.uniform(0.7, 1.3))
@@ -1378,18 +1446,17 @@ class Delivery:
                 wait_s = self._next_send_s - time.monotonic()
                 is_due = wait_s <= 0 or self._is_hurried() or backlog.queue.size_bytes >= BATCH_BYTES
                 is_spooled = backlog.spool is not None and backlog.spool.has_readings
-                if backlog.batch or is_spooled or (is_due and backlog.queue.is_ready()):
+                if backlog.batch or is_spooled or (is_due and backlog.queue.columns):
                     return True
-                if is_due and backlog.queue.columns:
-                    self._reports.warn("clock", "this machine's clock is not set: readings wait until it is")
-                    # Nothing announces that the clock was set.
-                    wait_s = 1.0
                 backlog.changed.wait(wait_s if backlog.queue.columns else None)
         return False
 
     def _begin_batch(self) -> None:
         began_s = time.monotonic()
-        self._backlog.begin_batch(self._size.limit(began_s), self._transport.size_of)
+        # A request is copied several times on its way. An outage must not make a small sensor a large process.
+        is_from_outage = self._backlog.has_readings_before(self._failed_s)
+        bytes_max = COLUMN_BYTES if is_from_outage else self._size.limit(began_s)
+        self._backlog.begin_batch(bytes_max, self._transport.size_of)
         with self._backlog.changed:
             # What did not fit into this request is due already. What was written since is not.
             columns = self._backlog.queue.columns
@@ -1412,11 +1479,11 @@ class Delivery:
             except Refused as error:
                 batch.refusals += 1
                 batch.requests = self._divide(request, error, is_first=batch.refusals == 1) + later
-            self.failure = None
+            self.failure, self._sent_s = None, math.inf
         self._backlog.end_batch()
 
     def _send(self, request: list[Column]) -> None:
-        began_s = time.monotonic()
+        began_s = self._sent_s = time.monotonic()
         self._transport.send(request)
         self._size.note(sum(map(self._transport.size_of, request)), began_s, time.monotonic())
 
@@ -1471,7 +1538,9 @@ class Outbox:
         self.delivery = Delivery(self.backlog, transport, reports, interval_s)
         self._transport = transport
         self._clock = Clock()
-        self._must_spool = threading.Event()
+        self._must_spool: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        """Wakes the spooler. Unlike an Event, a signal's handler may use it within a write that does so too."""
+
         self.backlog.maintain_spool()
         hooks.add(self)
         threading.Thread(target=self._run_sender, name="raftberry-writer", daemon=True).start()
@@ -1494,6 +1563,7 @@ class Outbox:
                 time_ns, is_undated = self._clock.now()
             backlog.queue.add(values, time_ns, is_undated)
             self._note_growth(before_bytes)
+        self._bound_memory()
 
     def take_column(self, column: Column) -> None:
         """Queue a column. While the cluster or the spool is making room, wait for it rather than drop readings."""
@@ -1505,6 +1575,7 @@ class Outbox:
             before_bytes = backlog.queue.size_bytes
             backlog.queue.add_column(column)
             self._note_growth(before_bytes)
+        self._bound_memory()
 
     def close(self, timeout_s: float) -> None:
         """Send waiting readings for at most `timeout_s`. The rest goes to the spool, or is reported."""
@@ -1520,7 +1591,7 @@ class Outbox:
             self.delivery.stop(0.0 if self.backlog.spool else self._transport.grace_s)
             self.backlog.close()
             self.state = OutboxState.CLOSED
-            self._must_spool.set()
+            self._must_spool.put(True)
             self._transport.close()
             self.reports.log_omitted(is_last=True)
             hooks.remove(self)
@@ -1535,10 +1606,16 @@ class Outbox:
         size_bytes = self.backlog.queue.size_bytes
         if before_bytes <= 0 or before_bytes < BATCH_BYTES <= size_bytes:
             self.backlog.changed.notify_all()
-        if size_bytes > MEMORY_BYTES_MAX // 2:
-            if self.backlog.spool and self.backlog.spool.state is SpoolState.WORKING:
-                self._must_spool.set()
-            self.backlog.bound_memory()
+        if size_bytes > MEMORY_BYTES_MAX // 2 and self._must_spool.empty():
+            spool = self.backlog.spool
+            if spool and spool.state is SpoolState.WORKING:
+                self._must_spool.put(True)
+
+    def _bound_memory(self) -> None:
+        if self.backlog.queue.size_bytes > MEMORY_BYTES_MAX:
+            # A close would cut the report short, and call `on_error` within `on_error`.
+            with hooks.deferring_signals():
+                self.backlog.bound_memory()
 
     def _is_congested(self) -> bool:
         waiting, spool = self.backlog.queue, self.backlog.spool
@@ -1559,8 +1636,9 @@ class Outbox:
         # Without a spool, only the log needs this thread.
         period_s = max(SPOOL_AFTER_S / 10, 0.01) if self.backlog.spool else REPEAT_S
         while self.state is not OutboxState.CLOSED:
-            is_urgent = self._must_spool.wait(period_s)
-            self._must_spool.clear()
+            is_urgent = False
+            with contextlib.suppress(queue.Empty):
+                is_urgent = self._must_spool.get(timeout=period_s)
             self.backlog.maintain_spool()
             if is_urgent or self.backlog.is_late():
                 self.backlog.spool_all()
@@ -1579,6 +1657,7 @@ class ProcessHooks:
         """Kept from the garbage collector, which would roll back the parent's transaction in a spool."""
 
         self._signal: int | None = None
+        self._is_deferring = False
         atexit.register(self._close_all)
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._disown_all)
@@ -1591,6 +1670,20 @@ class ProcessHooks:
     def remove(self, outbox: Outbox) -> None:
         self._outboxes.discard(outbox)
         self._end_if_signalled()
+
+    @contextlib.contextmanager
+    def deferring_signals(self) -> Iterator[None]:
+        """Let the main thread finish a block before it acts on a first signal."""
+        if self._is_deferring or threading.current_thread() is not threading.main_thread():
+            yield
+            return
+        try:
+            self._is_deferring = True
+            yield
+        finally:
+            self._is_deferring = False
+            if self._signal:
+                self._on_signal(self._signal, None)
 
     def _close_all(self) -> None:
         for outbox in list(self._outboxes):
@@ -1629,7 +1722,10 @@ class ProcessHooks:
                 signal.signal(number, self._on_signal)
 
     def _on_signal(self, number: int, _frame: FrameType | None) -> None:
+        is_first = self._signal is None
         self._signal = self._signal or number
+        if is_first and self._is_deferring:
+            return
         for outbox in list(self._outboxes):
             # If the signal has interrupted a `close` in this thread, that call goes on and ends the process.
             if outbox.state is OutboxState.OPEN:
@@ -1685,7 +1781,7 @@ class Writer:
                 log.error("refused for good: %s/%s: %d has more than 64 bits", sensor, name, value)
             elif _is_reading(value):
                 taken.append(((series_of(sensor, name), _kind_of(value)), value))
-        self._take(taken)
+        self.take(taken)
 
     def write_text(
         self, sensor: str, metrics: Mapping[str, str | None] | None = None, **more: str | None
@@ -1695,13 +1791,19 @@ class Writer:
         A text stays text, also "21.5". It has at most TEXT_BYTES_MAX bytes of UTF-8.
         """
         values = {**(metrics or {}), **more}
-        self._take(
+        self.take(
             [
                 ((series_of(sensor, name), TEXT), checked_text(text))
                 for name, text in values.items()
                 if _is_reading(text)
             ]
         )
+
+    def take(self, values: Sequence[tuple[Key, Any]], time_ns: int | None = None) -> None:
+        """Queue valid values with one time, by default that of this call."""
+        if self._outbox.state is OutboxState.INHERITED:
+            self._restart()
+        self._outbox.take(values, time_ns)
 
     def __enter__(self) -> Writer:
         return self
@@ -1732,13 +1834,9 @@ class Writer:
         self._outbox.close(timeout_s)
 
     def _start(self, spool: str | os.PathLike[str]) -> Outbox:
-        transport = HttpTransport([_Node(name, self._token) for name in self._names])
-        return Outbox(self, transport, Spool(spool) if spool else None, Reports(log))
-
-    def _take(self, values: Sequence[tuple[Key, Any]]) -> None:
-        if self._outbox.state is OutboxState.INHERITED:
-            self._restart()
-        self._outbox.take(values)
+        reports = Reports(log)
+        transport = HttpTransport([_Node(name, self._token) for name in self._names], reports)
+        return Outbox(self, transport, Spool(spool) if spool else None, reports)
 
     def _restart(self) -> None:
         """Give a forked child its own threads and connections. Writers can share a spool."""
@@ -1759,8 +1857,9 @@ class HttpTransport(Transport):
 
     grace_s = RESPONSE_TIMEOUT_S
 
-    def __init__(self, nodes: Sequence[_Node]) -> None:
+    def __init__(self, nodes: Sequence[_Node], reports: Reports) -> None:
         self._nodes = deque(nodes)
+        self._reports = reports
         self._is_first = True
 
     def size_of(self, column: Column) -> int:
@@ -1774,29 +1873,44 @@ class HttpTransport(Transport):
             self._is_first = False
             self._nodes.rotate(-first_reachable([node.address for node in self._nodes]))
         body, reasons = b"".join(_lines_of(request)), []
-        for _ in range(len(self._nodes)):
+        denials: dict[_Node, _OutOfScope] = {}
+        for node in list(self._nodes):
+            # A forbidden series is in each request, and the others must not wait each time for a node that is out.
+            if denials and not node.seems_up():
+                continue
+            self._prefer(node)
             try:
-                self._nodes[0].post(body)
+                if rounded := node.post(body):
+                    text = f"{rounded} integers above 2^53 were rounded, because their series hold floats"
+                    self._reports.warn("rounded", text)
                 return
             except _OutOfScope as error:
-                text, field = error.args
-                scopes = scopes_in_field(field) if field else scopes_in_sentence(request, text)
-                raise Forbidden(text, divide_by_scopes(request, scopes)) from None
+                # A node that is cut off may have the token's former rights.
+                denials[node] = error
             except Unreachable as error:
-                reasons.append(f"{self._nodes[0].name}: {error}")
-                self._nodes.rotate(-1)
-        raise Unreachable("no node takes readings: " + "; ".join(reasons))
+                node.failed_s = time.monotonic()
+                reasons.append(f"{node.name}: {error}")
+        if not denials:
+            self._nodes.rotate(-1)
+            raise Unreachable("no node takes readings: " + "; ".join(reasons))
+        node, first = next(iter(denials.items()))
+        self._prefer(node)
+        scopes = united_scopes(one.scopes(request) for one in denials.values())
+        raise Forbidden(first.args[0], divide_by_scopes(request, scopes))
 
     def close(self) -> None:
         for node in list(self._nodes):
             node.close()
+
+    def _prefer(self, node: _Node) -> None:
+        self._nodes.rotate(-self._nodes.index(node))
 
 
 def _check_lines(request: list[Column]) -> None:
     """Raise Forbidden for what line protocol cannot hold. The SDK may have left it in the spool, and can send it."""
     unsendable, rest = [], []
     for column in request:
-        if column.series.startswith(b"\0"):
+        if column.series.startswith(b"\0") or column.kind == EXACT_INTEGER:
             unsendable.append(column)
         elif column.kind == FLOAT and not all(math.isfinite(value) for _, value in column):
             finite, others = partition([column], math.isfinite)
@@ -1809,7 +1923,14 @@ def _check_lines(request: list[Column]) -> None:
 
 
 def first_reachable(addresses: Sequence[tuple[str, int]]) -> int:
-    """Return the index of the first address to accept a connection, or 0. Attempts overlap, as in Happy Eyeballs.
+    """Return the index of the address to begin with."""
+    if len(addresses) < 2:
+        return 0
+    return _first_to_accept(addresses, PROBE_TIMEOUT_S) or 0
+
+
+def _first_to_accept(addresses: Sequence[tuple[str, int]], timeout_s: float) -> int | None:
+    """Return the index of the first address to accept a connection, or None. Attempts overlap, as in Happy Eyeballs.
 
     The lookup of a machine that is off takes five seconds, and has no timeout. A short program ends before that.
     """
@@ -1823,8 +1944,8 @@ def first_reachable(addresses: Sequence[tuple[str, int]]) -> int:
             outcomes.put(None)
 
     started = failed = 0
-    deadline_s = time.monotonic() + PROBE_TIMEOUT_S
-    while len(addresses) > 1 and failed < len(addresses) and time.monotonic() < deadline_s:
+    deadline_s = time.monotonic() + timeout_s
+    while failed < len(addresses) and time.monotonic() < deadline_s:
         if started < len(addresses):
             try:
                 threading.Thread(target=attempt, args=(started,), name="raftberry-probe", daemon=True).start()
@@ -1835,11 +1956,15 @@ def first_reachable(addresses: Sequence[tuple[str, int]]) -> int:
             if (index := outcomes.get(timeout=ATTEMPT_DELAY_S)) is not None:
                 return index
             failed += 1
-    return 0
+    return None
 
 
 class _OutOfScope(Exception):
     """The token may write, but only other series. The arguments are the node's text and its field of scopes."""
+
+    def scopes(self, request: list[Column]) -> list[str] | None:
+        text, field = self.args
+        return scopes_in_field(field) if field else scopes_in_sentence(request, text)
 
 
 class _Node:
@@ -1847,6 +1972,7 @@ class _Node:
 
     def __init__(self, text: str, token: str) -> None:
         self.name = text
+        self.failed_s = -math.inf
         self._fingerprint = fingerprint_of(token)
         parts = urlsplit(text if "://" in text else f"//{text}")
         if not parts.hostname or parts.scheme not in ("", "http", "https"):
@@ -1863,13 +1989,23 @@ class _Node:
         self._context: ssl.SSLContext | None = None
         self._connection: http.client.HTTPConnection | None = None
 
-    def post(self, body: bytes) -> None:
-        """Store a body of lines. Raise Unreachable, Refused or _OutOfScope."""
-        status, text, scopes_field = self._exchange(body)
+    def seems_up(self) -> bool:
+        """Return whether the node has not failed for a minute, and accepts a connection soon."""
+        if time.monotonic() < self.failed_s + REPEAT_S:
+            return False
+        if self._connection is None and _first_to_accept([self.address], 2 * ATTEMPT_DELAY_S) is None:
+            self.failed_s = time.monotonic()
+            return False
+        return True
+
+    def post(self, body: bytes) -> str:
+        """Store lines, and return how many integers were rounded, or "". Raise Unreachable, Refused or _OutOfScope."""
+        status, text, headers = self._exchange(body)
         if 200 <= status < 300:
-            return
+            return headers.get("X-Raftberry-Rounded", "")
         if status in (400, 413):
             raise Refused(text)
+        scopes_field = headers.get("X-Raftberry-Write-Scopes", "")
         # A node up to 0.5.0 says it only in words.
         if status == 403 and (scopes_field or re.search("may not write .*: it has --write ", text)):
             raise _OutOfScope(text, scopes_field)
@@ -1882,16 +2018,15 @@ class _Node:
         if connection is not None:
             connection.close()
 
-    def _exchange(self, body: bytes) -> tuple[int, str, str]:
-        """Return status, reason and scopes. A kept connection may have ended meanwhile: then try a new one."""
+    def _exchange(self, body: bytes) -> tuple[int, str, http.client.HTTPMessage]:
+        """Return status, reason and headers. A kept connection may have ended meanwhile: then try a new one."""
         for is_last in (self._connection is None, True):
             try:
                 if self._connection is None:
                     self._connection = self._connect()
                 self._connection.request("POST", "/write?precision=ns", body, self._headers)
                 response = self._connection.getresponse()
-                scopes = response.getheader("X-Raftberry-Write-Scopes", "")
-                return response.status, _reason(response.read(64 << 10)), scopes
+                return response.status, _reason(response.read(64 << 10)), response.headers
             except (OSError, http.client.HTTPException) as error:
                 self.close()
                 if is_last:
@@ -1965,6 +2100,16 @@ def divide_by_scopes(
     return (outside, inside) if outside else None
 
 
+def united_scopes(answers: Iterable[list[str] | None]) -> list[str] | None:
+    """Return the scopes that any node grants a token, or None if those of one node are not known."""
+    united = []
+    for scopes in answers:
+        if scopes is None:
+            return None
+        united += scopes
+    return list(dict.fromkeys(united))
+
+
 def scopes_in_field(field: str) -> list[str] | None:
     """Return the scopes in the field of a refusal, a list in JSON. It is null if they are too long to be sent."""
     try:
@@ -1991,7 +2136,7 @@ def _lines_of(columns: Iterable[Column]) -> Iterator[bytes]:
     """Yield readings as InfluxDB's line protocol."""
     for column in columns:
         form = {FLOAT: b"%s%r %d\n", INTEGER: b"%s%di %d\n", BOOLEAN: b"%s%d %d\n", TEXT: b'%s"%s" %d\n'}[
-            column.kind
+            INTEGER if column.kind == EXACT_INTEGER else column.kind
         ]
         for time_ns, value in column:
             yield form % (

@@ -21,6 +21,7 @@ class FakeNode(ThreadingHTTPServer):
         self.refused_word = ""
         self.lines_max = 1 << 30
         self.authorization = ""
+        self.answer_headers: dict[str, str] = {}
 
     @property
     def address(self) -> str:
@@ -49,6 +50,8 @@ class _Handler(BaseHTTPRequestHandler):
         status, text = self.server.take(body.splitlines())
         self.send_response(status)
         self.send_header("Content-Length", str(len(text)))
+        for name, value in self.server.answer_headers.items():
+            self.send_header(name, value)
         self.end_headers()
         self.wfile.write(text.encode())
 

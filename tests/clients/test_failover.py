@@ -78,6 +78,18 @@ def test_each_call_goes_on_at_the_next_address_of_a_name(nodes, call, refusal):
     assert all(one.calls for one in nodes)
 
 
+def test_a_refusal_has_the_scopes_that_any_node_grants(nodes):
+    for node, scopes in zip(nodes, ('["a"]', '["a", "b"]'), strict=True):
+        node.answers["*"] = errors.PermissionDenied("no").with_fields(write_scopes=scopes)
+    reported = []
+    with Client([one.address for one in nodes], on_error=reported.append, timeout_s=LONG_S) as client:
+        with client._outbox.backlog.changed:
+            client.write("b", {"bar": 1})
+            client.write("c", {"bar": 1})
+        client.flush(LONG_S)
+    assert [one.sensor for one in reported[0].readings] == ["c"]
+
+
 def test_a_name_is_looked_up_anew_after_a_failure(nodes, addresses):
     addresses[:] = [nodes[0].address]
     with Client("cluster.invalid", timeout_s=LONG_S) as client:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import re
 import signal
@@ -190,6 +191,47 @@ def test_another_node_takes_over(monkeypatch):
         assert writer.flush()
         assert stems(first) == ["temperature,sensor=kitchen value=1.0"]
         assert stems(second) == ["temperature,sensor=kitchen value=2.0"]
+
+
+def allow_only(node, *sensors):
+    def take(lines, take=node.take):
+        is_allowed = all(re.search(r"sensor=(\w+)", line)[1] in sensors for line in lines)
+        return take(lines) if is_allowed else (403, "no")
+
+    node.take, node.answer_headers = take, {"X-Raftberry-Write-Scopes": json.dumps(sensors)}
+
+
+@pytest.mark.parametrize("sensors", ["b", "abc"])
+def test_a_node_with_the_former_rights_of_a_token_costs_no_reading(monkeypatch, sensors):
+    monkeypatch.setattr(raftberry_client, "ATTEMPT_DELAY_S", 120)
+    with fake_node() as cut_off, fake_node() as current, Writer([cut_off.address, current.address]) as writer:
+        allow_only(cut_off, "a")
+        allow_only(current, "a", "b")
+        writer.take([((raftberry_client.series_of(one, "t"), "float"), 1.0) for one in sensors], 5)
+        assert writer.flush(120)
+    assert list(current.lines) == [f"t,sensor={one} value=1.0 5" for one in sensors if one != "c"]
+
+
+def test_a_node_that_is_out_is_not_asked_about_each_forbidden_reading(monkeypatch):
+    monkeypatch.setattr(raftberry_client, "ATTEMPT_DELAY_S", 120)
+    monkeypatch.setattr(raftberry_client, "REPEAT_S", 3_600)
+    with fake_node() as node, fake_node() as out, Writer([node.address, out.address]) as writer:
+        allow_only(node, "a")
+        asked = []
+        out.take = lambda lines: asked.append(lines) or (503, "")
+        for sensor in "bab":
+            writer.write(sensor, t=1)
+            assert writer.flush(120)
+    assert (len(asked), len(node.lines)) == (1, 1)
+
+
+def test_an_integer_that_the_node_rounds_is_sent_and_logged(caplog):
+    with fake_node() as node, Writer(node.address) as writer:
+        node.answer_headers = {"X-Raftberry-Rounded": "1"}
+        writer.write("meter", pulses=2**53 + 1)
+        assert writer.flush(120)
+    assert stems(node) == [f"pulses,sensor=meter value={2**53 + 1}i"]
+    assert "1 integers above 2^53 were rounded" in caplog.text
 
 
 def test_only_the_reading_that_is_refused_is_lost_and_the_log_names_it(caplog):

@@ -50,6 +50,7 @@ def quick_retries(monkeypatch):
     monkeypatch.setattr(base, "RETRY_DELAY_S", 0.01)
     monkeypatch.setattr(base, "RETRY_DELAY_MAX_S", 0.05)
     monkeypatch.setattr(base.hooks, "_close_on_signals", lambda: None)
+    monkeypatch.setattr(base, "OVERDUE_S", math.inf)
     # The first node stays the first on a busy machine.
     monkeypatch.setattr(base, "ATTEMPT_DELAY_S", LONG_S)
     monkeypatch.setattr(rounds, "HEAD_START_S", LONG_S)
@@ -371,14 +372,43 @@ def test_the_spool_of_a_writer_is_sent_and_a_damaged_line_is_reported(node, tmp_
 def test_a_writer_leaves_what_only_the_sdk_can_send_in_the_spool(node, tmp_path):
     with Client(NOWHERE, spool=tmp_path / "spool.db") as client:
         client.write("#1", {"bar": 1, "#starts": 2}, T)
-        client.write("#1", {"bar": math.inf}, T + 1)
+        client.write("#1", {"bar": math.inf, "pulses": 2**53 + 1}, T + 1)
         client.close(0)
     with fake_node() as web, base.Writer(web.address, spool=tmp_path / "spool.db") as writer:
         assert writer.flush(LONG_S)
     assert list(web.lines) == [f"bar,sensor=#1 value=1.0 {T}"]
     with Client(node.address, spool=tmp_path / "spool.db") as client:
         assert client.flush(LONG_S)
-    assert node.series == {("#1", "#starts"): {T: 2}, ("#1", "bar"): {T + 1: math.inf}}
+    assert node.series == {
+        ("#1", "#starts"): {T: 2},
+        ("#1", "bar"): {T + 1: math.inf},
+        ("#1", "pulses"): {T + 1: 2**53 + 1},
+    }
+
+
+def test_a_request_that_a_node_holds_shows_as_the_last_error(monkeypatch):
+    is_answered = threading.Event()
+    monkeypatch.setattr(base, "OVERDUE_S", 0)
+    monkeypatch.setattr(connection.Connection, "call", lambda *_: is_answered.wait())
+    with Client(NOWHERE) as client:
+        assert client.last_error is None
+        client.write("pump", {"bar": 1})
+        assert "majority" in str(wait_for("the error", lambda: client.last_error))
+        is_answered.set()
+        assert client.flush(LONG_S)
+        assert client.last_error is None
+
+
+def test_a_spool_is_sent_in_small_requests_on_any_link(monkeypatch, tmp_path):
+    with Client(NOWHERE, spool=tmp_path / "s") as client:
+        client.write_many("pump", "bar", range(T, T + 20_000), [1.5] * 20_000)
+        client.close(0)
+    sizes = []
+    monkeypatch.setattr(base.RequestSize, "limit", lambda *_: base.BATCH_BYTES)
+    monkeypatch.setattr(connection.Connection, "call", lambda *given: sizes.append(given[2].ByteSize()))
+    with Client(NOWHERE, spool=tmp_path / "s") as client:
+        assert client.flush(LONG_S)
+    assert 60_000 < max(sizes) < 70_000
 
 
 def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
@@ -751,7 +781,8 @@ def test_a_damaged_spool_gives_what_is_readable_and_reports_the_rest(node, tmp_p
         if damage == "bit":
             data[data.index((T + 500).to_bytes(8, "little")) + 2] ^= 1
         else:
-            at = {"header": 0, "root": 5, "end": len(data) // 4096 - 1}.get(damage, 90) * 4096
+            # This leaf is behind the first batch, and before the pages that stay in SQLite's cache.
+            at = {"header": 0, "root": 5, "end": len(data) // 4096 - 1}.get(damage, 40) * 4096
             data[at : at + 4096] = b"" if damage == "end" else bytes(4096)
         with path.open("r+b") as file:
             file.truncate(file.write(data))

@@ -96,7 +96,7 @@ def test_a_full_spool_holds_five_million_numbers_in_100_mib_and_keeps_its_limit(
     assert (limit - 6 * 4_096) / spool.count <= base.SPOOL_BYTES_MAX / 5e6
 
 
-def test_a_full_spool_loses_refused_readings_first_and_then_the_oldest(tmp_path, caplog):
+def test_a_full_spool_loses_refused_readings_first_and_then_the_oldest(tmp_path):
     spool = Spool(tmp_path / "s", 100_000)
     spool.hold([floats(0, 3_000, base.series_of("barn", "level"))])
     spool.close()
@@ -105,7 +105,7 @@ def test_a_full_spool_loses_refused_readings_first_and_then_the_oldest(tmp_path,
     spool.settle()
     spool.add([floats(0, 4_100)])
     assert (spool.count, spool.losses) == (4_100, [])
-    assert "refused readings are lost" in caplog.text
+    assert "refused readings are lost" in spool.log_lines[0]
     spool.add([floats(4_100, 3_900)])
     (loss,) = spool.losses
     assert [time_ns - T for _, time_ns, _ in drain(spool)] == list(range(loss.readings, 8_000))

@@ -13,7 +13,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import raftberry_client as base
-from raftberry_client import FLOAT, INTEGER, TEXT, Column, Key
+from raftberry_client import EXACT_INTEGER, FLOAT, TEXT, Column, Key
 from raftberry_grpc.records import EPOCH, log
 
 NAME_BYTES_MAX: Final = 200
@@ -87,7 +87,7 @@ def typed(series: bytes, value: Any) -> tuple[Key, Any]:
     if hasattr(value, "__index__") and abs(int(value)) > EXACT_MAX:
         if not -(2**63) <= int(value) < 2**63:
             raise ValueError(f"{value} has more than 64 bits; write it as a float")
-        return (series, INTEGER), int(value)
+        return (series, EXACT_INTEGER), int(value)
     if not hasattr(value, "__float__") or isinstance(value, (bytes, complex)):
         raise TypeError(f"{'/'.join(base.names_of(series))}: {value!r} is neither a number nor a text")
     return (series, FLOAT), float(value)
@@ -141,12 +141,12 @@ def _column_of_numbers(series: bytes, times: list[int], numbers: list[Any]) -> C
     is_large = False
     if type(numbers[0]) is int:
         # The extremes tell whether floats hold all integers.
-        is_large = INTEGER in [typed(series, end(numbers))[0][1] for end in (min, max)]
+        is_large = EXACT_INTEGER in [typed(series, end(numbers))[0][1] for end in (min, max)]
     count = len(times)
     rows = array("q", bytes(16 * count))
     rows[0::2] = array("q", struct.pack(f"<{count}q", *times))
     rows[1::2] = array("q", struct.pack(f"<{count}{'q' if is_large else 'd'}", *numbers))
-    column = Column((series, INTEGER if is_large else FLOAT))
+    column = Column((series, EXACT_INTEGER if is_large else FLOAT))
     column.extend(rows.tobytes())
     return column
 

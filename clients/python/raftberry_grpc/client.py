@@ -25,7 +25,7 @@ from raftberry_grpc.credentials import ClientCredentials
 from raftberry_grpc.failures import NotServed, without_command_advice
 from raftberry_grpc.queries import Query, readings_of
 from raftberry_grpc.records import EPOCH, Change, Entry, Reading, Undelivered
-from raftberry_grpc.sending import Flushes, GrpcTransport, reports_to
+from raftberry_grpc.sending import Flushes, GrpcTransport, reports_to, trouble_of
 from raftberry_grpc.watches import KeyFeed, ReadingFeed, Watch
 
 Value = Union[SupportsFloat, str, None]
@@ -178,13 +178,10 @@ class Client:
     @property
     def last_error(self) -> errors.RaftberryError | None:
         """Why readings are waiting, and why the spool does not work. None if the cluster and the disk take them."""
-        failure, spool = self._outbox.delivery.failure, self._outbox.backlog.spool
+        error, spool = trouble_of(self._outbox.delivery), self._outbox.backlog.spool
         problem = spool.problem if spool else ""
-        if failure is None:
+        if error is None:
             return errors.Overloaded(problem) if problem else None
-        error = failure.__cause__
-        if not isinstance(error, errors.RaftberryError):
-            error = errors.OutcomeUnknown(f"sending has failed: {failure!r}")
         if problem:
             error = copy.copy(error)
             error.args = (f"{error}; and {problem}",)

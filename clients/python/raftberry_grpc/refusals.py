@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from contextlib import suppress
+
 from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
 
@@ -25,6 +28,7 @@ class Refusals:
 
         self._has_passing_trouble = False
         self._errors: dict[str, errors.RaftberryError] = {}
+        self._scope_fields: list[str] = []
 
     def add(self, error: errors.RaftberryError, *, is_repeatable: bool = True) -> bool:
         """Note an error, and return whether the next node may be asked."""
@@ -32,6 +36,8 @@ class Refusals:
         if not is_passing and not isinstance(error, _FINAL_AFTER_A_ROUND):
             return False
         self._has_passing_trouble |= is_passing and not isinstance(error, failures.Unreachable)
+        if "write_scopes" in error.fields:
+            self._scope_fields.append(error.fields["write_scopes"])
         self._errors[self.endpoint] = max(self._errors.get(self.endpoint, error), error, key=_rank)
         return True
 
@@ -69,7 +75,17 @@ class Refusals:
             return WrongAuthority(str(found[0]))
         if all(isinstance(one, failures.Unreachable) for one in found):
             return failures.no_node_answers([str(one) for one in found])
-        return max(found, key=_rank)
+        error = max(found, key=_rank)
+        if "write_scopes" in error.fields:
+            return error.with_fields(write_scopes=_united(self._scope_fields))
+        return error
+
+
+def _united(scope_fields: list[str]) -> str:
+    """Return the field with the scopes that any node grants. One that is cut off may lack a new one."""
+    with suppress(ValueError, TypeError):
+        return json.dumps(list(dict.fromkeys(scope for field in scope_fields for scope in json.loads(field))))
+    return "null"
 
 
 def _rank(error: errors.RaftberryError) -> int:

@@ -74,7 +74,7 @@ class GrpcTransport(base.Transport):
             return
         words = array("q", column.rows)
         kind, values = self._kind_to_send(column), words[1::2].tobytes()
-        if kind != column.kind:
+        if (kind == FLOAT) != (column.kind == FLOAT):
             numbers = (int(value) if kind == INTEGER else value for _, value in column)
             values = struct.pack(f"<{len(column)}{'q' if kind == INTEGER else 'd'}", *numbers)
         times = packed_field(readings, "time_unix_nano", words[0::2].tobytes())
@@ -144,6 +144,20 @@ def _divide_by_series(
         else:
             rest.append(column)
     return (named, rest) if named else None
+
+
+def trouble_of(delivery: base.Delivery) -> errors.RaftberryError | None:
+    """Return why the cluster does not confirm readings, or None if it does."""
+    failure = delivery.failure
+    if failure is not None:
+        if isinstance(failure.__cause__, errors.RaftberryError):
+            return failure.__cause__
+        return errors.OutcomeUnknown(f"sending has failed: {failure!r}")
+    if delivery.is_overdue:
+        return errors.OutcomeUnknown(
+            "no node has confirmed the readings yet: the cluster may have no majority, or the link is down or slow"
+        )
+    return None
 
 
 def reports_to(on_error: Callable[[Undelivered], object] | None) -> base.Reports:
