@@ -24,7 +24,8 @@ import errno
 import fnmatch
 import functools
 import hashlib
-import http.client
+import http
+import importlib
 import json
 import logging
 import math
@@ -46,8 +47,11 @@ import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FrameType
-from typing import Any, NamedTuple, Union
+from typing import TYPE_CHECKING, Any, NamedTuple, Union
 from urllib.parse import unquote, urlsplit
+
+if TYPE_CHECKING:
+    import http.client
 
 __all__ = ["Writer"]
 __version__ = "0.5.0"
@@ -1971,6 +1975,8 @@ class _Node:
     """One node's web port."""
 
     def __init__(self, text: str, token: str) -> None:
+        # Loaded only here: with the package email, it would cost each sensor that uses gRPC 1.5 MB.
+        importlib.import_module("http.client")
         self.name = text
         self.failed_s = -math.inf
         self._fingerprint = fingerprint_of(token)
@@ -2038,14 +2044,14 @@ class _Node:
             return http.client.HTTPConnection(*self.address, timeout=RESPONSE_TIMEOUT_S)
         if self._context is None:
             self._context = self._trusting()
-        return _EncryptedConnection(*self.address, self._context)
+        return http.client.HTTPSConnection(*self.address, timeout=RESPONSE_TIMEOUT_S, context=self._context)
 
     def _trusting(self) -> ssl.SSLContext:
         """Fetch the cluster's CA, and trust it only if the token names it. Nothing else is sent before."""
-        anyone = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        anyone = _NodeContext(ssl.PROTOCOL_TLS_CLIENT)
         anyone.check_hostname = False
         anyone.verify_mode = ssl.CERT_NONE
-        connection = _EncryptedConnection(*self.address, anyone)
+        connection = http.client.HTTPSConnection(*self.address, timeout=RESPONSE_TIMEOUT_S, context=anyone)
         try:
             connection.request("GET", "/ca.pem")
             response = connection.getresponse()
@@ -2058,22 +2064,17 @@ class _Node:
             raise Unreachable(f"it gives no CA: {response.status}") from error
         if not hashlib.sha256(der).digest().startswith(self._fingerprint):
             raise Unreachable("it belongs to another cluster than the token, or somebody is in between")
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context = _NodeContext(ssl.PROTOCOL_TLS_CLIENT)
         # The text may hold further certificates, which the hash does not cover.
         context.load_verify_locations(cadata=der)
         return context
 
 
-class _EncryptedConnection(http.client.HTTPConnection):
-    """HTTP over TLS to a node, whatever address it has."""
+class _NodeContext(ssl.SSLContext):
+    """Expects the name of a node in a certificate, whatever address the node has."""
 
-    def __init__(self, host: str, port: int, context: ssl.SSLContext) -> None:
-        super().__init__(host, port, timeout=RESPONSE_TIMEOUT_S)
-        self._context = context
-
-    def connect(self) -> None:
-        super().connect()
-        self.sock = self._context.wrap_socket(self.sock, server_hostname=_NODE_NAME)
+    def wrap_socket(self, sock: socket.socket, *_: Any, **__: Any) -> ssl.SSLSocket:
+        return super().wrap_socket(sock, server_hostname=_NODE_NAME)
 
 
 def divide_by_scopes(
