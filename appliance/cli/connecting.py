@@ -78,6 +78,8 @@ def _parse_endpoints(_: click.Context, __: click.Parameter, values: tuple[str, .
 def _store_token(context: click.Context, _: click.Parameter, text: str | None) -> None:
     """Validate --token and save it in the click context, where subcommands find it too."""
     if text:
+        # `$(cat FILE)` keeps the mark and the CR of a file from Windows.
+        text = text.removeprefix("\ufeff").strip()
         try:
             parse_token(text)
         except InvalidArgument as error:

@@ -8,8 +8,13 @@ from typing import Final
 
 import click
 
+from appliance.util.marked_text import first_line
+
 LINE_BYTES_MAX: Final = 4_096
 """The most bytes read as a password, so that a wrongly piped file does not fill memory."""
+
+URL_BYTES_MAX: Final = 1 << 16
+"""More than a node takes, so that a longer URL is refused and never cut."""
 
 
 def is_at_terminal() -> bool:
@@ -41,10 +46,15 @@ def confirm_at_terminal(question: str, *, yes: bool) -> None:
         confirm(question)
 
 
+def read_piped_line() -> str:
+    """Read the first line of stdin, such as a URL with a password."""
+    return os.fsdecode(first_line(sys.stdin.buffer, URL_BYTES_MAX)).strip()
+
+
 def ask_password(prompt: str) -> bytes:
     """Prompt for a password without echo, or read the first line of stdin if that is no terminal."""
     if sys.stdin is None:
         return b""
     if not sys.stdin.isatty():
-        return sys.stdin.buffer.readline(LINE_BYTES_MAX).rstrip(b"\r\n")
+        return first_line(sys.stdin.buffer, LINE_BYTES_MAX)
     return os.fsencode(click.prompt(prompt, default="", show_default=False, hide_input=True, err=True))

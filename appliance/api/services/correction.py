@@ -56,11 +56,13 @@ class CorrectionService(Service):
         outcome = await commit_correction(self._node, add_correction(correction), deadline_ns(context))
         correction = replace(correction, id=outcome.correction_id)
         state = self._node.state
+        series = state.corrections.present.of_series(correction.names)
+        warnings = _repeat_warning(correction, series.corrections), range_warning(state.alarms, series)
         return correction_pb2.AddCorrectionResponse(
             correction=_message(state.corrections.by_id.get(correction.id, correction)),
             index=outcome.index,
             term=outcome.term,
-            warning=range_warning(state.alarms, state.corrections.present.of_series(correction.names)),
+            warning="; ".join(filter(None, warnings)),
         )
 
     async def ListCorrections(
@@ -91,6 +93,18 @@ class CorrectionService(Service):
         return correction_pb2.DeleteCorrectionResponse(
             correction=_message(correction), index=outcome.index, term=outcome.term
         )
+
+
+def _repeat_warning(added: Correction, others: Sequence[Correction]) -> str:
+    """Warn of an earlier convert with the same figures for some of the same times. Other kinds do not add up."""
+    for one in others if added.kind is CorrectionKind.CONVERT else ():
+        is_equal = (one.factor, one.offset) == (added.factor, added.offset)
+        if one.id < added.id and is_equal and one.span.meets(added.span.first, added.span.last):
+            return (
+                f"correction {one.id} already converts readings of this span in the same way, and now both apply: "
+                f"`sudo raftberry correction delete {added.id}` undoes the repetition"
+            )
+    return ""
 
 
 async def commit_correction(node: AnyNode, operation: command_pb2.Operation, end_ns: int) -> OperationResult:

@@ -14,6 +14,7 @@ from appliance.cli.common import DurationType, given, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_ERROR
 from appliance.cli.output import Row, emit, emit_change, emit_one, set_result
+from appliance.cli.questions import read_piped_line
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.warnings import warn_of
 from appliance.errors import PermissionDenied
@@ -188,7 +189,7 @@ def test(context: click.Context, connection: Connection, name: str | None, outpu
 def _read_url() -> str:
     if sys.stdin.isatty():
         return str(click.prompt("URL", hide_input=True, err=True))
-    return sys.stdin.readline()
+    return read_piped_line()
 
 
 def _options(one: alarm_pb2.AlarmTargetState) -> Options:

@@ -7,6 +7,7 @@ from typing import BinaryIO, Final
 from appliance.errors import InvalidArgument
 from appliance.limits import MIB
 from appliance.node.access.passwords import parse_hash
+from appliance.util.marked_text import unmarked
 
 FILE_BYTES_MAX: Final = MIB
 
@@ -24,6 +25,7 @@ def read_password_file(file: BinaryIO) -> dict[str, str]:
     content = file.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
         raise InvalidArgument("file", f"it has more than {FILE_BYTES_MAX} bytes; no user was imported")
+    content = unmarked(content)
     hashes: dict[str, str] = {}
     has_hashes = any(line.count(b"$") >= 3 for line in content.splitlines())
     for number, line in enumerate(content.splitlines(), start=1):

@@ -10,6 +10,7 @@ import click
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, changed_field, emit_one
+from appliance.cli.questions import read_piped_line
 from appliance.cli.resets import warn_of_resets
 from appliance.rpc.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE
 from raftberry.v1 import mqtt_pb2
@@ -52,7 +53,7 @@ def set_source(
     Example: sudo raftberry mqtt source set mqtt://USER:PASSWORD@homeassistant.local --topic 'zigbee2mqtt/#'
     """
     request = mqtt_pb2.SetMqttSourceRequest(
-        url=sys.stdin.readline().strip() if url == "-" and sys.stdin else url,
+        url=read_piped_line() if url == "-" and sys.stdin else url,
         topics=topics,
         ca_pem=ca_pem.read_text("ascii", "ignore") if ca_pem else "",
     )

@@ -13,13 +13,13 @@ from __future__ import annotations
 
 import base64
 import binascii
-import codecs
 import hashlib
 from typing import BinaryIO, Final
 
 from msgspec import Struct
 
 from appliance.errors import InvalidArgument
+from appliance.util.marked_text import unmarked
 
 TOKEN_PREFIX: Final = "rbt1_"
 INVITE_PREFIX: Final = "rbj1_"
@@ -79,9 +79,7 @@ def parse_secret(text: str) -> Secret:
 
 def read_word(file: BinaryIO) -> str:
     """Return the text of a file that should hold one token or secret. PowerShell's `>` writes UTF-16."""
-    content = file.read(16 * _TEXT_LENGTH)
-    is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return content.decode("utf-16" if is_wide else "utf-8-sig", "replace").strip()
+    return unmarked(file.read(16 * _TEXT_LENGTH)).decode(errors="replace").strip()
 
 
 def hash_token(text: str) -> bytes:

@@ -55,3 +55,7 @@ def test_a_hash_of_home_assistants_add_on_becomes_one_that_every_version_checks(
 def test_only_a_file_without_hashes_gets_the_advice_to_hash_it() -> None:
     with pytest.raises(InvalidArgument, match="mosquitto_passwd -U"):
         read_password_file(BytesIO(b"a:hush\nb:hush"))
+
+
+def test_a_file_in_utf16_is_read() -> None:
+    assert read_password_file(BytesIO(f"küche:{HASH}\r\n".encode("utf-16"))) == {"küche": HASH}
