@@ -196,7 +196,7 @@ class ProtectedSeries:
             return ""
         return (
             f"mqtt: messages of limited users were left out: {first_few(parts)}. To allow one, give its user a filter "
-            "that matches the series' name, with “raftberry mqtt user set”"
+            "that matches the series' name, beside its others, with “raftberry mqtt user set”"
         )
 
 

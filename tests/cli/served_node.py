@@ -124,11 +124,13 @@ class ServedNode:
 
 
 @contextmanager
-def served_cluster(size: int, *, now_ns: int | None = None) -> Iterator[list[ServedNode]]:
+def served_cluster(size: int, *, now_ns: int | None = None, **options: Any) -> Iterator[list[ServedNode]]:
     """Run a cluster whose wall clock stands at now_ns. None: the machine's clock, which the commands use too."""
     with ExitStack() as stack:
         portal = stack.enter_context(start_blocking_portal())
-        nodes = stack.enter_context(portal.wrap_async_context_manager(memory_cluster(size, now_ns=now_ns)))
+        nodes = stack.enter_context(
+            portal.wrap_async_context_manager(memory_cluster(size, now_ns=now_ns, **options))
+        )
         served = [ServedNode(node, portal) for node in nodes]
         for one in served:
             stack.callback(one.stop)

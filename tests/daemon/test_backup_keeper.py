@@ -168,6 +168,8 @@ async def test_a_schedule_whose_node_is_no_member_is_a_problem(tmp_path: Path) -
     async with memory_node() as node, keeping(node, tmp_path):
         await node.commit(operations.set_backup_schedule(BackupSchedule("gone", "/media/usb", DAY_NS, 1)))
         assert node.status().alarms[-1].startswith("no fresh backup: gone wrote them and is no member")
+        await node.commit(operations.set_backup_schedule(None))
+        assert not any("backup" in text for text in node.status().alarms)
 
 
 async def test_the_reminder_rests_for_30_days_after_a_manual_backup_and_can_be_switched_off(

@@ -13,6 +13,7 @@ from appliance.node.status.status import Problem
 from appliance.state import StateMachine
 from appliance.state.descriptions.device_changes import is_hint
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MIN
+from appliance.times.text import format_time
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.util.shell import shell_command
 from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
@@ -53,8 +54,13 @@ def _of_change(change: ShownChange) -> Problem:
     if change.old_device:
         when = " once the new name has a reading" * change.is_waiting
         return Problem("device_renamed", f"{change.text}: {apply} joins their history{when}, or {dismiss}")
-    name = "/".join(next(iter(change.series)))
-    remedy = f"{apply} converts them" if change.conversion else "`raftberry correction convert` mends that"
+    names, at_ns = next(iter(change.series.items()))
+    name = "/".join(names)
+    # Without its end, a convert would spoil the readings in the new unit.
+    convert = shell_command(
+        "raftberry correction convert", *names, options=["--factor", "FACTOR", "--end", format_time(at_ns)]
+    )
+    remedy = f"{apply} converts them" if change.conversion else f"`{convert}` mends that"
     return Problem(
         "unit_changed",
         f"{change.text}, so the earlier readings of {name} are shown wrongly: {remedy}, or {dismiss}",

@@ -451,6 +451,12 @@ def test_a_store_full_of_keys_does_not_say_that_readings_wait(monkeypatch: pytes
         assert problem.endswith(
             f"dropping readings cannot make room enough, keys have {key_bytes} bytes: delete some"
         )
+        key_count = leader.core.state.key_count
+        submit(made, leader, *(delete_key(f"k{number}") for number in range(1, key_count)))
+        made.run_for(10_000)
+        assert (alarms_of(leader, "refusing"), leader.core.state.key_count) == ([], 1)
+        submit(made, leader, put_key("new", b"1"))
+        assert leader.core.state.key_count == 2
 
 
 def test_rounds_that_can_drop_nothing_come_ever_more_rarely(monkeypatch: pytest.MonkeyPatch) -> None:

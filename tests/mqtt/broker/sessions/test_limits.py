@@ -13,6 +13,7 @@ from appliance.mqtt.broker.sessions import router, subscriptions
 from appliance.mqtt.broker.sessions.connection import INPUT_BYTES_MAX
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX, Refusal
 from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.rpc.methods import DELETE_MQTT_CLIENTS, DELETE_RETAINED
 from appliance.state.broker.bounds import DELIVERY_BYTES
 from tests.mqtt.broker.codec import client_packets as wire
 from tests.mqtt.broker.sessions.rig import (
@@ -54,6 +55,10 @@ def test_at_the_limit_of_sessions_known_clients_and_clean_ones_get_in() -> None:
     assert reason_of(rig.connect("a", expiry_s=9, is_clean=True)) == reason_of(rig.connect("c")) == b"\0"
     rig.wait(1)
     assert rig.counts.refusals == {Refusal.SESSIONS: 1}
+    answers = []
+    rig.broker.answer_owner(DELETE_MQTT_CLIENTS.request(selection={"client_id": "b"}), answers.append)
+    rig.wait(1)
+    assert (answers[0].deleted_count, reason_of(rig.connect("d", expiry_s=9))) == (1, b"\0")
 
 
 @pytest.mark.parametrize("bounds", [{"wills_max": 2}, {"will_bytes_max": 16}])
@@ -349,3 +354,7 @@ def test_retained_messages_near_their_limit_are_a_problem(bounds: dict[str, int]
         assert not rig.broker.problems()
         rig.connect().publish(topic, retain=True)
     assert "take 80 % of their limit" in rig.broker.problems()[0].text
+    answers = []
+    rig.broker.answer_owner(DELETE_RETAINED.request(selection={"filter": "a"}), answers.append)
+    rig.wait(1)
+    assert (answers[0].deleted_count, rig.broker.problems()) == (1, [])
