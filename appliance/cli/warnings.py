@@ -15,15 +15,21 @@ from raftberry_grpc.failures import NotServed, Unanswered
 
 def warn_of(connection: Connection, **request: Any) -> bool:
     """Print the warnings for these fields of a ListWarningsRequest. Return False if the node is too old or too slow."""
+    warnings = fetch_warnings(connection, **request)
+    show_warnings(warnings or ())
+    return warnings is not None
+
+
+def fetch_warnings(connection: Connection, **request: Any) -> list[ChangeWarning] | None:
+    """Return the node's warnings. If it is too old or too slow, say so and return None."""
     try:
-        show_warnings(connection.call(LIST_WARNINGS, LIST_WARNINGS.request(**request)).warnings)
+        return list(connection.call(LIST_WARNINGS, LIST_WARNINGS.request(**request)).warnings)
     except (InvalidArgument, PermissionDenied):
-        pass  # The request itself is refused too, and its error names the right method and field.
+        return []  # The request itself is refused too, and its error names the right method and field.
     except (NotServed, Overloaded, Unanswered) as error:
         reason = "the node is of an earlier version" if isinstance(error, NotServed) else error
         note(f"what else this affects is not known: {reason}")
-        return False
-    return True
+        return None
 
 
 def show_warnings(warnings: Iterable[ChangeWarning]) -> None:

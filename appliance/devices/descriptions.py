@@ -9,6 +9,7 @@ from typing import Final
 from appliance.devices.description import Description, Layer
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.merge import merged, of_roll_up, series_layer
+from appliance.names.buckets import prefix_in
 from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
 from appliance.state.descriptions.layer import EMPTY
@@ -36,7 +37,12 @@ class Descriptions:
     def version(self) -> Hashable:
         """A value that changes when any description may have changed, or a series was created or deleted."""
         state = self._state
-        return state.descriptions.version, state.series_version, state.elapsed_ns // TEXTS_READ_EVERY_NS
+        return (
+            state.descriptions.version,
+            state.series_version,
+            state.elapsed_ns // TEXTS_READ_EVERY_NS,
+            tuple(state.settings.separated.values()),
+        )
 
     def describe(self, sensor: str, metric: str, *, without_owner: bool = False) -> Description:
         """Return the device, display name, unit and kind of a series, which need not exist.
@@ -81,6 +87,7 @@ class Descriptions:
             sensor,
             metric,
             unit=numbers.unit if numbers else "" if text else self._state.unit_of_roll_ups(sensor, metric),
+            prefix=prefix_in(self._state.settings.separated, sensor),
             origins=series.origins if series else (),
             is_text=text is not None,
             value=numbers.last_value if numbers and numbers.value_type else None,

@@ -25,6 +25,9 @@ class SeriesFacts(Struct, frozen=True):
     unit: str = ""
     """The unit that was stored with the series, or empty. It wins over a well-known one."""
 
+    prefix: str = ""
+    """The beginning of the sensor's name that stands for a separated database."""
+
     origins: Sequence[Origin] = ()
     is_text: bool = False
     """Whether the name has text and no numbers."""

@@ -43,10 +43,25 @@ def names_test(separated: Separated, buckets: Collection[Bucket]) -> Callable[[s
     return (lambda sensor, _: sensor.startswith(prefixes) != is_shared) if prefixes else None
 
 
-def separating_command(first: Bucket, second: Bucket) -> str:
-    """Return the command that keeps two buckets apart. It leaves a default policy with its database."""
+def prefix_in(separated: Separated, sensor: str) -> str:
+    """Return the prefix of a sensor's name, or "". One of the default form outlasts `database share`."""
+    if sensor.startswith(tuple(separated.values())):
+        return next(filter(sensor.startswith, separated.values()))
+    return sensor[: sensor.find("/") + 1] if sensor.startswith("db:") else ""
+
+
+def separating_advice(first: Bucket, second: Bucket) -> str:
+    """Return the quoted command that keeps two buckets apart.
+
+    A default policy must stay with its database. No line or export says which that is: `autogen` need not be.
+    """
     command = "sudo raftberry database separate"
     if first.database != second.database:
-        return shell_command(command, second.database or first.database)
-    policy = first.policy if second.policy in ("", "autogen") else second.policy
-    return shell_command(command, second.database, options=["--policy", policy])
+        return f"`{shell_command(command, second.database or first.database)}`"
+    if first.policy and second.policy:
+        return (
+            f"`{shell_command(command, second.database, options=['--policy', 'NAME'])}` (NAME is the one that is not "
+            "the default in InfluxDB's SHOW RETENTION POLICIES)"
+        )
+    named = shell_command(command, second.database, options=["--policy", first.policy or second.policy])
+    return f"`{named}` (unless that policy is the default)"

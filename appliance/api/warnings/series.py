@@ -55,7 +55,7 @@ async def delete_warnings(
     if names := ["/".join(one) for one in successors - ended]:
         yield ChangeWarning(
             code="successor_loses_history",
-            text=f"these readings are also the earlier history of {_some(names)}; that goes too",
+            text=f"these readings are also the earlier history of {some_names(names)}; that goes too",
         )
     if count := sum(one.names in ended or one.old_names in ended for one in corrections):
         yield ChangeWarning(
@@ -65,7 +65,7 @@ async def delete_warnings(
         node, gone, {sensor: kept[sensor] async for sensor in yielding(sensors)}
     ):
         yield ChangeWarning(
-            code="alarms_unwatched", text=f"alarms stay, with nothing to watch: {_some(names)}"
+            code="alarms_unwatched", text=f"alarms stay, with nothing to watch: {some_names(names)}"
         )
 
 
@@ -110,6 +110,6 @@ async def meter_warnings(node: AnyNode, wanted: Policy) -> AsyncIterator[ChangeW
         )
 
 
-def _some(names: Collection[str]) -> str:
+def some_names(names: Collection[str]) -> str:
     more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
     return ", ".join(nsmallest(NAMED_MAX, names)) + more

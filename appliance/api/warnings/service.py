@@ -13,6 +13,7 @@ from appliance.api.services.ignored_series import deletable, key_slices
 from appliance.api.services.mqtt import valid_filters
 from appliance.api.services.mqtt_ignore import rule_of
 from appliance.api.slices import result_batches
+from appliance.api.warnings.databases import database_warnings
 from appliance.api.warnings.forecasts import only_copy_warnings
 from appliance.api.warnings.series import delete_warnings
 from appliance.errors import Overloaded
@@ -47,6 +48,8 @@ class WarningService(Service):
                 found = [*await self._of_deletes(request), *self._of_settings(request)]
                 if request.HasField("delete_retained"):
                     found += [one async for one in self._of_retained(request.delete_retained)]
+                if request.HasField("set_database"):
+                    found += [one async for one in database_warnings(self._node, request.set_database)]
                 return ListWarningsResponse(warnings=found)
         except TimeoutError as error:
             raise Overloaded("too many series to look through in this time; name fewer") from error

@@ -9,6 +9,8 @@ import click
 from appliance.cli.common import output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import changed_field, emit, emit_one
+from appliance.cli.questions import confirm_at_terminal
+from appliance.cli.warnings import fetch_warnings, show_warnings
 from appliance.names.from_tags import sensor_name
 from appliance.rpc.methods import LIST_DATABASES, SET_DATABASE
 from raftberry.v1.database_pb2 import Database, ListDatabasesRequest, SetDatabaseRequest
@@ -17,6 +19,7 @@ from raftberry_grpc.connection import Connection
 _policy_option: Final = click.option(
     "--policy", default="", metavar="NAME", help="Only this retention policy."
 )
+_yes_option: Final = click.option("--yes", is_flag=True, help="Do not ask after a warning.")
 
 
 @click.group()
@@ -36,33 +39,40 @@ def database() -> None:
     metavar="TEXT",
     help="The beginning of its sensors' names.  [default: db:NAME/ or db:NAME:POLICY/]",
 )
+@_yes_option
 @pass_connection
 @output_option
-def separate(connection: Connection, name: str, policy: str, prefix: str | None, output: str) -> None:
+def separate(
+    connection: Connection, name: str, policy: str, prefix: str | None, yes: bool, output: str
+) -> None:
     """Give a database series of its own, for line protocol, import and InfluxQL. Stored series keep their names.
+
+    It first says which history, alarms and tokens stay behind, and how to take them along.
 
     \b
     Example: raftberry database separate home --policy daily
     """
     prefix = prefix or sensor_name(f"db:{name}:{policy}/" if policy else f"db:{name}/")
-    response = connection.call(
-        SET_DATABASE, SetDatabaseRequest(database=Database(name=name, policy=policy, prefix=prefix))
-    )
+    wanted = Database(name=name, policy=policy, prefix=prefix)
+    _warn(connection, wanted, "Keep it apart?", yes=yes)
+    response = connection.call(SET_DATABASE, SetDatabaseRequest(database=wanted))
     emit_one({"database": name, "policy": policy, "prefix": prefix} | changed_field(response), output)
 
 
 @database.command()
 @click.argument("name")
 @_policy_option
+@_yes_option
 @pass_connection
 @output_option
-def share(connection: Connection, name: str, policy: str, output: str) -> None:
+def share(connection: Connection, name: str, policy: str, yes: bool, output: str) -> None:
     """Undo `separate`. The series with its prefix stay, and InfluxQL then finds them beside the shared ones.
 
     \b
     Example: raftberry database share balcony
     """
     request = SetDatabaseRequest(database=Database(name=name, policy=policy))
+    _warn(connection, request.database, "Share its series again?", yes=yes)
     connection.call(SET_DATABASE, request, is_repeatable=False)
     emit_one({"database": name, "policy": policy}, output)
 
@@ -82,3 +92,10 @@ def list_databases(connection: Connection, output: str) -> None:
         ("database", "policy", "prefix"),
         output,
     )
+
+
+def _warn(connection: Connection, wanted: Database, question: str, *, yes: bool) -> None:
+    warnings = fetch_warnings(connection, set_database=wanted)
+    show_warnings(warnings or ())
+    if warnings is None or warnings:
+        confirm_at_terminal(question, yes=yes)

@@ -118,7 +118,7 @@ def forward(
             if as_written:
                 require_text(connection, "--as-written", say=note)
                 origins = WrittenOrigins(connection, sensor, metric)
-                line_format = WrittenLineFormat(tags, find_dialect, origins.of, say=note)
+                line_format = WrittenLineFormat(tags, find_dialect, origins.of, say=note, sensors=sensor)
             position_name = claim_name(connection, name, destination, say=note)
             forwarding = Forwarding(
                 connection,

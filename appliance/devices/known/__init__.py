@@ -13,6 +13,7 @@ from appliance.devices.known.home_assistant import describe_entity
 from appliance.devices.known.keys import layer_of, row_by_words
 from appliance.devices.known.programs import describe_program
 from appliance.devices.known.table import table as read_table
+from appliance.names.buckets import prefixed
 
 _TAG_KEY: Final = re.compile(r"(?:\A|/)[\w.%-]++=")
 _ESCAPE: Final = re.compile("%(2A|3F|5B|3D)")
@@ -27,10 +28,28 @@ def describe_known(series: SeriesFacts) -> Layer:
 
     If no program matches, the sensor is the device.
     """
-    layer = describe_entity(series) or describe_program(series) or _describe_any(series)
+    known = (
+        _describe_separated(series) if series.prefix else describe_entity(series) or describe_program(series)
+    )
+    layer = known or _describe_any(series)
     if "%" in series.sensor or "%" in series.metric:
         return replace(layer, device_name=_unescaped(layer.device_name), name=_unescaped(layer.name))
     return layer
+
+
+def _describe_separated(series: SeriesFacts) -> Layer | None:
+    """Describe a series as without its prefix, but in a device that no other database shares."""
+    prefix = series.prefix
+    bare = replace(
+        series,
+        sensor=series.sensor.removeprefix(prefix),
+        text_at=lambda sensor, metric: series.text_at(prefix + sensor, metric),
+        has_series=lambda sensor, metric: series.has_series(prefix + sensor, metric),
+    )
+    layer = describe_entity(bare)
+    if layer is None and (layer := describe_program(bare)):
+        layer = replace(layer, device_name=f"{layer.device_name} ({prefix.removeprefix('db:').rstrip('/')})")
+    return layer and replace(layer, device=prefixed(prefix, layer.device or bare.sensor))
 
 
 def _unescaped(name: str | None) -> str | None:

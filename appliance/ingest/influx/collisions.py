@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 
 from appliance.ingest.readings import Column
-from appliance.names.buckets import Bucket, prefix_of, separating_command
+from appliance.names.buckets import Bucket, prefix_of, separating_advice
 from appliance.names.from_tags import sensor_name
 from appliance.node.status.status import Problem
 from appliance.state import StateMachine
@@ -65,7 +65,8 @@ class Collisions:
             if is_shared and now_ns - then_ns < DAY_NS and (name := state.origins.name_of(ref)):
                 text = (
                     f"the databases {sensor_name(str(first))} and {sensor_name(str(second))} both write series {name}, "
-                    f"which keeps one value per time: `{separating_command(first, second)}` keeps them apart"
+                    f"which keeps one value per time: {separating_advice(first, second)} keeps them apart from "
+                    "then on, and says how to take history and alarms along"
                 )
                 return [Problem("databases_collide", text)]
         return []

@@ -117,14 +117,14 @@ class PatternCheck:
 
 
 def _warning(rule: Rule, pattern: str) -> str:
-    command = shell_command("raftberry alarm set", rule.name, pattern, options=_options(rule))
+    command = shell_command("raftberry alarm set", rule.name, pattern, options=options_of(rule))
     return (
         f"alarm {rule.name} matches no series: its pattern was read as sensor {rule.sensor!r}, metric "
         f"{rule.metric!r}. To watch the series that have the slash in their name: {command}"
     )
 
 
-def _options(rule: Rule) -> list[str]:
+def options_of(rule: Rule) -> list[str]:
     """Return the options of `raftberry alarm set` that give this rule."""
     if rule.is_silence:
         words = ["--silent", format_duration(rule.for_ns)]

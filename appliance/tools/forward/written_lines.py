@@ -11,9 +11,18 @@ from functools import lru_cache
 from typing import Final
 
 from appliance.client.texts import numbers_of
+from appliance.names.from_tags import series_name
 from appliance.names.origins import FieldType, Origin
+from appliance.names.spelling import composed
 from appliance.tools.forward.lines import PREFIX_CACHE_SIZE, Dialect, LineFormat
+from appliance.util.shell import shell_word
 from raftberry.v1 import reading_pb2
+
+PREFIX_TAG: Final = "raftberry_prefix"
+"""Tells the lines of a separated database from equal ones of other databases, which would replace them."""
+
+_KEPT_CHARACTERS: Final = 20
+"""So many characters follow even the longest prefix in a name that was shortened."""
 
 _INTEGER_END: Final = 1 << 63
 _UNSIGNED_END: Final = 1 << 64
@@ -31,11 +40,15 @@ class WrittenLineFormat(LineFormat):
         origins_of: Callable[[reading_pb2.Readings], tuple[Origin, ...]],
         *,
         say: Callable[[str], None],
+        sensors: str = "*",
     ) -> None:
+        """`sensors` is the glob of those that are forwarded."""
         super().__init__(tags, find_dialect)
         self._origins_of = origins_of
         self._say = say
         self._prefixes = lru_cache(PREFIX_CACHE_SIZE)(self._origin_prefixes)
+        self._sensors = composed(sensors)
+        self._apart = lru_cache(PREFIX_CACHE_SIZE)(self._origins_apart)
         self._reported: set[str] = set()
 
     def lines(self, readings: reading_pb2.Readings) -> list[str]:
@@ -44,7 +57,7 @@ class WrittenLineFormat(LineFormat):
             self.text_left_out += len(readings.text_value)
             self._say_once("VictoriaMetrics would make a number of a text, so text is left out", readings)
             return []
-        origins = self._origins_of(readings)
+        origins = self._apart(readings.sensor, self._origins_of(readings))
         prefixes = self._prefixes(origins)
         if len(prefixes) > 1:
             self._say_once("a series with several origins is sent with each of them", readings)
@@ -67,6 +80,27 @@ class WrittenLineFormat(LineFormat):
             for prefix, kind in prefixes.items()
             for value, time in finite
         ]
+
+    def _origins_apart(self, sensor: str, origins: tuple[Origin, ...]) -> tuple[Origin, ...]:
+        """Tag the origins of a separated database, unless it is forwarded by itself."""
+        prefixes = [_database_prefix(sensor, one) for one in origins]
+        prefix = max(prefixes, key=len, default="")
+        if self._sensors.startswith(prefix):
+            return origins
+        if prefix not in self._reported:
+            self._reported.add(prefix)
+            self._say(
+                f"the lines of a separate database get the tag {PREFIX_TAG}={prefix}; to send them unchanged to a "
+                f"database of their own, forward them with --sensor {shell_word(prefix + '*')}"
+            )
+        tagged = tuple(
+            Origin(measurement, (*tags, (PREFIX_TAG, prefix + dict(tags).get(PREFIX_TAG, ""))), field, kind)
+            for measurement, tags, field, kind in origins
+        )
+        # Raftberry does not name Home Assistant's series by further tags. The default form keeps them apart there.
+        if _sensor_of(tagged[0]) == _sensor_of(origins[0]) and self._dialect() is Dialect.RAFTBERRY:
+            return ()
+        return tagged
 
     def _origin_prefixes(self, origins: tuple[Origin, ...]) -> dict[str, FieldType]:
         """Map the line prefix of each origin to its field type.
@@ -93,6 +127,18 @@ class WrittenLineFormat(LineFormat):
         if text not in self._reported:
             self._reported.add(text)
             self._say(f"{text}: first {readings.sensor}/{readings.metric}")
+
+
+def _sensor_of(origin: Origin) -> str:
+    return composed(series_name(origin.measurement, dict(origin.tags), origin.field)[0])
+
+
+def _database_prefix(sensor: str, origin: Origin) -> str:
+    """Return what stands before the name that a line gives. Unlike the settings, that outlasts `database share`."""
+    sensor, bare = composed(sensor), _sensor_of(origin)
+    if sensor.endswith(bare):
+        return sensor.removesuffix(bare)
+    return sensor[: max(sensor.find(bare[:_KEPT_CHARACTERS]), 0)]
 
 
 def _quoted(text: str) -> str:

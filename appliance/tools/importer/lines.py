@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from appliance.ingest import readings as parsed
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
-from appliance.names.buckets import Bucket, separating_command
+from appliance.names.buckets import Bucket, separating_advice
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, head_of, open_bytes
 from appliance.tools.importer.readings import Readings
@@ -224,7 +224,7 @@ class _FileReader:
             if first.policy != name:
                 raise FileRefused(
                     f"it has the retention policies {quoted(first.policy)} and {quoted(name)}: choose one with "
-                    f"--policy NAME, or first keep them apart: {separating_command(first, bucket)}"
+                    f"--policy NAME, or first keep them apart: {separating_advice(first, bucket)}"
                 )
         else:
             self._is_in_ddl = directive == b"DDL"

@@ -7,7 +7,7 @@ from typing import Final
 
 from appliance.errors import ConditionFailed
 from appliance.limits import KIB, ORIGIN_BYTES_MAX, ORIGINS_PER_REQUEST_MAX
-from appliance.names.buckets import Bucket, Separated, separating_command
+from appliance.names.buckets import Bucket, Separated, separating_advice
 from appliance.names.origins import decode_origin, texts_of
 from appliance.rpc.methods import ADD_ORIGINS, LIST_DATABASES
 from appliance.tools.importer.collected import Collected
@@ -39,7 +39,7 @@ def describe_buckets(collected: Collected, tables: Sequence[TablePlan]) -> Itera
     for (first, second), name in shared.items():
         yield (
             f"  warning: the databases {first} and {second} share series, such as {name}. Unless one only continues "
-            f"the other, first type: {separating_command(first, second)}"
+            f"the other, first type: {separating_advice(first, second)}"
         )
     if merged := [
         one.name for one in collected.present() if len({decode_origin(each).tags for each in one.origins}) > 1

@@ -8,7 +8,7 @@ from itertools import groupby, zip_longest
 from msgspec import Struct
 
 from appliance.limits import TEXT_BYTES_MAX
-from appliance.names.buckets import Bucket, separating_command
+from appliance.names.buckets import Bucket, separating_advice
 from appliance.times.text import format_time
 from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
@@ -228,8 +228,8 @@ def describe_changes(counts: Written, *, keeps_stored: bool) -> Iterator[str]:
         bucket = counts.mixed.buckets[0]
         yield (
             f"warning: {counts.mixed.name} has other readings in the span of those of {bucket}. If they are of "
-            f"another database, first type `{separating_command(Bucket(), bucket)}`; if of another policy, "
-            "add --policy NAME to that"
+            f"another database, first type {separating_advice(Bucket(), bucket)}; if of another policy, "
+            "add --policy NAME to that, unless this is the default one"
         )
     if counts.converted:
         yield (

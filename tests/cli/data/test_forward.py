@@ -325,6 +325,15 @@ def test_as_written_has_its_own_position_and_looks_up_new_series(node, raftberry
     assert receiver.lines == {f'cpu,host=pi mode="eco" {THEN}': 1}
 
 
+def test_as_written_keeps_the_twins_of_two_databases(node, raftberry: Raftberry, receiver):
+    for sensor in ("pi", "db:a/pi"):
+        node.store(sensor, "cpu.used", {THEN: 1.0}, origin("used", FieldType.FLOAT))
+    assert raftberry("forward", receiver.url, "--once", "--as-written").status == 0
+    assert receiver.lines == {
+        f"cpu,host=pi{tag} used=1.0 {THEN}": 1 for tag in ("", ",raftberry_prefix=db:a/")
+    }
+
+
 def test_origins_are_listed_again_after_fifty_times_as_long_as_that_took(node):
     write(node, "pi", "cpu.used", THEN)
     old = reading_pb2.Readings(sensor="pi", metric="cpu.used")

@@ -6,6 +6,7 @@ import math
 
 import pytest
 
+from appliance.names.buckets import prefixed
 from appliance.names.origins import FieldType, Origin
 from appliance.tools.forward.lines import Dialect, LineFormat
 from appliance.tools.forward.written_lines import WrittenLineFormat
@@ -87,3 +88,24 @@ def test_a_written_tag_is_not_replaced():
 def test_nan_is_counted_and_left_out():
     lines, _ = written(origin(FieldType.INTEGER))
     assert (lines.lines(one(value=math.nan)), lines.left_out) == ([], 1)
+
+
+@pytest.mark.parametrize("host", ["pi", "p" * 199])
+@pytest.mark.parametrize(("sensors", "tag"), [("*", ",raftberry_prefix=db:a/"), ("db:a/*", "")])
+def test_a_separate_database_is_tagged_unless_it_is_sent_alone(host, sensors, tag):
+    said = []
+    origins = (origin(FieldType.FLOAT, host=host),)
+    form = WrittenLineFormat(
+        {}, lambda: Dialect.INFLUXDB, lambda _: origins, say=said.append, sensors=sensors
+    )
+    readings = one(value=1.0)
+    readings.sensor = prefixed("db:a/", host)
+    assert form.lines(readings) == [f"cpu,host={host}{tag} used=1.0 7\n"]
+    assert len(said) == bool(tag)
+
+
+def test_an_entity_of_a_separate_database_keeps_its_name_in_another_cluster():
+    form, _ = written(origin(FieldType.FLOAT, domain="sensor", entity_id="a"), dialect=Dialect.RAFTBERRY)
+    readings = one(value=1.0)
+    readings.sensor = "db:a/sensor.a"
+    assert form.lines(readings) == ["m,sensor=db:a/sensor.a value=1.0 7\n"]
