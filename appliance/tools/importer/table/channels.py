@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from appliance.tools.importer.numbers import GAPS, Kind
@@ -52,7 +53,7 @@ def find_channels(
     starts.sort(key=max)
     others = [index for index in range(len(names)) if index not in taken]
     readings = {index for index in others if names[index] and _may_hold_readings(table.columns[index])}
-    channels = _by_position(starts, others, readings)
+    channels = _by_position(starts, _leading_count(names, starts), others, readings)
     labelled_channels = _by_label(names, starts, sorted(readings))
     # In `Temp 1,Time 1,Temp 2,Time 2,Battery`, the position alone would give Temp 2 the wrong times.
     pairs = zip(channels, labelled_channels, strict=False)
@@ -132,9 +133,21 @@ def _parts(name: str) -> set[str]:
     return words_of(name).union(_DIGITS.findall(name))
 
 
-def _by_position(starts: Sequence[TimeColumns], others: Sequence[int], readings: set[int]) -> list[Channel]:
+def _leading_count(names: Sequence[str], starts: Sequence[TimeColumns]) -> int:
+    """Return how many columns of the same names stand before each channel's times, as in `Value,Time,Status`."""
+    firsts = list(map(min, starts))
+    room = min(right - left - 1 for left, right in pairwise([-1, *firsts]))
+    count = 0
+    while count < room and len({frozenset(_stem(names[first - count - 1])) for first in firsts}) == 1:
+        count += 1
+    return count
+
+
+def _by_position(
+    starts: Sequence[TimeColumns], leading_count: int, others: Sequence[int], readings: set[int]
+) -> list[Channel]:
     """Give each channel the columns after its times, or else before them. Empty if that leaves one without readings."""
-    edges = list(map(max, starts))
+    edges = [min(times) - leading_count - 1 if leading_count else max(times) for times in starts]
     between: list[set[int]] = [set() for _ in range(len(starts) + 1)]
     for index in others:
         between[bisect_left(edges, index)].add(index)

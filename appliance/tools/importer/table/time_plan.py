@@ -187,6 +187,8 @@ def plan_channel_times(
     fitting = replace(
         options,
         skips_bad_cells=True,
+        # A logger may write 0 for a channel that it has not read. No unit fits that.
+        time_unit=options.time_unit or (first.unit if first.unit in WALL_UNITS else BY_SIZE),
         time_format=options.time_format if has_format else "",
         counts_hours=options.counts_hours and is_alike,
     )

@@ -23,6 +23,7 @@ def metrics(folder, *lines, **options):
         ("Time A,oven,Time B,hall", f"{A},1,{B},2", "oven", "hall", {}),
         ("oven_time,oven,hall_time,hall", f"{A},1,{B},2", "oven", "hall", {}),
         ("Date,gas,,Read on,water", f"{A},1,,{B},2", "gas", "water", {}),
+        ("V,Time,Status,V,Time,Status", f"1,{A},ok,2,{B},ok", "V", "V 2", {}),
         ("a,Time,b,Time", f"1,{A},2,{B}", "a", "b", {}),
         ("T1,Time 1,T2,Time 2,Note", f"1,{A},2,{B},ok", "T1", "T2", {}),
         ("Time 1,Time 2,T1,T2", f"{A},{B},1,2", "T1", "T2", {}),
@@ -69,6 +70,11 @@ def test_a_reading_without_its_time_is_named_and_gets_no_other(tmp_path, cell):
     found, report = read_with_report(tmp_path, f"time,a,time 2,b\n{A},1,{B},2\n{C},3,{cell},4\n")
     assert found["logger", "b"] == [(B, 2)]
     assert any(note.startswith("warning") and "line 3" in note for note in report.notes)
+
+
+def test_the_time_0_of_a_channel_gives_no_reading_and_no_refusal(tmp_path):
+    found = metrics(tmp_path, "time,a,time 2,b", "1768298400,1,0,0", "1768384805,2,1768471209,3")
+    assert found == {"a": [(A, 1), (B, 2)], "b": [(C, 3)]}
 
 
 def test_a_scan_across_midnight_ends_on_the_next_day(tmp_path):
