@@ -175,6 +175,7 @@ def make_web_server(
         posts=posts,
         tls=tls,
         is_tls_optional=is_tls_optional,
+        is_any_family=True,
         public_url=public_url,
         arrivals=node.arrivals,
     )

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import socket
 from collections.abc import Callable
+from pathlib import Path
 
 import httpx
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.process.support.client import write
 from tests.process.support.logins import fetch
+from tests.process.support.network import in_network
 from tests.process.support.nodes import Cluster, Node, wait_for
 
 
@@ -95,3 +98,14 @@ def test_readyz_explains_that_a_node_waits_for_its_founders(
     text = wait_for("the web port", reason, timeout_s=60)
     assert text.startswith("not ready: this node is founding: waiting for the other founders")
     assert metric(node, "raftberry_role")[frozenset({("role", "founding")})] == 1
+
+
+@in_network
+def test_the_web_port_has_both_families_unless_a_proxy_holds_one(tmp_path: Path) -> None:
+    with Node("n1", tmp_path / "n1", web_address="0.0.0.0:7442") as node:
+        with socket.create_server(("::", 7442), family=socket.AF_INET6):
+            node.serve()
+        node.kill()
+        node.serve()
+        for host in ("127.0.0.1", "[::1]"):
+            assert httpx.get(f"http://{host}:7442/metrics", trust_env=False, timeout=120).status_code == 200

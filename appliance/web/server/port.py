@@ -66,6 +66,7 @@ class WebServer:
         posts: PlainPosts | None = None,
         tls: Callable[[str], ssl.SSLContext] | None = None,
         is_tls_optional: bool = False,
+        is_any_family: bool = False,
         public_url: str = "",
         option: str = "web.address",
         connections_max: int = 0,
@@ -74,7 +75,7 @@ class WebServer:
         """Take the settings of the port.
 
         `tls` returns the context for the address at which a connection arrived. Without it the port is not encrypted.
-        With `is_tls_optional`, it answers plain HTTP too.
+        With `is_tls_optional`, it answers plain HTTP too. With `is_any_family`, a wildcard means IPv4 and IPv6.
         `option` is the configuration option that holds the address.
         `connections_max` of 0 means CONNECTIONS_MAX. `posts` answers plain requests in place of `app`.
         `arrivals` records the clients whose encryption fails.
@@ -83,6 +84,7 @@ class WebServer:
         self._address = address
         self._tls = tls
         self._is_tls_optional = is_tls_optional
+        self._is_any_family = is_any_family
         self._public_url = public_url
         self._option = option
         self._arrivals = arrivals or Arrivals()
@@ -129,7 +131,7 @@ class WebServer:
         logging.getLogger("uvicorn.error").setLevel(logging.CRITICAL)
         self._config.load()
         try:
-            listeners = listening_sockets(self._address, backlog=self._connections_max)
+            listeners = self._listen()
         except OSError as error:
             raise ConfigurationError(
                 f"{self._option} {self._address} cannot be opened: another process uses the port, or the host is none "
@@ -141,6 +143,15 @@ class WebServer:
         log.info(
             "%s port opened address=%s port=%d tls=%s", self._name, self._address, self.port, bool(self._tls)
         )
+
+    def _listen(self) -> list[socket.socket]:
+        try:
+            return listening_sockets(
+                self._address, backlog=self._connections_max, is_any_family=self._is_any_family
+            )
+        except OSError:
+            # The owner's proxy may hold the port for the other family.
+            return listening_sockets(self._address, backlog=self._connections_max)
 
     async def stop(self) -> None:
         """Close the port. Answers in progress have STOP_S to complete. Further calls do nothing."""
