@@ -174,7 +174,8 @@ async def _open_channel(
     arguments: list[Option] = [
         *_keepalive(options),
         connect_timeout(options.hello_timeout_s),
-        ("grpc.default_authority", address),
+        # gRPC checks this against the certificate too, which need not name the address.
+        ("grpc.default_authority", credentials.host_of(member_id) if credentials else address),
     ]
     if credentials is None:
         return open_aio_channel(target, options=arguments)

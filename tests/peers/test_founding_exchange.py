@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+from pathlib import Path
 
 import pytest
 
 from appliance.errors import DataDirectoryRefused
-from appliance.model import MemberId
+from appliance.model import ClusterId, MemberId
 from appliance.peers import Founder, Founding, FoundingDesk, PeerServer, found_cluster
+from appliance.peers.credentials import PeerCredentials
+from appliance.peers.wire import FOUND, call_peer
+from appliance.security.keyring import Keyring
 
 NAMES = ("node-1", "node-2", "node-3")
 
@@ -77,3 +81,18 @@ async def test_a_founder_that_lost_its_data_is_refused_and_one_that_kept_its_id_
     assert await sites[1].found(addresses) == founding
     for site in sites[:2]:
         await site.server.stop()
+
+
+async def test_a_node_answers_at_an_address_that_its_certificate_lacks(tmp_path: Path) -> None:
+    keyring = Keyring(tmp_path)
+    keyring.found(ClusterId(1))
+    keyring.ensure(cluster_id=ClusterId(1), member_id=MemberId(7), name="a", hosts=[])
+    credentials = PeerCredentials(lambda: keyring.material, ClusterId(1))
+    desk = FoundingDesk("a", MemberId(7), [])
+    server = PeerServer("127.0.0.1:0", desk.answer, credentials=credentials)
+    await server.start()
+    try:
+        address = f"127.0.0.1:{server.port}"
+        assert await call_peer(address, FOUND, desk.request(), timeout_s=120, credentials=credentials)
+    finally:
+        await server.stop()
