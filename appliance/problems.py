@@ -137,6 +137,9 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "discarded_data": _private(WARNING, Notify(NODE, "its old data is no longer on its disk", HOUR_NS)),
     # Ports, the name and the address
     "secret_not_used": _public(WARNING),
+    "members_differ": _public(WARNING),
+    "configuration_unread": _public(WARNING, Notify(NODE, "it has read its whole configuration", CHORE_NS)),
+    "token_expired": _private(WARNING, Notify(LEADER, "no token is expired any more", TELL_AFTER_NS)),
     "web_certificate": _public(WARNING, Notify(NODE, "its web certificate is in order", CHORE_NS)),
     "insecure": _public(WARNING),
     "devices_port_closed": _public(CRITICAL, Notify(NODE, "its port for boards is open", CHORE_NS)),

@@ -1,15 +1,17 @@
-"""The Join call of a new machine, over TLS that is checked against the CA in its invite. Blocks: run it in a thread."""
+"""The calls of a new machine, over TLS that is checked against the CA of its invite or secret. They block."""
 
 from __future__ import annotations
 
 from typing import Final
 
 import grpc
+from google.protobuf.message import Message
 
 from appliance.errors import NoLeader, NotApplied, Overloaded, Quarantined, RaftberryError
+from appliance.rpc.methods import GET_AUTHORITY
 from raftberry.v1 import join_pb2
 from raftberry_grpc import failures
-from raftberry_grpc.authority import WrongAuthority
+from raftberry_grpc.authority import WrongAuthority, fetch_authority
 from raftberry_grpc.credentials import ClientCredentials
 
 RESPONSE_TIMEOUT_S: Final = 20.0
@@ -24,13 +26,23 @@ def join(endpoint: str, authority_pem: bytes, request: join_pb2.JoinRequest) -> 
 
     It is idempotent. Raises RaftberryError.
     """
+    return join_pb2.JoinResponse.FromString(_call(endpoint, authority_pem, _JOIN, request))
+
+
+def peer_address_of(endpoint: str, fingerprint: bytes) -> str:
+    """Ask the node at `endpoint` for its peer address. Raises RaftberryError, and WrongAuthority for another CA."""
+    authority_pem = fetch_authority(endpoint, fingerprint)
+    response = _call(endpoint, authority_pem, GET_AUTHORITY.path, join_pb2.GetAuthorityRequest())
+    return join_pb2.GetAuthorityResponse.FromString(response).peer_address
+
+
+def _call(endpoint: str, authority_pem: bytes, path: str, request: Message) -> bytes:
     with ClientCredentials(authority_pem=authority_pem).channel(endpoint) as channel:
-        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_JOIN)
+        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path)
         try:
-            response = call(request.SerializeToString(), timeout=RESPONSE_TIMEOUT_S)
+            return call(request.SerializeToString(), timeout=RESPONSE_TIMEOUT_S)
         except grpc.RpcError as error:
             raise failures.from_call(error, endpoint) from error
-    return join_pb2.JoinResponse.FromString(response)
 
 
 def is_final(error: RaftberryError) -> bool:

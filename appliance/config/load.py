@@ -10,6 +10,7 @@ variables. `raftberry serve` loads it once, before anything else runs.
 from __future__ import annotations
 
 import difflib
+import os
 import re
 import tomllib
 from collections.abc import Iterator, Mapping
@@ -43,6 +44,7 @@ from appliance.host.machine_id import host_name
 from appliance.storage.directory import stored_name
 from appliance.util.addresses import is_loopback, join_address, parse_members, public_url, split_address
 from appliance.util.mqtt_address import check_topics, parse_broker
+from appliance.util.shell import shell_command
 from appliance.util.units import Size, parse_duration, parse_size
 
 CONFIGURATION_DIRECTORY: Final = Path("/etc/raftberry")
@@ -91,6 +93,9 @@ class Config(msgspec.Struct, frozen=True):
 
     runtime_directory: str = ""
     """The service's folder in /run, or empty."""
+
+    unread: str = ""
+    """Why the files of conf.d are left out, and what to do. Empty if they are not."""
 
     def named(self, name: str) -> Config:
         """Return the configuration with this node name, or unchanged if the name is empty."""
@@ -156,6 +161,11 @@ class Config(msgspec.Struct, frozen=True):
         return self.cluster.initial_members.get(self.node.name, "") if self.cluster.secret_file else ""
 
     @property
+    def listed_host(self) -> str:
+        listed = self.listed_address
+        return split_address(listed, what="cluster.initial_members")[0] if listed else ""
+
+    @property
     def advertised_peer_address(self) -> str:
         """The address that this node gives to others. A host name outlives a DHCP lease, an IP address does not."""
         if self.peer.address == AUTO:
@@ -210,6 +220,7 @@ def load(
         new_name=new_name,
         is_service=bool(runtime_directory),
         runtime_directory=runtime_directory,
+        unread=_why_unread(directory / "conf.d") if path is None else "",
     )
     _check(config)
     return config
@@ -223,6 +234,19 @@ def _files(path: Path | None, directory: Path) -> Iterator[Path]:
     if main.exists():
         yield main
     yield from sorted((directory / "conf.d").glob("*.toml"))
+
+
+def _why_unread(folder: Path) -> str:
+    """Return why a folder that exists cannot be listed, or "". `glob` takes such a folder for an empty one."""
+    try:
+        os.scandir(folder).close()
+    except OSError as error:
+        if os.path.lexists(folder):
+            return (
+                f"{folder} cannot be read ({error.strerror}), so its settings are missing; make it a folder that the "
+                f"node can read, as by `{shell_command('sudo chmod 755', folder)}`, and restart the node"
+            )
+    return ""
 
 
 _LONG_DOTTED_KEY: Final = re.compile(r"""(?:\.[ \t]*+(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+){200}""")

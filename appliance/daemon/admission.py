@@ -1,8 +1,8 @@
 """Creates invites and admits machines: the cluster's side of a join.
 
 Invariant: a machine is added only after a log entry has used up its invite, so a replay on another node fails.
-Without an invite, it can only succeed a member. The same machine with the same key gets the same answer again, so a
-join can continue after a power cut. Called by the client API; loop thread.
+Without an invite, it can only succeed a member, or take a listed name by the secret. The same machine with the same key
+gets the same answer again, so a join can continue after a power cut. Called by the client API; loop thread.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from appliance.errors import ConditionFailed, InvalidArgument, NoLeader, NotFoun
 from appliance.model import MemberId, Position, hex_id
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_invite
 from appliance.node.core import NodeCore
-from appliance.node.membership.vacancies import Vacancies, still_running
+from appliance.node.membership.vacancies import NoPlace, Vacancies
 from appliance.node.runtime import Node
 from appliance.peers.founding_exchange import ask_founder
 from appliance.peers.replacing import successor_of
@@ -55,11 +55,15 @@ class MemberAdmission:
         self._core = core
         self._node = node
         self._trust = trust
-        self._vacancies = Vacancies(core, config.cluster.rebuild_after_ns)
+        self._vacancies = Vacancies(core, config.cluster.rebuild_after_ns, config.cluster.initial_members)
 
     @property
     def authority_pem(self) -> bytes:
         return self._authority().pem
+
+    @property
+    def peer_address(self) -> str:
+        return self._config.advertised_peer_address
 
     async def invite(
         self, *, uses: int, ttl_seconds: int, is_copy: bool, replaced: str, deadline_ns: int
@@ -190,30 +194,26 @@ class MemberAdmission:
         return peer_pb2.ReplaceResponse(welcome=welcome_message(welcome).SerializeToString())
 
     async def _replace_by_blank(self, request: peer_pb2.ReplaceRequest) -> peer_pb2.ReplaceResponse:
-        """Give a dead member's place to a blank node that has the secret, if this node leads."""
+        """Give a dead member's place, or a listed one, to a blank node that has the secret, if this node leads."""
         try:
-            if request.cluster_id != self._core.me.cluster_id or not self._trust.is_secured:
+            if not self._trust.is_secured:
                 raise NoLeader("this node is of another cluster")
             _host_of(request.peer_address)
-            old = self._vacancies.check(MemberId(request.member_id))
-            at_old, at_new = await asyncio.gather(*map(self._id_at, (old.peer_address, request.peer_address)))
-            # A member that stands by has no link, and may hold the only copy of some readings.
-            if old.member_id in (at_old, at_new):
-                raise still_running(old.name)
-            if at_new != request.blank_id:
-                raise ConditionFailed(f"the leader does not reach this device at {request.peer_address}")
-            # The member may have returned during the calls.
-            self._vacancies.check(old.member_id)
-            change = ReplaceMember(old.member_id, MemberId(request.blank_id), request.peer_address)
-            await self._node.change_members(
-                change, deadline_ns=system_clock.monotonic_ns() + REPLACE_TIMEOUT_NS
-            )
+            addresses = self._vacancies.addresses_to_call(request)
+            deadline_ns = system_clock.monotonic_ns() + REPLACE_TIMEOUT_NS
+            await self._commit_own_address(deadline_ns)
+            ids = await asyncio.gather(*map(self._id_at, addresses))
+            change = self._vacancies.grant(request, dict(zip(addresses, ids, strict=True)))
+            await self._node.change_members(change, deadline_ns=deadline_ns)
         except RaftberryError as error:
             return peer_pb2.ReplaceResponse(
-                refusal=str(error), from_leader=isinstance(error, ConditionFailed)
+                refusal=str(error),
+                from_leader=isinstance(error, ConditionFailed),
+                final=isinstance(error, NoPlace),
             )
+        name = self._core.contacts.name_of(MemberId(request.blank_id))
         log.warning(
-            "a blank device took a member's place: name=%s new=%s", old.name, hex_id(request.blank_id)
+            "a device with the secret became a member: name=%s new=%s", name, hex_id(request.blank_id)
         )
         return peer_pb2.ReplaceResponse(from_leader=True)
 

@@ -14,7 +14,7 @@ from appliance.daemon.lifecycle import Lifecycle
 from appliance.daemon.standby_notes import notify_stored_targets
 from appliance.daemon.standing_by import stand_by, standby_status
 from appliance.model import Role
-from appliance.node.advice import save_advice
+from appliance.node.advice import OR_BY_SECRET, save_advice
 from appliance.node.status.status import Problem, with_problems
 from appliance.util.shell import shell_word
 
@@ -29,7 +29,7 @@ def _problem_text(name: str, reason: str) -> str:
         "If the others have no majority, the import needs `sudo raftberry recover` on "
         f"one of them. Then `sudo raftberry invite --replace {shell_word(name)}` there (without --replace if it is "
         "no member there), and here the line that it prints with --discard-data (a plaintext cluster: another, "
-        "empty data directory)"
+        f"empty data directory; {OR_BY_SECRET})"
     )
 
 

@@ -35,7 +35,7 @@ from appliance.ingest.wired import carried
 from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import SECURITY_DIRECTORY, Authority, Keyring
-from appliance.security.proof import JoinClaim, invite_public_key, sign_claim
+from appliance.security.proof import JoinClaim, invite_public_key, make_request, sign_claim
 from appliance.storage.directory import DataDirectory, discard, discarded_name, stored_name
 from appliance.storage.files import make_directory, remove, write_file
 from appliance.times.retry_delay import RetryDelay
@@ -57,7 +57,7 @@ class Intent(Struct, frozen=True):
     """The state of a join or rebuild, stored as the file JOIN so that it survives a power cut.
 
     `host` and `port` are the client port of the member to ask. `answer` is the JoinResponse in base64, once the cluster
-    has accepted.
+    has accepted. A join by the cluster's secret has no `invite` (founding/by_secret.py).
     """
 
     host: str
@@ -88,6 +88,9 @@ class Intent(Struct, frozen=True):
     is_moved: bool = False
     """Whether the rebuild is for an SD card in another board. It is dropped if the card may vote again first."""
 
+    stays_out: bool = False
+    """Whether the node was stopped when the owner gave the join. A refusal must not bring its old cluster back."""
+
     displaced: dict[str, Any] | None = None
     """The fields of a rebuild's intent that this join has replaced. The cluster may have accepted that request."""
 
@@ -117,6 +120,21 @@ class Intent(Struct, frozen=True):
         )
 
 
+def new_intent(rng: random.Random, name: str, advertised_host: str) -> Intent:
+    """Return an intent with a new member id and key, which names no cluster yet."""
+    key_pem, request_der = make_request()
+    return Intent(
+        host="",
+        port=0,
+        invite="",
+        member_id=rng.getrandbits(64) or 1,
+        advertised_host=advertised_host,
+        key_pem=key_pem.decode(),
+        request_der=base64.b64encode(request_der).decode(),
+        name=name,
+    )
+
+
 def read_intent(data: Path) -> Intent | None:
     """Return the intent of an unfinished join, or None. Raises DataDirectoryRefused."""
     path = data / SECURITY_DIRECTORY / JOIN_FILE
@@ -134,7 +152,7 @@ def write_intent(data: Path, intent: Intent) -> None:
     make_directory(folder)
     fields = asdict(intent)
     # Older versions refuse fields that they do not know, so these are written only if they are set.
-    for newer in ("name", "carries_wired", "keeps_data", "is_moved", "displaced"):
+    for newer in ("name", "carries_wired", "keeps_data", "is_moved", "stays_out", "displaced"):
         if not fields[newer]:
             del fields[newer]
     write_file(folder / JOIN_FILE, json.dumps(fields, sort_keys=True).encode())
@@ -156,6 +174,8 @@ def withdraw_intent(data: Path, intent: Intent) -> None:
 class Joiner:
     """Asks a cluster to admit this node, with retries, until it accepts or refuses for good (step 2)."""
 
+    retry_delay_s_max = RETRY_DELAY_S_MAX
+
     def __init__(self, config: Config, intent: Intent, rng: random.Random) -> None:
         self._config = config.named(intent.name)
         self._intent = intent
@@ -173,7 +193,7 @@ class Joiner:
 
         After a final refusal, withdraw the intent and return the reason.
         """
-        delay_s = RetryDelay(RETRY_DELAY_S_MIN, RETRY_DELAY_S_MAX)
+        delay_s = RetryDelay(RETRY_DELAY_S_MIN, self.retry_delay_s_max)
         while not (self._intent.answer or self._is_replaced):
             try:
                 await self._step()
@@ -181,8 +201,7 @@ class Joiner:
                 if self._is_replaced:
                     break
                 if exchange.is_final(error):
-                    log.error("did not join: %s", error)
-                    withdraw_intent(self._config.data, self._intent)
+                    await self._give_up(str(error))
                     return str(error)
                 if str(error) not in self.progress.state:
                     log.warning("not joined yet, trying again: %s", error)
@@ -191,6 +210,18 @@ class Joiner:
         if self._intent.answer:
             self.progress = replace(self.progress, state="accepted: replacing this node's data")
         return ""
+
+    async def _give_up(self, reason: str) -> None:
+        """Withdraw the intent. A node that stays out waits instead, until the owner's next command ends the phase."""
+        log.error("did not join: %s", reason)
+        if self._intent.stays_out:
+            self.progress = replace(self.progress, failure=reason)
+            await asyncio.Event().wait()
+        self._withdraw()
+
+    def _withdraw(self) -> None:
+        if not self._is_replaced:
+            withdraw_intent(self._config.data, self._intent)
 
     async def _step(self) -> None:
         """Fetch the cluster's CA if the intent lacks it, or else send the join request. Store the result in the intent.

@@ -9,19 +9,28 @@ node does the same after a request as after a power cut. Created by serve.py; lo
 from __future__ import annotations
 
 import asyncio
-import base64
 import logging
 import random
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from appliance.api.services.local import JoinProgress
 from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
-from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, withdraw_intent, write_intent
+from appliance.daemon.founding.by_secret import SecretJoiner, cluster_at
+from appliance.daemon.founding.preparing import list_problems
+from appliance.daemon.joining import (
+    Intent,
+    Joiner,
+    endpoint_of,
+    new_intent,
+    read_intent,
+    withdraw_intent,
+    write_intent,
+)
 from appliance.daemon.moved_board import MovedBoard
 from appliance.daemon.own_addresses import is_advertised_dead
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent, rebuild_keeps_data
@@ -44,9 +53,10 @@ from appliance.node.membership.hints import Hints
 from appliance.node.recovery.moved_card import adopt_if_alone
 from appliance.node.status.report import REUSE
 from appliance.node.status.status import Problem
+from appliance.peers.founding import FounderResponse
 from appliance.security.kept import restore_advice
 from appliance.security.keyring import Keyring
-from appliance.security.proof import invite_public_key, make_request
+from appliance.security.proof import invite_public_key
 from appliance.state import StateMachine
 from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name
 from appliance.storage.identity import Identity
@@ -204,17 +214,22 @@ class Lifecycle:
         return True
 
     def problems(self) -> list[Problem]:
-        """Return the status problems about set-aside data, a damaged disk, the secret, and a new board."""
+        """Return the status problems about set-aside data, a damaged disk, the configuration, and a new board."""
         self._reported = {path: problem for path, problem in self._reported.items() if path.exists()}
         found = list(self._reported.values())
         found += self.secret_problems
+        if self.parts is not None and not self.secret_problems:
+            found += list_problems(self.config, self.parts.core.members.values())
+        if self.config.unread:
+            found.append(Problem("configuration_unread", f"configuration: {self.config.unread}"))
         changed_ns = self._board_changed_ns
         is_new = changed_ns is not None and system_clock.monotonic_ns() - changed_ns < BOARD_CHANGE_SHOWN_NS
         return [*found, Problem("board_changed", BOARD_CHANGED)] if is_new else found
 
     def start_joiner(self, intent: Intent) -> Joiner:
         """Create the Joiner for an intent, and remember it for `join_progress`. The caller runs it."""
-        self._joiner = Joiner(self.config, intent, self.rng)
+        kind = Joiner if intent.invite else SecretJoiner
+        self._joiner = kind(self.config, intent, self.rng)
         return self._joiner
 
     def end_joiner(self, failure: str) -> None:
@@ -354,17 +369,23 @@ class Lifecycle:
             )
         return "this node takes part already, so there is nothing to confirm"
 
-    async def start_join(self, host: str, invite: str, advertised_host: str, *, is_discarding: bool) -> str:
+    async def start_join(
+        self, host: str, invite: str, advertised_host: str, *, is_discarding: bool
+    ) -> str | None:
         """Write the intent to join the cluster at `host`, or correct a pending join, and end the serving phase.
 
-        Return a remark on data that is set aside or settings that end with the join, or "". `is_discarding` is
-        --discard-data. Raises ConditionFailed and InvalidArgument.
+        Return a remark on data that is set aside or settings that end with the join, or "". Without an invite it
+        joins by the secret, and returns None if it is a member there. Raises ConditionFailed and InvalidArgument.
         """
-        self._check_other_cluster(parse_invite(invite), is_discarding=is_discarding)
         try:
             name, port = endpoint_of(host, DEFAULT_PORTS["client"])
         except ConfigurationError as error:
             raise InvalidArgument("host", f"{error}: nothing was changed") from error
+        if invite:
+            self._check_other_cluster(parse_invite(invite), is_discarding=is_discarding)
+        elif self._is_member_of(await cluster_at(self.config, name, port)):
+            return None
+        advertised_host = advertised_host or self.config.named(self.config.new_name).listed_host
         self._check_reachable(advertised_host)
         present = read_intent(self.config.data)
         # The peers of a rebuild may never have a majority again, so the owner's join replaces that intent.
@@ -375,16 +396,11 @@ class Lifecycle:
             return ""
         self._check_expendable(is_discarding=is_discarding)
         own_host = advertised_host or await self._find_host()
-        key_pem, request_der = make_request()
-        intent = Intent(
+        intent = replace(
+            new_intent(self.rng, self.config.new_name, own_host),
             host=name,
             port=port,
             invite=invite,
-            member_id=self.rng.getrandbits(64) or 1,
-            advertised_host=own_host,
-            key_pem=key_pem.decode(),
-            request_der=base64.b64encode(request_der).decode(),
-            name=self.config.new_name,
             carries_wired=not is_discarding,
             keeps_data=is_discarding and self._may_hold_data(),
             displaced=None if present is None else asdict(present),
@@ -398,10 +414,20 @@ class Lifecycle:
             return _set_aside_text(self.config.data / discarded_name(MemberId(intent.member_id)))
         return "" if is_discarding or self.parts is None else _lost_settings_text(self.parts.core.state)
 
+    def _is_member_of(self, cluster: FounderResponse) -> bool:
+        """Return whether this node takes part in that cluster, or is blank and about to."""
+        if self.serving is None:
+            return False
+        own = self.serving.directory.identity
+        if not own.cluster_id:
+            return any(one.member_id == own.member_id for one in cluster.members)
+        takes_part = self.parts is not None and not self.parts.core.quarantine_reason
+        return takes_part and own.cluster_id == cluster.cluster_id
+
     def _may_hold_data(self) -> bool:
         """Return whether this node has readings or keys, or cannot rule that out."""
         if self.parts is None:
-            return True
+            return self.serving is None or bool(self.serving.directory.identity.cluster_id)
         core = self.parts.core
         # The state lacks the entries that are not known to be committed.
         is_applied = core.state.position.index >= core.log.last_index
@@ -416,7 +442,7 @@ class Lifecycle:
             raise ConditionFailed(
                 "this node asks its peers to rebuild it: nothing was changed; wait for it, see `raftberry status`"
             )
-        if wanted == present:
+        if wanted == present and not self.join_progress().failure:
             return
         self._stop_asking(present)
         write_intent(self.config.data, wanted)
@@ -457,6 +483,7 @@ class Lifecycle:
             self._may_have_sent_join = True
         if self._joiner is not None:
             self._joiner.abandon()
+            self._joiner = None
 
     def join_progress(self) -> JoinProgress:
         if self._joiner is not None:

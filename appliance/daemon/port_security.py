@@ -56,6 +56,7 @@ class Trust:
         self._cluster_id = identity.cluster_id
         self._member_id = identity.member_id
         self._superseded = identity.superseded
+        self._former_hosts = [member_host(old, identity.member_id_in(old)) for old in identity.superseded]
         self._shared_address = shared_address_in(keyring)
         is_meant_for_others = config.is_reachable or bool(keyring.advertised_host)
         self.is_secured = is_meant_for_others and not config.security.insecure
@@ -126,7 +127,7 @@ class Trust:
             hosts=[
                 *host_names(self._config),
                 # Old members dial this node by these names, and learn that their cluster was superseded.
-                *(member_host(old, self._member_id) for old in self._superseded),
+                *self._former_hosts,
                 *([self._shared_address] if self._shared_address else []),
             ],
         )

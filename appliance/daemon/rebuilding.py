@@ -28,7 +28,7 @@ from appliance.daemon.joining import Intent, forget_intent, write_intent
 from appliance.daemon.peer_search import searching
 from appliance.errors import Fatal
 from appliance.model import ClusterId, Member, MemberId, hex_id
-from appliance.node.advice import save_advice
+from appliance.node.advice import OR_BY_SECRET, save_advice
 from appliance.node.membership.hints import Hints
 from appliance.node.membership.search import PeerSearch
 from appliance.peers.credentials import PeerCredentials
@@ -81,7 +81,8 @@ def by_hand(name: str) -> str:
     """Return the instructions by which the owner rebuilds the named node manually."""
     return (
         f"on another member `{shell_command('sudo raftberry members remove', name)}` and `sudo raftberry invite`, "
-        "and here the line that it prints with --discard-data. If this node may have readings that the others "
+        f"and here the line that it prints with --discard-data (after the removal, {OR_BY_SECRET}). "
+        "If this node may have readings that the others "
         f"lack, first save them: {save_advice()}"
     )
 

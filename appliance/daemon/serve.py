@@ -31,19 +31,20 @@ from appliance.daemon import preloading  # noqa: F401 - it only imports
 from appliance.daemon.admission import MemberAdmission
 from appliance.daemon.announcing import announcing
 from appliance.daemon.assembly import Parts, Serving, addresses_of, assemble, end_process, node_options
-from appliance.daemon.background import background_task
+from appliance.daemon.background import background_task, joined_task
 from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
-from appliance.daemon.founding.preparing import give_up_if_expendable, take_secret
+from appliance.daemon.founding.preparing import check_configuration_read, give_up_if_expendable, take_secret
 from appliance.daemon.founding.waiting import wait_for_cluster
 from appliance.daemon.joining import Intent, complete, forget_intent, read_intent, save_wired_readings
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.daemon.own_addresses import AddressFollower, move_advertised
 from appliance.daemon.peer_search import searching
 from appliance.daemon.port_security import Trust
+from appliance.daemon.rivals import Rivals
 from appliance.daemon.shared_address import address_service
 from appliance.daemon.standby_notes import notify_last_loss
 from appliance.daemon.standing_by import (
@@ -76,6 +77,7 @@ from appliance.node.failpoints import Failpoints
 from appliance.node.membership.search import PeerSearch
 from appliance.node.options import NodeOptions
 from appliance.node.recovery.jump import jump_ahead
+from appliance.node.recovery.own_member import record_location
 from appliance.node.recovery.roll_call import RollCall, knowledge_of
 from appliance.node.status.report import REUSE
 from appliance.node.waiting import wait_until
@@ -197,11 +199,13 @@ async def _serve_own_directory(lifecycle: Lifecycle, failpoints: Failpoints | No
     """Run one serving phase, from opening the data directory to closing the ports. Raises as `_open_own` does."""
     with more_time(lifecycle.notifier, "looking whether this node is unused"):
         give_up_if_expendable(lifecycle.config, machine_id())
+    check_configuration_read(lifecycle.config)
     # Without a secret, a list has been checked against the present name.
     may_rename = lifecycle.config.cluster.secret_file or not lifecycle.config.cluster.initial_members
     if may_rename and not stored_name(lifecycle.config.data):
         lifecycle.config = lifecycle.config.named(lifecycle.config.new_name)
     with _open_own(lifecycle, lifecycle.config) as directory:
+        record_location(directory)
         lifecycle.secret_problems = take_secret(lifecycle.config, directory.identity)
         for problem in lifecycle.secret_problems:
             log.error("%s", problem.text)
@@ -414,6 +418,9 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
     parts.upcalls.on_observing = observing.on_frame
     serving.peer_server.answer_authority = trust.authority_for(lambda member: member in core.members)
     serving.peer_server.answer_replace = admission.replace
+    rivals = Rivals(core, serving.desk, trust.peer_credentials, config.cluster.initial_members)
+    serving.peer_server.answer_found = rivals.answer
+    parts.node.other_problems.append(rivals.problems)
     roll_call = RollCall(core.me.cluster_id, system_clock, partial(knowledge_of, core))
     serving.peer_server.answer_roll_call = roll_call.answer
     parts.node.other_problems.append(lambda: [] if parts.node.has_quorum() else roll_call.problems())
@@ -438,6 +445,7 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
             is_any_host_allowed=access.is_required or config.security.insecure,
         ),
         backups.running(),
+        joined_task(rivals.run(), name="rivals"),
         searching(
             config,
             core.me.cluster_id,

@@ -62,6 +62,7 @@ class _NoAdmission(Struct, frozen=True):
     """Gives out the CA, which a client with only a token fetches from the first node that answers."""
 
     authority_pem: bytes
+    peer_address: str
 
     async def admit(self, applicant: Applicant, *, deadline_ns: int) -> NoReturn:
         raise NoLeader("that node takes no part in a cluster now, and admits nobody")
@@ -119,7 +120,9 @@ async def stand_by(
         settled.client.address,
         credentials=client_credentials(trust),
         access=access,
-        extras=(JoinService(_NoAdmission(trust.authority_pem())),) if trust and trust.is_secured else (),
+        extras=(JoinService(_NoAdmission(trust.authority_pem(), config.advertised_peer_address)),)
+        if trust and trust.is_secured
+        else (),
     )
     local_server = make_local_server(
         lifecycle, config, StandbyNode(status, backups.stream, problems, hints=hints)

@@ -157,6 +157,8 @@ class Reload:
         self._notifier.reloading(monotonic_us=self._clock.monotonic_ns() // 1_000)
         try:
             fresh = self._read()
+            if fresh.unread and not self._config.unread:
+                raise ConfigurationError(fresh.unread)
         except ConfigurationError as error:
             log.error("the configuration was not reloaded, the old one stays: %s", error)
             self._notifier.ready(f"reload refused, the old configuration stays: {error}")

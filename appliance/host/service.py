@@ -24,6 +24,13 @@ def is_running() -> bool:
         return False
 
 
+def is_installed() -> bool:
+    try:
+        return _systemctl("cat").returncode == 0
+    except OSError:
+        return False
+
+
 @contextmanager
 def stopped(warn: Callable[[str], None]) -> Iterator[None]:
     """Stop the service while the body runs. It starts again however the body ends. Raises RaftberryError.
@@ -35,14 +42,14 @@ def stopped(warn: Callable[[str], None]) -> Iterator[None]:
         yield
     except BaseException:
         try:
-            _start()
+            start()
         except RaftberryError as error:
             warn(str(error))
         raise
-    _start()
+    start()
 
 
-def _start() -> None:
+def start() -> None:
     log = container.advice(installed=f"journalctl -u {UNIT}", in_container="docker logs raftberry")
     _must("start", f"`{log}` says why")
 

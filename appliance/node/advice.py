@@ -10,6 +10,9 @@ from appliance.util.shell import shell_word
 SET_CLOCK: Final = "timedatectl set-ntp false, then set-time, then set-ntp true"
 """`set-time` fails while NTP is on, also if no server answers. Left off, the clock would never be synchronised."""
 
+OR_BY_SECRET: Final = "with the cluster's secret, `sudo raftberry join HOST --discard-data` is enough"
+"""Follows the advice to join anew by an invite."""
+
 
 def save_advice(backup_on: str = "here", import_on: str = "on a member", *, option: str = "--local") -> str:
     """Return advice to run `backup` and then `import`, with the machine on which to type each command.

@@ -13,10 +13,8 @@ from msgspec import Struct
 from appliance.errors import ConfigurationError, DataDirectoryRefused
 from appliance.model import ClusterId, Member, MemberId
 from appliance.peers.founding import Founder, FounderResponse, Founding, FoundingDesk, decide_founding
+from appliance.util.shell import shell_command
 
-NEEDS_INVITE = (
-    "it needs an invite: type `sudo raftberry invite` on a member, and here the line that it prints"
-)
 WAITING = "waiting for the other founders"
 
 
@@ -71,12 +69,17 @@ def _enter(own: Founder, members: list[FounderResponse]) -> Founding | Place | s
     if len({one.cluster_id for one in members}) > 1:
         names = ", ".join(sorted(one.name for one in members))
         return (
-            f"this node waits, because {names} are in different clusters, as after a restore; {NEEDS_INVITE}"
+            f"this node waits, because {names} are in different clusters, as after a restore; "
+            "type `sudo raftberry join HOST` here, with a member of the one that stays"
         )
     newest = max(members, key=lambda one: one.version)
     if newest.known_member_id == own.member_id:
         return Founding(newest.cluster_id, newest.members, newest.version)
     if newest.known_member_id:
         return Place(newest.cluster_id, newest.known_member_id, newest.members)
-    cause = "" if own.name in newest.founders else " (its cluster.initial_members differ, and lack that name)"
-    return f"this node waits, because the cluster of {newest.name} has no member {own.name}{cause}; {NEEDS_INVITE}"
+    advice = f"type `{shell_command('sudo raftberry join', newest.name)}` here"
+    if own.name not in newest.founders:
+        advice = f"list it in cluster.initial_members on all members, restart them one by one, and {advice}"
+    return (
+        f"this node waits, because the cluster of {newest.name} has no member {own.name}; to add it, {advice}"
+    )

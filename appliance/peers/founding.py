@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError
 from msgspec import Struct
 
 from appliance.errors import ConfigurationError, DataDirectoryRefused
+from appliance.limits import VOTERS_MAX
 from appliance.model import ClusterId, Member, MemberId, hex_id
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
@@ -52,6 +53,7 @@ class FounderResponse(Struct, frozen=True):
     members: tuple[Member, ...] = ()
     version: int = 1
     proposed_id: ClusterId = _NO_CLUSTER
+    is_serving: bool = False
 
 
 class Founding(Struct, frozen=True):
@@ -98,7 +100,7 @@ def decide_founding(own: Founder, responses: Mapping[str, FounderResponse]) -> F
     member_ids = {name: response.member_id for name, response in responses.items()}
     member_ids[own.name] = own.member_id
     members = tuple(
-        Member(member_id=member_ids[name], name=name, number=number, peer_address=own.addresses[name])
+        Member(member_ids[name], name, number, own.addresses[name], is_voter=number <= VOTERS_MAX)
         for number, name in enumerate(sorted(member_ids), start=1)
     )
     return Founding(cluster_id=derive_cluster_id(member_ids), members=members)
@@ -137,7 +139,8 @@ class FoundingDesk:
     def answer(self, request: peer_pb2.FoundRequest) -> peer_pb2.FoundResponse:
         """Return this node's identity and cluster to another founder. Warn once if that one's member id has changed."""
         known = next((m.member_id for m in self._members if m.name == request.name), _NOBODY)
-        if known and known != request.member_id and self._warned != (request.name, request.member_id):
+        has_lost_data = known and known != request.member_id and not request.cluster_id
+        if has_lost_data and self._warned != (request.name, request.member_id):
             self._warned = (request.name, request.member_id)
             log.warning(
                 "a founding node has a new id, so it lost its data: peer=%s member=%s known=%s",
@@ -184,6 +187,7 @@ def decode_founder_response(response: peer_pb2.FoundResponse) -> FounderResponse
         ),
         version=response.members_version or 1,
         proposed_id=ClusterId(response.proposed_id),
+        is_serving=response.serving,
     )
 
 

@@ -36,6 +36,9 @@ RESPONSE_TIMEOUT_S = 2.0
 ROUND_PAUSE_S = 0.25
 """The pause between two rounds. Founders are started by hand, or boot within seconds of each other."""
 
+ROUND_PAUSE_WITH_SECRET_S = 1.0
+"""The same for a node with a secret. It may wait for days, and each round costs the members a TLS handshake."""
+
 # gRPC has the cause of a failed handshake only in its text.
 _CAUSES = {
     "CERTIFICATE_VERIFY_FAILED": "has another secret than this node, or a cluster with a CA of its own",

@@ -6,9 +6,11 @@ holder of a certificate, it grants only to that holder's successor.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import logging
 import struct
+from collections.abc import Iterable
 from typing import Final
 
 import grpc.aio
@@ -52,3 +54,12 @@ async def ask_replacement(
     except (grpc.aio.AioRpcError, OSError, DecodeError) as error:
         reason = error.details() if isinstance(error, grpc.aio.AioRpcError) else str(error)
         return peer_pb2.ReplaceResponse(refusal=f"{peer.name} at {peer.address}: {reason or 'no answer'}")
+
+
+async def ask_leader(
+    members: Iterable[PeerAddress], credentials: PeerCredentials | None, request: peer_pb2.ReplaceRequest
+) -> peer_pb2.ReplaceResponse | None:
+    """Send a blank node's request to all members at once. Return the leader's verdict, or None if there is none."""
+    responses = await asyncio.gather(*(ask_replacement(peer, credentials, request) for peer in members))
+    # A deposed leader may refuse what its successor has granted.
+    return min((one for one in responses if one.from_leader), key=lambda one: bool(one.refusal), default=None)

@@ -43,7 +43,7 @@ class PeerServer:
         options: PeerOptions | None = None,
     ) -> None:
         self._listen_address = listen_address
-        self._answer_found = answer_found
+        self.answer_found = answer_found
         self.credentials = credentials
         self.options = options or PeerOptions()
         self._server: Server | None = None
@@ -126,7 +126,7 @@ class PeerServer:
             request = peer_pb2.FoundRequest.FromString(data)
         except DecodeError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "not a FoundRequest")
-        return self._answer_found(request).SerializeToString()
+        return self.answer_found(request).SerializeToString()
 
     async def _fetch_authority(self, _data: bytes, context: Call) -> bytes:
         """Return the CA with its key to a member that its certificate identifies."""

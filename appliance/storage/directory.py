@@ -272,6 +272,26 @@ class DataDirectory:
             )
         )
 
+    def remember_location(self, location: str) -> None:
+        self._write_identity(replace(self._identity, location=location))
+
+    def supersede(self, old: Identity, last: Position) -> None:
+        """Store that this restored node takes the place of `old`, and supersedes its clusters as `renew_cluster` does.
+
+        last: the last entry of the old cluster that the backup has.
+        """
+        superseded = (*old.superseded, old.cluster_id)[-SUPERSEDED_MAX:]
+        self._write_identity(
+            replace(
+                self._identity,
+                superseded=superseded,
+                former_ids=tuple((one, old.member_id_in(one)) for one in sorted(superseded)),
+                location=old.location,
+                recovered_index=last.index,
+                recovered_term=last.term,
+            )
+        )
+
     def remember_restored(self, cluster_id: ClusterId) -> None:
         """Store the id of the cluster from whose backup this directory was made."""
         self._write_identity(replace(self._identity, restored_from=cluster_id))
@@ -416,6 +436,11 @@ def mark_diverged(path: Path, reason: str) -> None:
     The cluster's log moves on, and may not show the contradiction again.
     """
     write_file(path / DIVERGED_FILE, f"{reason}\n".encode())
+
+
+def has_left_cluster(path: Path) -> bool:
+    """Return whether the directory is marked as quarantined, diverged or removed."""
+    return any((path / name).exists() for name in (QUARANTINE_FILE, DIVERGED_FILE, REMOVED_FILE))
 
 
 def stored_identity(path: Path) -> Identity | None:

@@ -34,7 +34,7 @@ class Identity(Struct, frozen=True):
 
     `members` are the latest known ones, to dial at the next start; `members_version` is that of their configuration,
     1 for the founders. The members that count for votes and majorities are in the log and the store. `superseded` are
-    the node's clusters before `recover --force-new-cluster`, oldest first. `outlived` are clusters made from one
+    the node's clusters before a recovery or a restore, oldest first. `outlived` are clusters made from one
     member of this cluster while the others had a majority. `recovered_index` and `recovered_term` are the end of the
     log at the last recovery, and `returned` are the old members that have shown more since.
     """
@@ -66,6 +66,15 @@ class Identity(Struct, frozen=True):
 
     is_jump_pending: bool = False
     """Whether a recovery has begun, and its log has not jumped ahead yet."""
+
+    location: str = ""
+    """Where the node has last run (node/recovery/own_member.py)."""
+
+    former_ids: tuple[tuple[ClusterId, MemberId], ...] = ()
+    """The node's member id in each superseded cluster, if a restore has changed it since."""
+
+    def member_id_in(self, cluster_id: ClusterId) -> MemberId:
+        return dict(self.former_ids).get(cluster_id, self.member_id)
 
 
 def encode_identity(identity: Identity) -> bytes:
@@ -109,6 +118,10 @@ def encode_identity(identity: Identity) -> bytes:
         document["jump_pending"] = True
     if identity.reached:
         document["reached"] = {hex_id(member_id): address for member_id, address in identity.reached}
+    if identity.location:
+        document["location"] = identity.location
+    if identity.former_ids:
+        document["former_ids"] = {hex_id(cluster): hex_id(member) for cluster, member in identity.former_ids}
     payload = json.dumps(document, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
     return encode_record(_KEY, payload.encode()) + b"\n"
 
@@ -138,6 +151,11 @@ def decode_identity(content: bytes) -> Identity:
             superseded=_clusters(document.get("superseded", ())),
             outlived=_clusters(document.get("outlived", ())),
             format=directory_format,
+            location=document.get("location", ""),
+            former_ids=tuple(
+                (ClusterId(int(cluster, 16)), MemberId(int(member, 16)))
+                for cluster, member in dict(document.get("former_ids", ())).items()
+            ),
             reached=tuple(
                 (MemberId(int(one, 16)), at) for one, at in dict(document.get("reached", ())).items()
             ),

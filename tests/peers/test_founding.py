@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from msgspec.structs import replace
 
 from appliance.errors import ConfigurationError, DataDirectoryRefused
+from appliance.limits import VOTERS_MAX
 from appliance.model import ClusterId, Member, MemberId
 from appliance.peers import founding_exchange
 from appliance.peers.blank import next_step
@@ -190,3 +191,18 @@ async def test_another_grpc_port_is_told_from_a_silent_one() -> None:
     finally:
         await server.stop(None)
     assert "not its peer port" in reason
+
+
+@pytest.mark.parametrize("count", [VOTERS_MAX - 1, VOTERS_MAX, VOTERS_MAX + 1])
+def test_founders_beyond_the_limit_of_voters_are_replicas(count: int) -> None:
+    names = tuple(f"pi-{number:02}" for number in range(count))
+    own = Founder(names[0], MemberId(1), {name: f"{name}:7441" for name in names})
+    others = {
+        name: FounderResponse(name, MemberId(number), names) for number, name in enumerate(names[1:], 2)
+    }
+    founding = decide_founding(own, others)
+    assert founding is not None
+    assert tuple(one.name for one in founding.members) == names
+    assert (
+        tuple(one.name for one in founding.members if one.is_voter or one.is_promotable) == names[:VOTERS_MAX]
+    )

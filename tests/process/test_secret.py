@@ -15,6 +15,7 @@ from tests.process.support.network import SUBNET, in_network, make_pi
 from tests.process.support.nodes import Cluster, Command, Node, raftberry, wait_for
 
 SECRET_FILE = "RAFTBERRY_CLUSTER__SECRET_FILE"
+PATIENT = ("--timeout", "120s")
 
 
 def make_secret(file: Path) -> str:
@@ -130,7 +131,7 @@ def test_a_wrong_secret_and_another_list_are_named_and_can_be_mended(
 
 
 @pytest.mark.long
-def test_two_blank_devices_wait_for_the_third_and_after_its_recovery_for_invites(cluster: Cluster) -> None:
+def test_two_blank_devices_wait_for_the_third_and_after_its_recovery_for_a_join(cluster: Cluster) -> None:
     first, *others = cluster
     cluster.start()
     first.command("write", "hall", "temperature", "21.5")
@@ -148,15 +149,13 @@ def test_two_blank_devices_wait_for_the_third_and_after_its_recovery_for_invites
     raftberry("recover", "--force-new-cluster", "--yes", "--data", str(first.data))
     first.serve()
     for node in others:
-        node.wait_problem(f"has no member {node.name}; it needs an invite")
-        node.join(first, first.invite())
+        node.wait_problem(f"has no member {node.name}; to add it, type `sudo raftberry join n1`")
+        node.command("join", "n1")
         assert node.row("latest")["value"] == 21.5
 
 
 @pytest.mark.long
-def test_a_twin_displaces_nobody_and_a_removed_device_needs_an_invite(
-    cluster: Cluster, tmp_path: Path
-) -> None:
+def test_a_twin_displaces_nobody_and_a_removed_device_stays_out(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start()
     node = cluster.leader()
     other = cluster.others(node)[0]
@@ -173,15 +172,15 @@ def test_a_twin_displaces_nobody_and_a_removed_device_needs_an_invite(
     other.command("members", "remove", node.name)
     node.wait_role(cluster_pb2.ROLE_REMOVED)
     assert "raftberry invite" in node.problems()
+    assert "--discard-data" in node.command("join", other.name, *PATIENT, status=5).stderr
+    other.wait_problem(f"but no member: {node.name}.")
     wipe(node)
     node.start()
-    node.wait_problem("it needs an invite")
+    node.wait_problem(f"has no member {node.name}")
 
 
 @pytest.mark.long
-def test_a_token_outlives_a_restore_and_the_other_devices_need_an_invite(
-    cluster: Cluster, tmp_path: Path
-) -> None:
+def test_a_token_outlives_a_restore_and_the_other_devices_wait(cluster: Cluster, tmp_path: Path) -> None:
     first, second, _ = cluster
     token, backup = make_token(tmp_path), str(tmp_path / "backup")
     cluster.start()
@@ -198,7 +197,8 @@ def test_a_token_outlives_a_restore_and_the_other_devices_need_an_invite(
     write_as_sensor(first, token)
     assert "secret:" not in first.problems()
     second.start()
-    second.wait_problem("it needs an invite")
+    second.wait_problem("has no member n2")
+    second.join(first, first.invite())
 
 
 @pytest.mark.long
@@ -217,6 +217,10 @@ def test_a_member_that_stands_by_keeps_its_place(cluster: Cluster, tmp_path: Pat
         twin.initial_members = node.initial_members.replace(node.peer_address, twin.peer_address)
         twin.start()
         twin.wait_problem(f"another device is running as {node.name}")
+        assert "another device is running" in twin.command("join", "n1", *PATIENT, status=5).stderr
+    assert "`sudo raftberry join HOST --discard-data`" in node.problems()
+    node.command("join", "n1", "--discard-data")
+    assert node.row("latest")["value"] == 1
 
 
 @pytest.mark.long

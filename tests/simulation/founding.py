@@ -1,7 +1,8 @@
 """Devices with one secret and one list found a cluster and replace each other, with a fault possible at every step.
 
 The decisions are the real ones (peers/blank.py, node/membership/vacancies.py), and members run the real core. This
-module stands in for the calls and the identity file. Any disk may be wiped, except the last that knows the cluster.
+module stands in for the calls and the identity file. Any disk may be wiped, except the last founder's that knows
+the cluster.
 """
 
 from __future__ import annotations
@@ -16,13 +17,12 @@ from appliance.consensus import ConsensusOptions
 from appliance.errors import NotApplied
 from appliance.model import ClusterId, Configuration, Member, MemberId
 from appliance.node.core import NodeCore
-from appliance.node.membership.vacancies import Vacancies
+from appliance.node.membership.vacancies import NoPlace, Vacancies
 from appliance.node.options import NodeOptions
 from appliance.node.serving.interfaces import AddressSetter, NoSetter
 from appliance.peers.blank import Place, next_step
 from appliance.peers.founding import Founder, FounderResponse, Founding, FoundingDesk, decode_founder_response
 from appliance.state import Applied, OperationResult, StateOptions
-from appliance.state.membership import ReplaceMember
 from appliance.state.operations import put_key
 from raftberry.internal.v1 import peer_pb2
 from tests.simulation import seams
@@ -39,9 +39,13 @@ ROUND_MS = 600
 
 
 class Device:
-    def __init__(self, site: Site, name: str) -> None:
+    def __init__(self, site: Site, name: str, address: str) -> None:
         self.site = site
         self.name = name
+        self.address = address
+        self.is_joining = False
+        """Whether the owner types `join` whenever it is blank. The intent keeps its id, as a proposal does."""
+
         self.member_id = MemberId(0)
         self.has_proposed = False
         self.machine: Machine | None = None
@@ -57,7 +61,10 @@ class Device:
         if self.machine is None and not self.has_proposed:
             self.member_id = MemberId(site.rng.getrandbits(63) + 1)
         self.desk = FoundingDesk(self.name, self.member_id, list(site.addresses))
-        if self.machine is None:
+        if self.machine is None and self.is_joining:
+            self.has_proposed = True
+            self._join(self.desk)
+        elif self.machine is None:
             self._ask(self.desk)
         else:
             self.machine.start(site)
@@ -72,7 +79,7 @@ class Device:
         if self.desk is not desk:
             return
         site = self.site
-        others = [one for one in site.devices if one is not self]
+        others = [one for one in site.devices if one is not self and one.name in site.addresses]
         results: dict[str, FounderResponse | str] = {one.name: "does not answer" for one in others}
         duration_ms = site.rng.choice((10, ROUND_MS, 5 * ROUND_MS))
         for other in others:
@@ -110,13 +117,52 @@ class Device:
                 machine.start(site)
             return
         if isinstance(step, Place):
-            change = ReplaceMember(step.member_id, self.member_id, site.addresses[self.name])
-            for other in site.devices:
-                site.within(ROUND_MS, partial(other._replace, self, change))
+            self._ask_leader(step.cluster_id, step.member_id, "")
         site.within(ROUND_MS, partial(self._ask, desk))
 
-    def _replace(self, asker: Device, change: ReplaceMember) -> None:
+    def _join(self, desk: FoundingDesk) -> None:
+        """Take a step of a typed `join`, as daemon/founding/by_secret.py does."""
+        if self.desk is not desk:
+            return
         site = self.site
+        host = site.rng.choice(site.devices)
+        results: dict[str, FounderResponse | str] = {}
+        host._answer(self, peer_pb2.FoundRequest(), results)
+        found = results.get(host.name)
+        if self.desk is desk and isinstance(found, FounderResponse) and found.cluster_id:
+            if any(one.member_id == self.member_id for one in found.members):
+                site.counts["joined"] += 1
+                self.machine = site.make_machine(
+                    self.member_id, Founding(found.cluster_id, found.members, found.version)
+                )
+                self.machine.start(site)
+                site.strike("stored", self)
+                return
+            self._ask_leader(found.cluster_id, MemberId(0), self.name)
+        site.within(ROUND_MS, partial(self._join, desk))
+
+    def _ask_leader(self, cluster_id: ClusterId, member_id: MemberId, joining_name: str) -> None:
+        request = peer_pb2.ReplaceRequest(
+            cluster_id=cluster_id,
+            member_id=member_id,
+            peer_address=self.address,
+            blank_id=self.member_id,
+            joining_name=joining_name,
+        )
+        for other in self.site.devices:
+            self.site.within(ROUND_MS, partial(other._replace, self, request))
+
+    def _replace(self, asker: Device, request: peer_pb2.ReplaceRequest) -> None:
+        site = self.site
+        process = self.machine.process if self.machine else None
+        if process is None or not site.connects(self, asker):
+            return
+        vacancies = site.vacancies[self.name]
+        try:
+            id_at = {one: site.id_at(one, self) for one in vacancies.addresses_to_call(request)}
+        except NotApplied as error:
+            site.counts["stranger refused"] += asker in site.strangers and isinstance(error, NoPlace)
+            return
 
         def done(outcome: object) -> None:
             if isinstance(outcome, Configuration):
@@ -124,25 +170,41 @@ class Device:
 
         def begin(core: NodeCore) -> None:
             with suppress(NotApplied):
-                site.vacancies[self.name].check(change.member_id)
+                change = vacancies.grant(request, id_at)
+                require(asker not in site.strangers, "shut_out", f"a stranger got in as {asker.name}")
                 core.change_members(change, core.clock.monotonic_ns() + 10 * SECOND_NS, done)
                 site.within(10, partial(site.strike, "replace", self))
 
-        if self.machine and (process := self.machine.process) and site.connects(self, asker):
-            process.call(partial(begin, process.core))
+        def after_calls() -> None:
+            if self.machine and self.machine.process is process:
+                process.call(partial(begin, process.core))
+
+        site.within(ROUND_MS, after_calls)
 
 
 class Site:
     """The devices of one seed, their faults and the checks. It is the Watcher of their processes."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, grows: bool = False) -> None:
+        """With `grows`, two further devices join by command, and so do two strangers, which must stay out."""
         self.rng = random.Random(seed)
         self.schedule = Schedule()
         self.network = Network(self.schedule, self.rng)
         self.addresses = {
             f"pi-{n}": f"10.0.0.{n}:7441" for n in range(1, self.rng.choice((2, 3, 3, 3, 5)) + 1)
         }
-        self.devices = [Device(self, name) for name in self.addresses]
+        self.devices = [Device(self, name, address) for name, address in self.addresses.items()]
+        self.strangers: list[Device] = []
+        if grows:
+            further = [Device(self, f"pi-{n}", f"10.0.0.{n}:7441") for n in (6, 7)]
+            self.devices += further
+            # The second has the files of pi-1, and so its address.
+            self.strangers = [
+                Device(self, "unlisted", "10.0.0.8:7441"),
+                Device(self, "pi-1", self.addresses["pi-1"]),
+            ]
+            for device in (*further, *self.strangers):
+                device.is_joining = True
         self.vacancies: dict[str, Vacancies] = {}
         self.counts: Counter[str] = Counter()
         self._rates = {step: self.rng.choice((0, 0.1, 0.4)) for step in STEPS}
@@ -158,7 +220,7 @@ class Site:
     def run(self) -> Counter[str]:
         """Run under faults, then mend all. If a majority has kept its disks, every device must become a voter."""
         with seams.applied(active.seconds, self.rng, (), Counter()):
-            for device in self.devices:
+            for device in (*self.devices, *self.strangers):
                 self.within(3_000, device.start)
             self._write()
             self.schedule.run_until(40 * SECOND_NS)
@@ -184,17 +246,22 @@ class Site:
     def connects(self, one: Device, other: Device) -> bool:
         return frozenset((one.name, other.name)) not in self._cut
 
+    def id_at(self, address: str, caller: Device) -> MemberId | None:
+        device = next(one for one in (*self.devices, *self.strangers) if one.address == address)
+        return device.member_id if device.desk is not None and self.connects(caller, device) else None
+
     def strike(self, step: str, device: Device) -> None:
         """Maybe let a fault hit the device that is at this step, or any other."""
         if self.rng.random() >= self._rates.get(step, 0):
             return
         device = self.rng.choice((device, self.rng.choice(self.devices)))
         fault = self.rng.choice(FAULTS)
-        if fault == "wipe" and [one for one in self.devices if one.machine] == [device]:
+        knowing = [one for one in self.devices if one.machine and one.name in self.addresses]
+        if fault == "wipe" and knowing == [device]:
             return
         self.counts[f"{fault} at {step}"] += 1
         if fault == "cut":
-            pairs = {frozenset((device.name, name)) for name in self.addresses if self.rng.random() < 0.7}
+            pairs = {frozenset((device.name, one.name)) for one in self.devices if self.rng.random() < 0.7}
             self._set_cut(self._cut | pairs)
             self.within(5_000, lambda: self._set_cut(self._cut - pairs))
             return
@@ -266,7 +333,9 @@ class Site:
     # Watcher ---------------------------------------------------------------------------------------------
 
     def started(self, process: Process) -> None:
-        self.vacancies[process.machine.name] = Vacancies(process.core, SECOND_NS)
+        self.vacancies[process.machine.name] = Vacancies(
+            process.core, SECOND_NS, [one.name for one in self.devices]
+        )
         self._set_cut(self._cut)
         peers = process.core.contacts.peers
         self.network.join(process, process.machine.address, {one: peers[one].peer_address for one in peers})

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.model import ClusterId
+from appliance.node.membership.vacancies import Vacancies
 from appliance.peers.blank import Place, next_step
 from appliance.peers.founding import Founder, FounderResponse, Founding, FoundingDesk, decide_founding
 from tests.simulation.failure import CheckFailed
@@ -18,11 +19,11 @@ Results = Mapping[str, FounderResponse | str]
 Store = Callable[[Founding], None]
 
 
-def run(seeds: range) -> Counter[str]:
+def run(seeds: range, *, grows: bool = False) -> Counter[str]:
     counts = Counter[str]()
     for seed in seeds:
         print(f"seed {seed}")
-        counts += Site(seed).run()
+        counts += Site(seed, grows=grows).run()
     return counts
 
 
@@ -37,6 +38,20 @@ def test_a_few_seeds_form_one_cluster() -> None:
 def test_each_fault_at_each_step_leaves_one_cluster_with_all_writes() -> None:
     counts = run(range(600))
     assert [(fault, step) for fault in FAULTS for step in STEPS if not counts[f"{fault} at {step}"]] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])
+def test_listed_devices_join_under_faults_and_no_stranger_does(seeds: range) -> None:
+    counts = run(seeds, grows=True)
+    assert all(counts[what] for what in ("whole", "joined", "stranger refused", "acknowledged"))
+
+
+@pytest.mark.long
+def test_a_leader_that_does_not_call_back_lets_a_twin_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Vacancies, "grant", lambda self, request, _: self._change_for(request))
+    with pytest.raises(CheckFailed, match="a stranger got in as pi-1"):
+        run(range(100), grows=True)
 
 
 def without_proposals(

@@ -45,6 +45,9 @@ class Admitter(Protocol):
     def authority_pem(self) -> bytes:
         """The certificate of the cluster's CA. Raises ConditionFailed if the cluster has none."""
 
+    @property
+    def peer_address(self) -> str: ...
+
     async def admit(self, applicant: Applicant, *, deadline_ns: int) -> Welcome: ...
 
 
@@ -59,7 +62,9 @@ class JoinService(Service):
     async def GetAuthority(
         self, request: join_pb2.GetAuthorityRequest, context: Context
     ) -> join_pb2.GetAuthorityResponse:
-        return join_pb2.GetAuthorityResponse(authority_pem=self._admission.authority_pem)
+        return join_pb2.GetAuthorityResponse(
+            authority_pem=self._admission.authority_pem, peer_address=self._admission.peer_address
+        )
 
     async def Join(self, request: join_pb2.JoinRequest, context: Context) -> join_pb2.JoinResponse:
         if len(request.certificate_request) > REQUEST_BYTES_MAX:

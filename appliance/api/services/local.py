@@ -36,8 +36,10 @@ class NodeControl(Protocol):
         Returns the host by which others know this node, whether the port was open already, and a remark or nothing.
         """
 
-    async def start_join(self, host: str, invite: str, advertised_host: str, *, is_discarding: bool) -> str:
-        """Start to join a cluster, and return a remark for the user, or an empty text.
+    async def start_join(
+        self, host: str, invite: str, advertised_host: str, *, is_discarding: bool
+    ) -> str | None:
+        """Start to join a cluster, and return a remark for the user, or an empty text. None: it is a member.
 
         The request is durable on return; the node restarts its serving part and joins.
         """
@@ -85,7 +87,7 @@ class LocalService(Service):
         remark = await self._control.start_join(
             request.host, request.invite, request.advertised_host, is_discarding=request.discard_data
         )
-        return local_pb2.StartJoinResponse(remark=remark)
+        return local_pb2.StartJoinResponse(remark=remark, already_member=remark is None)
 
     async def GetJoin(self, request: local_pb2.GetJoinRequest, context: Context) -> local_pb2.GetJoinResponse:
         progress = self._control.join_progress()

@@ -15,7 +15,9 @@ from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.repeatable import commit_if_changed
 from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.node.access.expiry import UNSYNCHRONIZED, expired_text
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token, parse_token
+from appliance.node.clocks.cluster_clock import ClusterClock
 from appliance.node.membership.feature_levels import check_level
 from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.standby import AnyNode
@@ -60,7 +62,9 @@ class AccessService(Service):
         text = format_token(Secret(self._fingerprint, secrets.token_bytes(SECRET_BYTES)))
         operation = command_pb2.Operation(create_token=self._record(request, text))
         outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
-        return access_pb2.CreateTokenResponse(token=text, index=outcome.index, term=outcome.term)
+        return access_pb2.CreateTokenResponse(
+            token=text, index=outcome.index, term=outcome.term, warning=self._warning(operation.create_token)
+        )
 
     async def SetToken(
         self, request: access_pb2.SetTokenRequest, context: Context
@@ -90,7 +94,16 @@ class AccessService(Service):
         result = await commit_if_changed(
             self._node, command_pb2.Operation(create_token=record), deadline_ns(context)
         )
-        return access_pb2.SetTokenResponse(token=_token(record), changed=result["changed"])
+        return access_pb2.SetTokenResponse(
+            token=_token(record), changed=result["changed"], warning=self._warning(record)
+        )
+
+    def _warning(self, record: CreateToken) -> str:
+        clock = self._node.cluster_clock
+        if expired := expired_text([record], clock.wall_ns()):
+            return expired
+        is_synchronized = isinstance(clock, ClusterClock) and clock.is_synchronized
+        return UNSYNCHRONIZED if record.expires_unix_nano and not is_synchronized else ""
 
     def _record(
         self, request: access_pb2.CreateTokenRequest | access_pb2.SetTokenRequest, text: str

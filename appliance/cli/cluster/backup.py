@@ -30,6 +30,7 @@ from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, m
 from appliance.host.whole_file import whole_file
 from appliance.model import ClusterId, MemberId, hex_id
 from appliance.node.recovery.backup_file import BLOCK_BYTES_MAX, BackupReader
+from appliance.node.recovery.own_member import own_member
 from appliance.node.recovery.restoring import NewNode, Restored, opened_for_its_owner, restore
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
@@ -39,6 +40,7 @@ from appliance.security.kept import folder_with_authority, readable_authority
 from appliance.security.keyring import AUTHORITY_FILE, SECURITY_DIRECTORY, Authority, Keyring
 from appliance.state.alarms.urls import shown
 from appliance.storage.directory import discarded_name, finish_restore, stored_identity
+from appliance.storage.identity import Identity
 from appliance.storage.replacement import content_of
 from appliance.storage.spool_file import SPOOL_FILE
 from appliance.times.clock import system_random
@@ -218,6 +220,9 @@ def restore_command(
     it by accident. Add nodes with `raftberry invite`. Without --keep-ca it gets a new CA too, as it should after a
     theft. With cluster.secret_file, it gets that secret's CA, and is always open.
 
+    If the CA stays, stop all old members first, because they take the same tokens. A restore over this machine's own
+    member then supersedes its cluster, as `recover` does. To try a backup out, name another directory with --data.
+
     \b
     Example: raftberry restore raftberry.backup
     """
@@ -232,6 +237,8 @@ def restore_command(
         finish_restore(config.data)
         authority = _authority_to_keep(config.data, reader) if keep_ca else secret_authority(config)
         keeps_ca = not _had_other_authority(config.data, reader, authority)
+        superseded = _member_to_supersede(config.data, authority)
+        _note_old_members(superseded)
         status = service.status()
         if is_at_terminal():
             _confirm_restore(config, service, status, reader, replace=replace)
@@ -241,7 +248,7 @@ def restore_command(
             member_id, is_empty=status is not None and not (status.reading_count or status.key_count)
         )
         with service.stopped():
-            node = _new_node(config, member_id, authority)
+            node = _new_node(config, member_id, authority, superseded)
             restored = restore(
                 reader, config.data, node, set_aside=aside if replace else None, now_ns=time.time_ns()
             )
@@ -253,6 +260,24 @@ def restore_command(
         _print_login(service)
     else:
         note("start the node now; `sudo raftberry login` then logs a phone in")
+
+
+def _member_to_supersede(data: Path, authority: Authority | None) -> Identity | None:
+    """Return the member that has run in this directory, if its CA stays and other machines may still look for it."""
+    own, earlier = own_member(data, machine_id()), readable_authority(data)
+    if own is None or earlier is None or authority is None or earlier.pem != authority.pem:
+        return None
+    return own if len(own.members) > 1 or own.superseded else None
+
+
+def _note_old_members(own: Identity | None) -> None:
+    if own is not None and len(own.members) > 1:
+        names = ", ".join(sorted(one.name for one in own.members if one.member_id != own.member_id))
+        note(
+            f"a restore here supersedes the cluster of {own.name}. Its other members ({names}) stand by with their "
+            "data when they meet this node. Stop them first: if they have long had a majority, they go on as a "
+            "second cluster"
+        )
 
 
 def _print_restored(restored: Restored, config: Config, aside: Path, output: str) -> None:
@@ -281,13 +306,12 @@ def _print_restored(restored: Restored, config: Config, aside: Path, output: str
 def _had_other_authority(data: Path, backup: BackupReader, authority: Authority | None) -> bool:
     """Return whether the directory shows that the backup's cluster had another CA. The backup itself has none."""
     own, earlier = stored_identity(data), readable_authority(data)
-    return bool(
-        own
-        and earlier
-        and authority
-        and own.cluster_id == backup.header.cluster_id
-        and earlier.pem != authority.pem
-    )
+    if own is None or authority is None:
+        return False
+    if own.cluster_id != backup.header.cluster_id:
+        # A fresh installation has made a CA of its own.
+        return authority.is_of(own.cluster_id)
+    return earlier is not None and earlier.pem != authority.pem
 
 
 def _note_access(restored: Restored, kept: Authority | None) -> None:
@@ -300,10 +324,15 @@ def _note_access(restored: Restored, kept: Authority | None) -> None:
             "new secret: make one with `raftberry secret create`, give it to all devices, and restore with that"
         )
     elif kept:
-        note("the CA is kept: programs go on with their certificate and their tokens")
+        note("the CA is kept: programs that know it go on with their certificate and their tokens")
     elif restored.is_opened:
         note(
             "its CA is new: programs need its certificate, or a new token if they find the CA by their token"
+        )
+    if kept:
+        note(
+            "old members with this CA take the same tokens. Unless this is a trial, keep them stopped: "
+            "`sudo raftberry join` with --discard-data works on a stopped node"
         )
     if restored.token_names:
         note(
@@ -329,9 +358,7 @@ def _authority_to_keep(data: Path, backup: BackupReader) -> Authority:
         raise DataDirectoryRefused(
             f"no CA with its key can be read in {file}: nothing was changed; {remedy}, or leave out --keep-ca"
         )
-    # A fresh installation has made a CA of its own.
-    own = stored_identity(data)
-    if own and own.cluster_id != backup.header.cluster_id and authority.is_of(own.cluster_id):
+    if _had_other_authority(data, backup, authority):
         note(
             f"warning: {file} is the CA of another cluster than the backup's, whose programs do not know it. For "
             f"them, {remedy}, and restore then"
@@ -365,7 +392,9 @@ def _confirm_restore(
     confirm(f"Make a new cluster of one from the backup{beside}?{kept}")
 
 
-def _new_node(config: Config, member_id: MemberId, authority: Authority | None) -> NewNode:
+def _new_node(
+    config: Config, member_id: MemberId, authority: Authority | None, superseded: Identity | None
+) -> NewNode:
     return NewNode(
         name=config.node.name,
         machine_id=machine_id(),
@@ -373,6 +402,7 @@ def _new_node(config: Config, member_id: MemberId, authority: Authority | None) 
         draw_member_id=lambda: member_id,
         cluster_id_of=lambda member: derive_cluster_id({config.node.name: member}),
         write_keyring=partial(_write_keyring, config, authority),
+        supersedes=superseded,
     )
 
 

@@ -6,17 +6,20 @@ import time
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from appliance import errors
+from appliance.cli.cluster.own_service import START_TIMEOUT_S, service_config
+from appliance.cli.cluster.stopped_join import stopped_directory, store_join
 from appliance.cli.cluster.survey import copy_line
 from appliance.cli.common import DurationType, note, whole_seconds
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_OK
 from appliance.config.load import DEFAULT_PORTS
-from appliance.host import discovery
+from appliance.host import discovery, service
 from appliance.host.machine_id import primary_address
 from appliance.limits import INVITE_TTL_S_MAX
-from appliance.node.access.tokens import parse_invite
+from appliance.node.access.tokens import INVITE_PREFIX, parse_invite
 from appliance.node.status.report import TWO_VOTERS
 from appliance.rpc.methods import CANCEL_JOIN, CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
 from appliance.util.addresses import split_address
@@ -24,6 +27,7 @@ from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import access_pb2, cluster_pb2, local_pb2
 from raftberry_grpc.connection import Connection
+from raftberry_grpc.endpoints import UNIX_PREFIX
 from raftberry_grpc.failures import Unreachable
 
 DISCOVERY_S: Final = 15.0
@@ -32,6 +36,10 @@ DISCOVERY_S: Final = 15.0
 PAUSE_S: Final = 0.2
 """The polling interval while a node restarts its ports or joins."""
 
+_JOIN_USAGE: Final = (
+    "Give HOST and INVITE, or --discover and INVITE, or HOST alone with a cluster's secret, or nothing: "
+    "to watch a join."
+)
 _MEMBER_ROLES: Final = (cluster_pb2.ROLE_FOLLOWER, cluster_pb2.ROLE_LEADER, cluster_pb2.ROLE_CANDIDATE)
 
 
@@ -143,9 +151,13 @@ def join(
     arguments to see the progress again, or with new arguments if you mistyped them. The node brings the readings of its
     wired sensors along.
 
+    A node with the cluster's secret needs no INVITE, and the command then changes nothing on a member. With
+    --discard-data, a stopped node joins without serving its old cluster again.
+
     \b
     Example: raftberry join raftberry-1.local rbj1_...
              raftberry join --discover rbj1_...
+             raftberry join pi-1
              raftberry join
     """
     is_watching = not host and not discover
@@ -157,20 +169,63 @@ def join(
         if cancelled.remark:
             note(cancelled.remark)
         return EXIT_OK
-    if not is_watching and (discover == bool(invite) or not host):
-        raise click.UsageError("Give HOST and INVITE, or --discover and INVITE, or nothing: to watch a join.")
+    if discover and (invite or not host):
+        raise click.UsageError(_JOIN_USAGE)
     if discover:
         invite = host
         host = _discover_host(host)
     deadline_s = time.monotonic() + wait / 1e9
     if is_watching:
         _check_joining(connection)
+        _report_join(connection, deadline_s)
     else:
         request = local_pb2.StartJoinRequest(
             host=host, invite=invite, discard_data=discard_data, advertised_host=advertise
         )
-        if remark := connection.call(START_JOIN, request).remark:
-            note(remark)
+        _join(connection, request, deadline_s)
+    return EXIT_OK
+
+
+def _join(connection: Connection, request: local_pb2.StartJoinRequest, deadline_s: float) -> None:
+    # An invite in the place of HOST must not go to the name server.
+    if request.host.startswith(INVITE_PREFIX):
+        raise click.UsageError(_JOIN_USAGE)
+    try:
+        started = connection.call(START_JOIN, request)
+    except Unreachable as error:
+        is_default = click.get_current_context().get_parameter_source("endpoints") is ParameterSource.DEFAULT
+        data = stopped_directory(None if is_default else connection.endpoints[0])
+        if data is None:
+            raise
+        if not request.discard_data:
+            raise Unreachable(f"{error}; a stopped node joins only with --discard-data") from error
+        store_join(data, request)
+        note(
+            f"the stopped node joins before it serves again; the data that it gives up stays in a folder in {data}"
+        )
+        if is_default and service.is_installed():
+            _start_service(deadline_s)
+        else:
+            note("start the node now; `raftberry join` then shows how far it is")
+        return
+    if started.already_member:
+        note(f"this node is in the cluster of {request.host} already: nothing was changed")
+        return
+    if started.remark:
+        note(started.remark)
+    _report_join(connection, deadline_s)
+
+
+def _start_service(deadline_s: float) -> None:
+    service.start()
+    with Connection(
+        [f"{UNIX_PREFIX}{service_config().client.socket}"], timeout_s=START_TIMEOUT_S
+    ) as connection:
+        _report_join(connection, deadline_s)
+
+
+def _report_join(connection: Connection, deadline_s: float) -> None:
+    """Show the progress of a join until the node has caught up, and then its place in the cluster."""
     _watch_join(connection, deadline_s)
     status = _watch_catching_up(connection, deadline_s)
     is_voter = any(peer.voter and peer.member_id == status.member_id for peer in status.peers)
@@ -181,7 +236,6 @@ def join(
         note("to let all machines vote, so that any one may fail: `sudo raftberry members promote --all`")
     elif sum(peer.voter for peer in status.peers) == 2:
         note(f"warning: {TWO_VOTERS}")
-    return EXIT_OK
 
 
 def open_to_network(connection: Connection, host: str) -> str:
@@ -266,6 +320,11 @@ def _watch_join(connection: Connection, deadline_s: float) -> None:
         except (errors.NoLeader, errors.OutcomeUnknown) as error:
             _sleep_or_give_up(deadline_s, str(error))
             continue
+        if progress.failure and progress.active:
+            raise errors.ConditionFailed(
+                f"{progress.failure}\nThis node keeps its data, and serves nothing until you join again, "
+                "or give --cancel."
+            )
         if progress.failure:
             raise errors.ConditionFailed(f"{progress.failure}\nThis node is what it was before.")
         if not progress.active:

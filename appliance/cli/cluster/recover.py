@@ -19,7 +19,7 @@ from appliance.daemon.joining import read_intent
 from appliance.errors import ConditionFailed, PermissionDenied, RaftberryError, StorageFailed
 from appliance.host.machine_id import machine_id
 from appliance.model import hex_id
-from appliance.node.advice import save_advice
+from appliance.node.advice import OR_BY_SECRET, save_advice
 from appliance.node.recovery.force_new_cluster import Holding, examine
 from appliance.node.recovery.force_new_cluster import force_new_cluster as found_anew
 from appliance.node.recovery.jump import jump_ahead
@@ -126,7 +126,8 @@ def recover(
     first = "the node runs again" if service.is_managed else "start the node now"
     note(
         f"{first}; the other machines join again: `sudo raftberry invite` here (with --copy for a "
-        "second and last machine), and there the line that it prints with --discard-data. They give up their "
+        "second and last machine), and there the line that it prints with --discard-data "
+        f"({OR_BY_SECRET}). They give up their "
         f"readings by that, so first save what this node may lack: {save_advice('there', 'here')}"
     )
     return EXIT_OK

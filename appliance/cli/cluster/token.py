@@ -116,17 +116,19 @@ def create(
         )
     if from_file is None:
         made = access_pb2.Token(name=name, rights=rights)
-        result: Row = {
-            "name": name,
-            "token": connection.call(CREATE_TOKEN, request, is_repeatable=False).token,
-        }
+        created = connection.call(CREATE_TOKEN, request, is_repeatable=False)
+        result: Row = {"name": name, "token": created.token}
+        warning = created.warning
     else:
         text = _read_token(from_file)
         response = connection.call(
             SET_TOKEN, access_pb2.SetTokenRequest(name=name, rights=rights, ttl_nano=expires or 0, token=text)
         )
         made, result = response.token, {"name": name, **changed_field(response)}
+        warning = response.warning
     emit_change({key: value for key, value in _row(made).items() if value}, result, output)
+    if warning:
+        note(f"warning: {warning}")
     for glob in dict.fromkeys((*write, *read)):
         _warn_of_sensors(connection, glob)
     if from_file is None:

@@ -6,18 +6,23 @@ become of the secret, and reports it. Runs before a port opens.
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from appliance.config.load import Config
 from appliance.daemon.founding.unused import is_unused, start_anew
 from appliance.errors import ConfigurationError
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name
+from appliance.model import Member
 from appliance.node.status.status import Problem
 from appliance.security.cluster_secret import is_from_secret, load_authority
 from appliance.security.keyring import Authority, Keyring
-from appliance.storage.directory import DataDirectory, discard, stored_name
+from appliance.storage.directory import DataDirectory, discard, stored_identity, stored_name
 from appliance.storage.identity import Identity
-from appliance.util.addresses import read_address
+from appliance.util.shell import shell_command
+
+log = logging.getLogger(__name__)
 
 
 def secret_authority(config: Config) -> Authority | None:
@@ -73,24 +78,50 @@ def take_secret(config: Config, identity: Identity) -> list[Problem]:
             _problem(
                 f"{config.cluster.secret_file} is not the secret of this node's cluster, which is in use, and keeps "
                 "its data and its CA. To go on so, put the right secret back, or remove secret_file and "
-                "initial_members. To take the data to this secret, type `sudo raftberry backup FILE` and "
-                "`sudo raftberry restore FILE --replace` here, and `sudo raftberry invite` for each other device"
-            )
-        ]
-    elif identity.members_version == 1 and _awaits_founding(config, identity):
-        return [
-            _problem(
-                "this node is in use, so it keeps its data and founds no new cluster. Add the other "
-                "initial_members with `sudo raftberry invite`, and restart it"
+                "initial_members. If a cluster with this secret exists, type `sudo raftberry join HOST "
+                "--discard-data` here, with one of its members: the data is set aside, and `status` then says how to "
+                "import its readings. Only if there is none yet, make this node its first member, with "
+                "`sudo raftberry backup FILE` and `sudo raftberry restore FILE --replace`, and let the others join it"
             )
         ]
     return []
 
 
+def list_problems(config: Config, members: Iterable[Member]) -> Iterator[Problem]:
+    """Yield how the members of a cluster from a secret differ from this node's list."""
+    listed = set(config.cluster.initial_members)
+    if not (config.cluster.secret_file and listed):
+        return
+    names = {member.name for member in members}
+    if absent := ", ".join(sorted(listed - names)):
+        join = shell_command("sudo raftberry join", config.node.name if config.listed_address else "HOST")
+        yield Problem(
+            "members_differ",
+            f"listed in cluster.initial_members, but no member: {absent}. To add a device, type `{join}` on it. "
+            "Otherwise take it off the list, and restart this node",
+        )
+    if unlisted := ", ".join(sorted(names - listed)):
+        yield Problem(
+            "members_differ",
+            f"a member, but not in cluster.initial_members: {unlisted}. List each on all devices, and restart them "
+            "one by one. Otherwise the listed ones found a second cluster if their disks are wiped",
+        )
+
+
+def check_configuration_read(config: Config) -> None:
+    """Raise ConfigurationError if a node without a cluster lacks files that may name its cluster or its data."""
+    if not config.unread:
+        return
+    identity = stored_identity(config.data)
+    if identity is None or not identity.cluster_id:
+        raise ConfigurationError(config.unread)
+    log.error("configuration: %s", config.unread)
+
+
 def install_secret(config: Config, keyring: Keyring, authority: Authority) -> None:
     """Store the secret's CA, and open the node to the network. Blocks if the list has no address for it."""
     keyring.set_authority(authority)
-    host = read_address(config.listed_address)[0] if config.listed_address else advertised_host()
+    host = config.listed_host or advertised_host()
     # A machine that has no address yet will answer to its name.
     keyring.open_to_network(host or f"{host_name()}{MDNS_DOMAIN}")
 

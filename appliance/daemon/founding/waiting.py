@@ -7,22 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Final
 
 from appliance.daemon.assembly import Serving, addresses_of
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.daemon.standing_by import stand_by, stand_by_during, standby_status
 from appliance.model import Role, hex_id
-from appliance.peers.blank import NEEDS_INVITE, WAITING, Place, next_step
+from appliance.peers.blank import WAITING, Place, next_step
 from appliance.peers.founding import Founder, Founding
-from appliance.peers.founding_exchange import ask_founders
-from appliance.peers.replacing import ask_replacement
+from appliance.peers.founding_exchange import ROUND_PAUSE_WITH_SECRET_S, ask_founders
+from appliance.peers.replacing import ask_leader
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)
-
-ROUND_PAUSE_S: Final = 1.0
-"""The pause between two rounds. A node may wait for days, and each round costs the members a TLS handshake."""
 
 
 async def wait_for_cluster(lifecycle: Lifecycle, serving: Serving) -> None:
@@ -38,7 +34,8 @@ async def wait_for_cluster(lifecycle: Lifecycle, serving: Serving) -> None:
         return
     reason = (
         f"founding; this node waits, because it is {name}, and cluster.initial_members names {names}. Correct its "
-        f"host name or node.name, and restart it. Otherwise {NEEDS_INVITE}"
+        "host name or node.name, and restart it. To add it under this name, list it on all devices, restart them one "
+        "by one, and type `sudo raftberry join HOST` here"
     )
     log.warning("%s", reason)
     await stand_by(lifecycle, config, standby_status(lifecycle, Role.FOUNDING, reason))
@@ -65,7 +62,7 @@ class _Rounds:
             if step != self.reason:
                 self.reason = step
                 log.warning("%s", step)
-            await asyncio.sleep(ROUND_PAUSE_S * serving.rng.uniform(0.5, 1.0))
+            await asyncio.sleep(ROUND_PAUSE_WITH_SECRET_S * serving.rng.uniform(0.5, 1.0))
         directory.set_cluster(step.cluster_id, step.members, step.version)
         serving.desk.joined(step.cluster_id, step.members, step.version)
         log.info("entered cluster=%s members=%d", hex_id(step.cluster_id), len(step.members))
@@ -82,12 +79,12 @@ class _Rounds:
             blank_id=own.member_id,
         )
         credentials = self._serving.trust.peer_credentials
-        responses = await asyncio.gather(
-            *(ask_replacement(peer, credentials, request) for peer in addresses_of(place.members))
-        )
-        reason = next(
-            (one.refusal or "the cluster has accepted it" for one in responses if one.from_leader),
-            "the others have no majority without it. Start them. If too many are lost, "
-            f"type `sudo raftberry recover` on one that has the data; then {NEEDS_INVITE}",
-        )
+        verdict = await ask_leader(addresses_of(place.members), credentials, request)
+        if verdict is None:
+            reason = (
+                "the others have no majority without it. Start them. If too many are lost, "
+                "type `sudo raftberry recover` on one that has the data, and then `sudo raftberry join HOST` here"
+            )
+        else:
+            reason = verdict.refusal or "the cluster has accepted it"
         return f"this node is blank, and waits to take the place of the member {own.name}: {reason}"

@@ -1,4 +1,4 @@
-"""A new cluster made from a single node (force_new_cluster.py), and the old members that are not in it.
+"""A new cluster made from a single node (force_new_cluster.py, restoring.py), and the old members that are not in it.
 
     the node of the new cluster    tells each peer that connects as a member of the old cluster, and raises a problem
                                    if one keeps connecting, or has entries that the recovery left behind
@@ -33,14 +33,14 @@ RETURNED_SHOWN_DAYS: Final = 7
 RETURNED_SHOWN_NS: Final = RETURNED_SHOWN_DAYS * 86_400_000_000_000
 """The time for which an old member with more entries is reported, if it does not join anew."""
 
-_END_ONE: Final = (
+END_ONE: Final = (
     f"keep one of them: {save_advice('on the other', 'on the one that stays', option='')} "
     "bring the readings together. Only then stop the other's nodes, or let them join anew"
 )
 
 
 class Superseding:
-    """Handles meetings between a cluster made by `recover --force-new-cluster` and members of the old one."""
+    """Handles meetings between a cluster made by `recover` or `restore` and members of the old one."""
 
     def __init__(self, node: NodeParts, hooks: NodeHooks) -> None:
         self._node = node
@@ -69,7 +69,7 @@ class Superseding:
         if not frame.hello.quarantined:
             self._note_refusal(MemberId(frame.from_member), frame.hello.name)
         text = (
-            f"{me.name} was made the new cluster {hex_id(me.cluster_id)} by `raftberry recover --force-new-cluster`, "
+            f"{me.name} was made the new cluster {hex_id(me.cluster_id)} by `raftberry recover` or `restore`, "
             f"which superseded {hex_id(ClusterId(old))}"
         )
         return peer_pb2.Refusal(
@@ -125,7 +125,7 @@ class Superseding:
             self._problem_ns = now_ns
             self._problem = (
                 f"{name} goes on with the cluster from which {self._node.me.name} was recovered: there are two now, "
-                f"and each lacks the other's new readings; {_END_ONE}"
+                f"and each lacks the other's new readings; {END_ONE}"
             )
 
     def on_refused(self, refusal: peer_pb2.Refusal) -> None:
@@ -147,7 +147,7 @@ class Superseding:
         self._problem_ns = node.clock.monotonic_ns()
         self._problem = (
             f"{refusal.message}, while a majority works here: this cluster goes on, and there are two now; "
-            f"{_END_ONE}"
+            f"{END_ONE}"
         )
 
     def problem(self) -> str:
@@ -170,5 +170,5 @@ def _standby_text(me: Self, successor: ClusterId) -> str:
     """Return the text about standing by, for the status, the log and the next start."""
     return (
         f"{me.name} ({hex_id(me.member_id)}) stands by: its cluster {hex_id(me.cluster_id)} was superseded by "
-        f"{hex_id(successor)} (`raftberry recover --force-new-cluster`). It takes no part, and its data is kept"
+        f"{hex_id(successor)} (`raftberry recover` or `restore`). It takes no part, and its data is kept"
     )

@@ -2,7 +2,7 @@
 
 Invariant: the new data counts only when all of it is durable and was read back (storage/replacement.py). A run that
 fails before that changes nothing. The directory's lock is held throughout. The cluster and its member get new ids, so
-no node of the old cluster will ever talk to it. Runs before any thread exists.
+no node of the old cluster ever has a link to it. Runs before any thread exists.
 """
 
 from __future__ import annotations
@@ -32,8 +32,10 @@ from appliance.state.configuration import CONFIGURATION_KEY, encode_record, foun
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
 from appliance.state.settings.table import LAST_BACKUP_KEY
+from appliance.storage.batch import LOG_START
 from appliance.storage.directory import DataDirectory, ensure_directory, kept_from_others, stored_identity
 from appliance.storage.files import file_errors, make_directory, remove
+from appliance.storage.identity import Identity
 from appliance.storage.replacement import (
     BUILDING,
     LOCK_FILE,
@@ -64,6 +66,8 @@ class NewNode(Struct, frozen=True):
     draw_member_id: Callable[[], int]
     cluster_id_of: Callable[[MemberId], ClusterId]
     write_keyring: Callable[[Path, bool], str]
+    supersedes: Identity | None = None
+    """The member whose place it takes, if the other members are to stand by when they meet it."""
 
 
 class Restored(Struct, frozen=True):
@@ -159,6 +163,12 @@ def _build(backup: BackupReader, building: Path, node: NewNode, jump: int) -> Re
         replaced.close()
         directory.set_cluster(cluster_id, members)
         directory.remember_restored(ClusterId(header.cluster_id))
+        if node.supersedes is not None:
+            # Another cluster's backup lacks all of the old members' entries.
+            is_its_backup = header.cluster_id == node.supersedes.cluster_id
+            directory.supersede(
+                node.supersedes, Position(header.index, header.term) if is_its_backup else LOG_START
+            )
         directory.remember_jump(position.index)
         found = _read_back(directory, position, cluster_id, digest.digest(), is_opened=bool(opened_address))
         return replace(found, position=Position(header.index, header.term))

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
 
 from appliance.model import MemberId, Role, hex_id
-from appliance.node.advice import save_advice
+from appliance.node.access.expiry import expired_text
+from appliance.node.advice import OR_BY_SECRET, save_advice
 from appliance.node.clocks.problems import clock_problems
 from appliance.node.core import NodeCore
 from appliance.node.reads.watches import Watches
@@ -23,7 +24,8 @@ from appliance.util.shell import shell_command
 
 REJOIN = (
     "to use this machine again, `sudo raftberry invite` on a member, and here the line that it prints with "
-    "--discard-data (a plaintext cluster: another, empty data directory). That gives up the readings here"
+    f"--discard-data ({OR_BY_SECRET}; a plaintext cluster: another, empty data directory). "
+    "That gives up the readings here"
 )
 REUSE = f"{REJOIN}, so first save those that no member has: {save_advice()}"
 
@@ -168,6 +170,9 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     yield from running.origin_problems.problems(core.state.origins, core.clock.monotonic_ns())
     yield from device_problems(core.state)
     yield from security
+    yield Problem(
+        "token_expired", expired_text(core.state.access.tokens.values(), core.cluster_clock.wall_ns())
+    )
     yield Problem("heartbeat_failed", core.heartbeats.problem())
     serving = core.serving
     yield Problem(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,12 +12,14 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.cli.cluster import backup
+from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId
 from appliance.node.recovery.backup_file import BackupReader
+from appliance.node.recovery.own_member import record_location
 from appliance.node.recovery.restoring import give, opened_for_its_owner
 from appliance.security.kept import restore_advice
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import discarded_folders, stored_identity
+from appliance.storage.directory import DataDirectory, discarded_folders, stored_identity
 from raftberry.v1.cluster_pb2 import GetStatusResponse
 from tests.cli.conftest import Raftberry
 from tests.node.recovery import test_backup_file
@@ -176,7 +179,30 @@ def test_keep_ca_changes_nothing_if_no_ca_is_readable(restore_over, tmp_path, ha
 def test_keep_ca_warns_of_the_ca_that_a_fresh_installation_has_made(restore_over, tmp_path):
     restore_over()
     Keyring(tmp_path / "data").found(stored_identity(tmp_path / "data").cluster_id)
-    assert "is the CA of another cluster than the backup's" in restore_over("--keep-ca").err
+    said = restore_over("--keep-ca").err
+    assert "is the CA of another cluster than the backup's" in said
+    assert "go on" not in said
+
+
+@pytest.mark.parametrize("case", ["own", "new CA", "copy in its place", "moved", "other machine", "removed"])
+def test_only_a_restore_over_the_own_member_with_its_ca_supersedes(restore_over, tmp_path, case):
+    data = tmp_path / "data"
+    with DataDirectory.open_as_found(data) as directory:
+        directory.bind("other" if case == "other machine" else machine_id())
+        record_location(directory)
+        if case == "removed":
+            directory.mark_removed("test")
+        old = directory.identity
+    if case == "copy in its place":
+        shutil.copytree(data.rename(tmp_path / "original"), data, symlinks=True)
+    if case == "moved":
+        data.symlink_to(data.rename(tmp_path / "elsewhere"))
+    done = restore_over() if case == "new CA" else restore_over("--keep-ca")
+    assert (done.status, "supersedes the cluster" in done.err) == (0, case == "own")
+    assert stored_identity(data).superseded == ((old.cluster_id,) if case == "own" else ())
+    if case == "own":
+        assert restore_over("--keep-ca").status == 0
+        assert stored_identity(data).member_id_in(old.cluster_id) == old.member_id
 
 
 @pytest.mark.parametrize("has_new_ca", [False, True])

@@ -1,0 +1,36 @@
+"""Tells the directory in which a member has run from a copy of it, so that a trial restore stops no live cluster.
+
+Invariant: in doubt, a directory is a copy. Runs before the node does.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import quote
+
+from appliance.errors import StorageFailed
+from appliance.storage.directory import REMOVED_FILE, DataDirectory, stored_identity
+from appliance.storage.identity import Identity
+from appliance.storage.replacement import LOCK_FILE
+
+
+def record_location(directory: DataDirectory) -> None:
+    """Store where the node runs, unless that is stored. A full disk must not keep it from starting."""
+    with suppress(StorageFailed):
+        directory.remember_location(_location_of(directory.path))
+
+
+def own_member(path: Path, machine_id: str) -> Identity | None:
+    """Return the identity in a directory, if its node has last run there, on this machine, and was not removed."""
+    identity = stored_identity(path)
+    if identity is None or not identity.cluster_id or identity.machine != machine_id:
+        return None
+    if (path / REMOVED_FILE).exists() or not (path / LOCK_FILE).exists():
+        return None
+    return identity if identity.location == _location_of(path) else None
+
+
+def _location_of(path: Path) -> str:
+    # The lock is never replaced. A copy on another disk may get its inode number, but not its path.
+    return f"{(path / LOCK_FILE).stat().st_ino}:{quote(bytes(path.resolve()))}"
