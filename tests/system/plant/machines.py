@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -46,18 +47,19 @@ def host_of(node: Node) -> str:
 
 
 def command(node: Node, *words: str | Path) -> str:
-    """Run a command at a node's own socket, however long it takes. Return its output."""
-    options = ("-e", node.socket, "--timeout", f"{PATIENCE_S:g}s")
-    return run(sys.executable, "-m", "appliance", *words, *options, timeout_s=PATIENCE_S)
+    """Run a command at a node's own socket, with its default timeout, so that a stall fails. Return its output."""
+    return run(sys.executable, "-m", "appliance", *words, "-e", node.socket, timeout_s=PATIENCE_S)
 
 
 def join(first: Node, others: list[Node]) -> None:
     invite = first.invite("--uses", str(len(others)), host=host_of(first))
-    for node in others:
+
+    def join_one(node: Node) -> None:
         node.serve()
-        command(
-            node, "join", host_of(first), invite, "--advertise", host_of(node), "--wait", f"{PATIENCE_S:g}s"
-        )
+        command(node, "join", host_of(first), invite, "--advertise", host_of(node))
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(join_one, others))
     for node in (first, *others):
         node.wait_voters(1 + len(others))
 

@@ -31,7 +31,7 @@ from tests.system.plant.signals import (
     write_all,
     write_request,
 )
-from tests.system.plant.users import Readers, Repeated, Sensor
+from tests.system.plant.users import STALL_S, Readers, Repeated, Sensor
 
 MEMORY_MB_MAX: Final = 300
 READING_BYTES: Final = 4
@@ -44,6 +44,7 @@ SLOW_REQUEST_NS: Final = 36 * SLOW_NS
 
 def run_plant(folder: Path, *, hours: int, device_count: int) -> list[str]:
     """Play the story, print each step's time and memory, and return what failed."""
+    began_s = time.monotonic()
     plant = Plant(folder, hours, device_count)
     try:
         plant.play()
@@ -54,6 +55,7 @@ def run_plant(folder: Path, *, hours: int, device_count: int) -> list[str]:
         logging.disable()
         for node in plant.nodes:
             node.kill()
+    print(f"{(time.monotonic() - began_s) / 60:.1f} minutes in all")
     return plant.failures
 
 
@@ -172,7 +174,8 @@ class Plant:
             command(follower, "backup", backup := self._folder / "backup")
             backup.unlink()
             self._wait_caught_up(absent, leader)
-            assert " installed " in absent.log.rpartition("--- start")[2], "it needed no snapshot"
+            if (count := absent.log.rpartition("--- start")[2].count(" installed ")) != 1:
+                self.failures.append(f"{absent.name} needed {count} snapshots instead of one")
         with self._step("retention and roll-ups reach all series"):
             self._wait_for_retention(leader)
         with self._step("all stop, and a checkpoint is written"):
@@ -199,7 +202,7 @@ class Plant:
 
     def _wait_for_retention(self, leader: Node) -> None:
         dropped_ns = self._start_ns + (self._end_ns - self._keep_ns - self._start_ns) // 2
-        with Client(leader.socket, timeout_s=PATIENCE_S) as client:
+        with Client(leader.socket) as client:
 
             def is_dropped(signal: Signal) -> bool:
                 time.sleep(1)
@@ -220,6 +223,8 @@ class Plant:
             print(
                 f"  {user.name}: {len(user.durations_s)} times, {median_s:.2f} s in the median, {max_s:.2f} s at most"
             )
+            if max_s > STALL_S:
+                self.failures.append(f"{user.name} stalled for {max_s:.0f} s")
 
     def _check_readings(self, node: Node) -> None:
         """Compare every stored reading with its signal. Only those that a policy no longer keeps may be missing."""

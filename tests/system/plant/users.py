@@ -18,6 +18,9 @@ from tests.system.plant.signals import PATIENCE_S, Signal
 LONG_PAUSE_S: Final = 10.0
 """The pause between an analyst's queries. Three nodes and all users may share two cores."""
 
+STALL_S: Final = 30.0
+"""The wait for a read that counts as a stall, because Grafana gives up then. Writes keep the SDK's own timeout."""
+
 
 class Repeated:
     """Does something again and again in a thread. It keeps the durations, and the errors."""
@@ -85,7 +88,7 @@ class Readers:
         self._fast = fast
         self._next_fast = cycle(fast)
         self._start_ns = start_ns
-        self._client = Client(host, token, timeout_s=PATIENCE_S)
+        self._client = Client(host, token)
         self._web = httpx.Client(
             base_url=f"https://{host}:7442",
             headers={"Authorization": f"Bearer {token}"},
@@ -119,6 +122,10 @@ class Readers:
     def ask_small(self) -> None:
         assert len(list(self._client.query("unit0", "m0", limit=1, descending=True))) == 1
 
+    def write_one(self) -> None:
+        self._client.write("gate", {"passed": 1})
+        assert self._client.flush(), f"not acknowledged in time: {self._client.last_error}"
+
     def ask_medians(self) -> None:
         signal = next(self._next_fast)
         assert list(self._client.query(signal.sensor, signal.metric, aggregate="median", step="10m"))
@@ -137,6 +144,7 @@ class Readers:
             Repeated("Home", self.look_at_home, 10),
             Repeated("two charts", self.look_at_charts, 5),
             Repeated("a small query", self.ask_small, 0.5),
+            Repeated("an acknowledged write", self.write_one, 0.5),
             Repeated("medians", self.ask_medians, LONG_PAUSE_S),
             Repeated("more medians", self.ask_medians, LONG_PAUSE_S),
             Repeated("Grafana", self.ask_grafana, LONG_PAUSE_S),
