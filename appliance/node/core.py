@@ -647,11 +647,9 @@ class NodeCore:
 
     def _installed(self, store: Store, state: StateMachine, position: Position) -> None:
         """Switch to the store and the state of a snapshot that was received."""
-        self.store.close()
+        self.workers.read(partial(_free_replaced, self.store, self.state), lambda _: None)
         self.store = store
         self._hooks.on_store_replaced(store)
-        # Freeing a large state takes long, so a thread does it.
-        self.workers.read(self.state.forget, lambda _: None)
         self.state = state
         self.engine.install(position, self.state.configuration)
         self.housekeeping.installed(position)
@@ -691,6 +689,12 @@ class NodeCore:
             term=self.log.term,
             high_index=self.log.high_index,
         )
+
+
+def _free_replaced(store: Store, state: StateMachine) -> None:
+    """Free what a snapshot has replaced. Not on the loop: closing a deleted file of gigabytes can take seconds."""
+    store.close()
+    state.forget()
 
 
 def _is_administration(applied: Applied) -> bool:

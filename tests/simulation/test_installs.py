@@ -279,3 +279,28 @@ def test_a_waiting_write_goes_to_a_leader_that_only_the_last_chunk_has_named() -
         assert process_of(follower).core.receiver.is_finishing
         assert process_of(leader).core.state.key("k0") is not None
         s.finish()
+
+
+def test_the_replaced_store_is_closed_in_a_thread() -> None:
+    with stage(node=KEEPS_NO_LOG) as s:
+        leader, _, follower = s.nodes
+        s.elect(leader)
+        s.cut(follower)
+        core = process_of(follower).core
+        steps: list[str] = []
+        read = core.workers.read
+
+        def read_noting(work: Any, done: Any) -> None:
+            def noted() -> Any:
+                steps.append("begin")
+                result = work()
+                steps.append("end")
+                return result
+
+            read(noted, done)
+
+        s.patch.setattr(core.workers, "read", read_noting)
+        s.patch.setattr(core.store, "close", lambda: steps.append("close"))
+        catch_up(s)
+        assert "begin close end" in " ".join(steps)
+        s.finish()
