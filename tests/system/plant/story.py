@@ -31,7 +31,7 @@ from tests.system.plant.signals import (
     write_all,
     write_request,
 )
-from tests.system.plant.users import STALL_S, Readers, Repeated, Sensor
+from tests.system.plant.users import Readers, Repeated, Sensor
 
 MEMORY_MB_MAX: Final = 300
 READING_BYTES: Final = 4
@@ -223,7 +223,7 @@ class Plant:
             print(
                 f"  {user.name}: {len(user.durations_s)} times, {median_s:.2f} s in the median, {max_s:.2f} s at most"
             )
-            if max_s > STALL_S:
+            if max_s > user.stall_s:
                 self.failures.append(f"{user.name} stalled for {max_s:.0f} s")
 
     def _check_readings(self, node: Node) -> None:
