@@ -273,7 +273,7 @@ class _Batch:
         for position, results in one_ahead(by_series) if self._helper else by_series:
             self._check()
             yield from self._chunks_of(position, results)
-        if spec.caveats_max and spec.aggregations:
+        if spec.caveats_max and (spec.aggregations or spec.only_outages):
             yield from self._report_chunks()
 
     def _report_chunks(self) -> Iterator[QueryChunk]:
@@ -287,7 +287,7 @@ class _Batch:
         for position, report in sorted(self._reports.items()):
             total = report.increase if Aggregation.INCREASE in spec.aggregations else report.area
             report.caveats.finish(total, report.rolled[-1].end if report.rolled else TIME_MIN)
-            if spec.as_chart or report.rolled or any(report.caveats):
+            if spec.as_chart or report.rolled or report.outages or any(report.caveats):
                 names = names_of(chosen.key(position))
                 yield QueryChunk(*names, FLOAT_TYPE, np.empty(0, np.int64), np.empty(0), report=report)
 

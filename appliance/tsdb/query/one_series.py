@@ -6,7 +6,7 @@ thread, one at a time.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 from itertools import zip_longest
@@ -47,6 +47,7 @@ from appliance.tsdb.query.spec import (
 )
 from appliance.tsdb.query.steps import Spreader
 from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries.outages import state_outages
 from appliance.tsdb.query.totals import Totals
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
@@ -94,6 +95,10 @@ class SeriesQuery:
         self._report_history()
         if self._ends is None:
             return iter(())
+        if spec.only_outages:
+            outages = state_outages(self.readings, spec.first, spec.last, spec.now or spec.last)
+            self.report.outages = list(deque(outages, spec.caveats_max))
+            return iter(())
         first, last = max(self._ends[0], spec.first), min(self._ends[1], spec.last)
         if self._is_held:
             last = min(max(self._ends[1], self._held_until - 1), spec.last)
@@ -125,7 +130,8 @@ class SeriesQuery:
             )
 
         def changes(low: int, high: int) -> Iterator[Columns]:
-            return map(stand_ins.ends, readings.summarized(low, high, stand_ins.OF_ONE_VALUE))
+            pieces = readings.summarized(low, high, stand_ins.OF_ONE_VALUE)
+            return (_ends_of_runs(stand_ins.ends(piece)) for piece in pieces)
 
         return backwards(changes, first, last, mean_distance(readings.view))
 
@@ -380,6 +386,14 @@ class SeriesQuery:
         if self.spec.wants_silence_limits:
             for time in self.readings.last_before(self.spec.last + 1, 1).times.tolist():
                 report.silence_limits = ReportingIntervals(self.readings, min(time, until)).on(time // DAY_NS)
+
+
+def _ends_of_runs(piece: Columns) -> Columns:
+    """Return the first and the last reading of each run of one value."""
+    differs = piece.values[1:] != piece.values[:-1]
+    is_kept = np.ones(len(piece.times), np.bool_)
+    is_kept[1:-1] = differs[1:] | differs[:-1]
+    return Columns(piece.times[is_kept], piece.values[is_kept])
 
 
 def _until(limit: int, results: Results) -> Results:

@@ -6,8 +6,10 @@ The rule for power: a value holds until the next reading, or until its device sa
     up to twelve hours  it counts, with a caveat, unless the sensor was reporting by the clock
     longer              it is a silence, and counts nothing
 
-A value of 0 counts nothing anyway, so it holds for a day: a lamp that is off, or an inverter at night, leaves no gap
-and has its weight in a mean.
+A value of 0 counts nothing anyway, so it holds for a day: an inverter at night leaves no gap and has its weight in a
+mean. That of a plug which reports only changes holds for a month.
+
+A state holds however long, unless its sensor repeats it by a timer (summaries/outages.py).
 
 The lines of other series have no total to get wrong, and many are read once a day. So their silences follow from
 their reporting interval (reporting_intervals.py).
@@ -25,7 +27,7 @@ from typing import Final
 import numpy as np
 
 from appliance.names.roll_ups import TIME_MEAN_FIGURE
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, Times, without_nan
 from appliance.tsdb.format.summaries import Mask, Summaries
 from appliance.tsdb.query.caveats import Caveats, Doubts, Reason
@@ -36,6 +38,7 @@ from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.reporting_intervals import TICK_NS, ReportingIntervals
 from appliance.tsdb.query.series_reader import SeriesReader, Usable, all_of
 from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries.outages import HELD_NS, Outage, state_outages
 from appliance.tsdb.query.summaries.reading import Use
 from appliance.tsdb.query.windows import WindowGrid
 
@@ -48,6 +51,12 @@ PAUSE_NS: Final = 720 * SECOND_NS
 
 No usual interval is near it, and Tasmota's five minutes stay below it when a message is lost.
 """
+
+REST_NS: Final = 31 * DAY_NS
+"""A washer may rest through a holiday. After a month, its plug is more likely gone."""
+
+RUN_NS: Final = 6 * HOUR_NS
+"""Longer than a washer's programme, and shorter than an inverter's day in winter."""
 
 
 class PowerSilences:
@@ -71,18 +80,32 @@ class PowerSilences:
             # Earlier readings are read only if they decide about the first pause.
             is_in_doubt = BUSY_NS < ends.item(pauses[0]) - edges.item(pauses[0]) <= SILENCE_NS
             time = edges.item(pauses[0])
-            self._busy_since = self._last_pause_before(time) if is_in_doubt else time
+            self._busy_since = self._last_pause_before(time, BUSY_NS) if is_in_doubt else time
         # For each pause, the end of the pause before it.
         busy_since = np.append(self._busy_since, edges[pauses[:-1] + 1])
         self._busy_since = edges.item(pauses[-1] + 1)
         was_busy = (edges[pauses] - busy_since).view(np.uint64) >= BUSY_NS
         longest_ns = np.where(values[pauses] == 0, DAY_NS, np.where(was_busy, BUSY_NS, SILENCE_NS))
-        return pauses[(ends[pauses] - edges[pauses]).view(np.uint64) > longest_ns]
+        long = pauses[(ends[pauses] - edges[pauses]).view(np.uint64) > longest_ns]
+        rests = [at for at in long[values[long] == 0] if self._is_rest(edges.item(at), ends.item(at))]
+        return long[~np.isin(long, rests)]
 
-    def _last_pause_before(self, time: int) -> int:
-        """Return the end of the last pause before a reading, or a time that is more than BUSY_NS before it."""
+    def _is_rest(self, start: int, end: int) -> bool:
+        """Return whether a long pause after a reading of 0 is that of an idle plug which reports only changes."""
+        readings = self._readings
+        if end - start > REST_NS or any(map(len, _offline_times(readings, start, end - 1))):
+            return False
+        # A plug may send its 0 twice as it switches off, but one that repeats it later has a timer.
+        since = max(start - PAUSE_NS, TIME_MIN)
+        has_just_stopped = any(piece.values.any() for piece in holding(readings, since, start, without_nan))
+        return has_just_stopped and start - self._last_pause_before(start, RUN_NS) < RUN_NS
+
+    def _last_pause_before(self, time: int, within_ns: int) -> int:
+        """Return the end of the last pause before a reading, or a time that is more than `within_ns` before it."""
         found = None
-        for times, _ in overlapping(self._readings.between(time - BUSY_NS - PAUSE_NS, time)):
+        short_rows = Use(lambda rows: rows.lengths_ns < PAUSE_NS, PAUSE_NS)
+        pieces = self._readings.summarized(time - within_ns - PAUSE_NS, time, short_rows)
+        for times, _ in overlapping(map(stand_ins.ends, pieces)):
             ends = times[1:][np.diff(times) >= PAUSE_NS]
             if len(ends):
                 found = ends.item(-1)
@@ -195,19 +218,25 @@ def held_until_silent(
     powers, lines = PowerSilences(readings), ReportingIntervals(readings, until)
     # A line's lone reading holds for an instant, so that its window has a mean.
     instant_ns = 0 if is_power else 1
+    # The mean of a window is no state.
+    has_states = is_state and not part
+    outages = list(state_outages(readings, first, last, until)) if has_states else []
     if grid is None:
         pieces = holding(readings, first, last)
+    elif outages:
+        pieces = _summarized_holding(readings, first, last, grid, HELD_NS, skips_nan=False)
     else:
         interval_ns_max = PAUSE_NS - 1 if is_power else TICK_NS
         pieces = _summarized_holding(readings, first, last, grid, interval_ns_max, skips_nan=False)
     for edges, values in _intervals(pieces, readings, last, until):
         times, ends = edges[:-1], _online_until(readings, edges, values)
-        # The reading of a state holds however long, as in its timeline. The mean of a window does not.
-        if is_state and not part:
-            silent = np.empty(0, np.intp)
+        if has_states:
+            silent = _end_at_outages(times, ends, outages)
         else:
             silent = powers.among(edges, values, ends) if is_power else lines.outages_among(edges, values)
-        ends[silent] = part.window_ends(times[silent]) if part and len(silent) else times[silent] + instant_ns
+            ends[silent] = (
+                part.window_ends(times[silent]) if part and len(silent) else times[silent] + instant_ns
+            )
         if is_power and not (is_state or part):
             doubts = _held_too_long(times, ends, values)
             held = np.flatnonzero(doubts > 0)
@@ -221,6 +250,14 @@ def held_until_silent(
             times, values = np.insert(times, cut + 1, ends[cut]), np.insert(values, cut + 1, np.nan)
         count = times.searchsorted(last, "right")
         yield Columns(times[:count], values[:count])
+
+
+def _end_at_outages(times: Times, ends: Times, outages: list[Outage]) -> Indexes:
+    """Move the `ends` of the readings before outages to where these start, and return their indexes."""
+    starts = {outage.last_seen: outage.start for outage in outages}
+    indexes = np.flatnonzero(np.isin(times, np.array(list(starts), np.int64)))
+    ends[indexes] = [starts[time] for time in times[indexes].tolist()]
+    return indexes
 
 
 def held_in_history(

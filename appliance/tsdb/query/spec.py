@@ -19,6 +19,7 @@ from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.caveats import Caveats
 from appliance.tsdb.query.reporting_intervals import SilenceLimits
 from appliance.tsdb.query.series_reader import OfflineSign
+from appliance.tsdb.query.summaries.outages import Outage
 
 QUERY_CHUNK_READINGS: Final = 8_192
 """The most readings of one chunk of a result: 128 KiB."""
@@ -89,6 +90,7 @@ class QuerySpec(Struct, frozen=True):
     has findings. A report has at most that many caveats for each reason.
 
     With `may_skip_repeats`, a descending query of readings may leave out some that lie between two of the same value.
+    With `only_outages` and `caveats_max`, a query of one series yields no readings, but a report with its outages.
 
     `corrections` replace those of the state, as for a preview. With NO_CORRECTIONS, the query is raw.
     """
@@ -113,6 +115,7 @@ class QuerySpec(Struct, frozen=True):
     wants_silence_limits: bool = False
     corrections: Corrections | None = None
     may_skip_repeats: bool = False
+    only_outages: bool = False
 
     def raw(self) -> QuerySpec:
         """Return the same query without corrections, so that it reads the readings as they are stored."""
@@ -174,6 +177,9 @@ class Report(Struct):
 
     silence_limits: SilenceLimits | None = None
     """The silence limits on the day of the last reading, with `wants_silence_limits`."""
+
+    outages: list[Outage] = field(default_factory=list)
+    """The newest `caveats_max` outages of a state or a text, with `only_outages`."""
 
     def add(self, part: Report) -> None:
         """Take over the caveats and the totals of a part of the range."""

@@ -8,8 +8,9 @@ The answer comes from this node's own state. No other node is asked.
 from __future__ import annotations
 
 import math
+from bisect import bisect
 from collections.abc import Sequence
-from itertools import islice
+from itertools import compress, islice, pairwise
 from typing import Any, Final, Literal, cast
 from zoneinfo import ZoneInfo
 
@@ -29,9 +30,11 @@ from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, WEEK_NS
 from appliance.tsdb.query.caveats import Caveat, Caveats, Reason
+from appliance.tsdb.query.silences import BUSY_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec, Report, RolledSpan
 from appliance.tsdb.query.windows import WindowGrid
 from appliance.web.views.alarms import AlarmIndex, AlarmJson
+from appliance.web.views.dropouts import dropouts
 from appliance.web.views.parameters import series_part, time_span, time_zone, whole
 from appliance.web.views.store_reads import Columns, ReadSlots, corrections_of, read_columns, read_reported
 from appliance.web.views.timeline import Timeline, timeline
@@ -50,6 +53,9 @@ WINDOWS_MS: Final = (
 """Widths of windows, in units that people use."""
 
 WINDOWED: Final = (Aggregation.MIN, Aggregation.MEAN, Aggregation.MAX, Aggregation.LAST)
+
+SEARCHED_WINDOWS: Final = 30
+"""The parts of a window in the search for its extreme. Many more would cut its summaries."""
 
 BARS_MAX: Final = 1_000
 """The most bars of a chart: about two pixels for each on a wide screen."""
@@ -139,6 +145,10 @@ class ChartRequest(Struct, frozen=True):
         )
 
     @property
+    def readings(self) -> QuerySpec:
+        return QuerySpec(self.sensor, self.metric, self.start, self.end)
+
+    @property
     def step_ns(self) -> int:
         """The width of a window: one of WINDOWS_MS, or whole months of 30 days.
 
@@ -170,6 +180,17 @@ class ExactNumbers(Struct):
     max: list[str] | UnsetType = UNSET
     last: list[str] | UnsetType = UNSET
     increase: str | UnsetType = UNSET
+
+
+class Extreme(Struct):
+    """When a line first had its minimum or maximum."""
+
+    time_ms: float
+    reach_ms: float
+    """A chart that reaches so far to both sides shows single readings."""
+
+    is_exact: bool = True
+    """False if only its window is known, as in roll-ups."""
 
 
 class ChartAnswer(DescribedSeries, kw_only=True):
@@ -211,6 +232,8 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     mean: Column | UnsetType = UNSET
     max: Column | UnsetType = UNSET
     last: Column | UnsetType = UNSET
+    lowest: Extreme | None = None
+    highest: Extreme | None = None
     left_out_count: int = 0
     """The number of points that are NaN or infinite."""
 
@@ -289,6 +312,8 @@ async def get_chart(request: Request) -> ChartAnswer:
         if not asked.bars:
             report = await _add_points(answer, node, asked, rolled, _weighted(description))
             answer.time_mean = report.time_mean
+            answer.lowest = await _extreme(answer, node, asked, Aggregation.MIN)
+            answer.highest = await _extreme(answer, node, asked, Aggregation.MAX)
         elif kilowatts:
             report = await _add_energy_bars(answer, node, asked, kilowatts)
         if kind.meter:
@@ -303,17 +328,26 @@ async def get_chart(request: Request) -> ChartAnswer:
             await _add_last_reading(answer, node, asked)
         answer.costs = await _costs(node, asked, answer.bars, counted_unit(description), kilowatts)
         if (is_state and exists) or node.state.find_series(*name, is_text=True):
-            # Nothing is known of the future.
-            held_until = min(asked.end, node.cluster_clock.wall_ns())
-            answer.timeline = await timeline(node, name, asked.start, held_until, is_state=is_state)
-            silence = await certain_silence(node, *name) if is_state else None
-            if silence and (since := max(silence.since_ns, asked.start)) < held_until:
-                answer.caveats = [
-                    ChartCaveat.of(Caveat(Reason.HELD, since, held_until, 1, held_until - since))
-                ]
+            await _add_timeline(answer, node, asked)
     answer.left_out_count = (answer.mean or answer.values or []).count(None)
     answer.exact = _exact(answer)
     return answer
+
+
+async def _add_timeline(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> None:
+    name = (asked.sensor, asked.metric)
+    is_state = answer.kind is Kind.STATE
+    # Nothing is known of the future.
+    held_until = min(asked.end, node.cluster_clock.wall_ns())
+    found = answer.timeline = await timeline(node, name, asked.start, held_until, is_state=is_state)
+    is_outage = [found.states[state].other == "outage" for state in found.stretches.states]
+    if not is_state:
+        return
+    # For a state that is shown as a line.
+    answer.gaps_ms = list(compress(found.stretches.begins_ms, is_outage))
+    silence = None if any(is_outage[-1:]) else await certain_silence(node, *name)
+    if silence and (since := max(silence.since_ns, asked.start)) < held_until:
+        answer.caveats = [ChartCaveat.of(Caveat(Reason.HELD, since, held_until, 1, held_until - since))]
 
 
 async def _history(node: AnyNode, asked: ChartRequest) -> list[RolledSpan]:
@@ -502,13 +536,15 @@ async def _add_points(
     """
     held = Report(Caveats(asked.start, asked.end, 0))
     if not rolled:
-        few = QuerySpec(asked.sensor, asked.metric, asked.start, asked.end, limit=asked.points + 1)
+        few = replace(asked.readings, limit=asked.points + 1)
         times_ms, values = (await read_columns(node, few))[Aggregation.RAW]
         if len(times_ms) <= asked.points:
             answer.times_ms, answer.values = times_ms, values
             if weighted:
                 _, held = await read_reported(node, asked.query(*weighted))
             _add_held_readings(answer, asked, held, now=node.cluster_clock.wall_ns())
+            if held.hours:
+                _cut_line(answer, await dropouts(node, asked.readings, times_ms))
             return held
     asked = replace(asked, step_min_ns=max((span.width_ns for span in rolled), default=0))
     step_ns, windows = asked.step_ns, asked.windows
@@ -522,6 +558,12 @@ async def _add_points(
         means, held = await read_reported(node, replace(spec, aggregations=weighted))
         columns |= means
     points = _window_points(columns)
+    measured_ms, _ = columns[Aggregation.MIN]
+    if len(points) > len(measured_ms) and step_ns < BUSY_NS and not rolled:
+        is_missing = await dropouts(node, asked.readings, measured_ms, step_ns / MILLISECOND_NS)
+        for time_ms in points.keys() - measured_ms:
+            if is_missing[bisect(measured_ms, time_ms)]:
+                del points[time_ms]
     if weighted:
         begins = (round(time_ms) * MILLISECOND_NS for time_ms in list(points)[:-1])
         ends_ms = ((begin + grid.width_at(begin)) / MILLISECOND_NS for begin in begins)
@@ -543,6 +585,56 @@ def _add_held_readings(answer: ChartAnswer, asked: ChartRequest, held: Report, *
         answer.opening = asked.start / MILLISECOND_NS, held.opening
     if held.hours:
         answer.held_until_ms = min(asked.end, now) / MILLISECOND_NS
+
+
+def _cut_line(answer: ChartAnswer, is_missing: list[bool]) -> None:
+    """Cut a line of readings at its dropouts."""
+    if is_missing[0]:
+        answer.opening = None
+    if is_missing[-1]:
+        answer.held_until_ms = None
+    pauses = compress(pairwise(answer.times_ms), is_missing[1:])
+    answer.gaps_ms = sorted({*answer.gaps_ms, *(min(begin + 1, (begin + end) / 2) for begin, end in pauses)})
+
+
+async def _extreme(
+    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, aggregation: Aggregation
+) -> Extreme | None:
+    """Find when a measurement's line has its MIN or MAX. None if that value only holds from before the span."""
+    choose, windows = (min, answer.min) if aggregation is Aggregation.MIN else (max, answer.max)
+    column = windows or answer.values or []
+    values = [value for value in (*column, *(answer.opening or ())[1:]) if value is not None]
+    if answer.kind is not Kind.MEASUREMENT or not values or (value := choose(values)) not in column:
+        return None
+    time_ms = answer.times_ms[column.index(value)]
+    if not answer.step_ms:
+        return Extreme(time_ms, (asked.end - asked.start) / MILLISECOND_NS)
+    asked = replace(asked, step_min_ns=round(answer.step_ms) * MILLISECOND_NS)
+    start = round(time_ms) * MILLISECOND_NS
+    width_ns = WindowGrid(0, asked.windows).width_at(start) if asked.windows else asked.step_ns
+    window = replace(asked, start=start, end=start + width_ns, step_min_ns=0)
+    return await _find_extreme(node, window, aggregation, value)
+
+
+async def _find_extreme(
+    node: AnyNode, window: ChartRequest, aggregation: Aggregation, value: float
+) -> Extreme:
+    """Search a window for its extreme `value` through ever smaller ones, which summaries answer."""
+    width_ms = (window.end - window.start) / MILLISECOND_NS
+    times_ms, values = (await read_columns(node, replace(window.readings, limit=POINTS_MAX)))[Aggregation.RAW]
+    if value in values:
+        interval_ms = float(np.median(np.diff(times_ms))) if len(times_ms) > 1 else width_ms
+        # Less than half of the points to each side, because intervals vary.
+        return Extreme(times_ms[values.index(value)], 0.45 * window.points * interval_ms)
+    if len(values) == POINTS_MAX and width_ms > WINDOWS_MS[0]:
+        step_ns = replace(window, points=SEARCHED_WINDOWS).step_ns
+        spec = replace(window.readings, aggregations=(aggregation,), step_ns=step_ns)
+        times_ms, values = (await read_columns(node, spec))[aggregation]
+        if value in values:
+            start = round(times_ms[values.index(value)]) * MILLISECOND_NS
+            part = replace(window, start=max(start, window.start), end=min(start + step_ns, window.end))
+            return await _find_extreme(node, part, aggregation, value)
+    return Extreme(window.start / MILLISECOND_NS, SEARCHED_WINDOWS * width_ms, is_exact=False)
 
 
 def _window_points(columns: Columns) -> dict[float, Column]:

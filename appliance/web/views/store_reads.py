@@ -15,7 +15,9 @@ from appliance.errors import Overloaded
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.corrections import Corrections
+from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.caveats import Caveats
+from appliance.tsdb.query.held import Floats
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec, Report
 
 CHARTS_AT_ONCE: Final = 1
@@ -78,6 +80,11 @@ Columns = dict[Aggregation, tuple[list[float], list[float | None]]]
 """The times in milliseconds and the values of each aggregation. NaN and infinities are None."""
 
 
+def in_milliseconds(times: Times) -> Floats:
+    """Convert times. A plain division would round first, and a page would show .330 as .329."""
+    return times // MILLISECOND_NS + times % MILLISECOND_NS / MILLISECOND_NS
+
+
 async def read_columns(node: AnyNode, spec: QuerySpec) -> Columns:
     return (await read_reported(node, spec))[0]
 
@@ -94,7 +101,7 @@ async def read_reported(node: AnyNode, spec: QuerySpec) -> tuple[Columns, Report
             report = chunk.report
             continue
         times, values = found[chunk.aggregation]
-        times.extend((chunk.times / MILLISECOND_NS).tolist())
+        times.extend(in_milliseconds(chunk.times).tolist())
         values.extend(value if math.isfinite(value) else None for value in chunk.values.tolist())
     return found, report
 

@@ -1,15 +1,15 @@
 """The timeline of a state or a text: which value held from when to when, and for how long in all.
 
-A value holds until the next reading. The numbers and the text of a name make one timeline, because a thermostat that
-sends `heat` and `off` over MQTT has both.
+A value holds until the next reading or an outage. The numbers and the text of a name make one timeline, because a
+thermostat that sends `heat` and `off` over MQTT has both.
 
-Invariant: the work and the answer are bounded, whatever is stored. The readings are read backwards, so a limit cuts
+Invariant: the memory and the answer are bounded, whatever is stored. The readings are read backwards, so a limit cuts
 off the oldest part of a span, and the answer says so.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from typing import Any, Final, Literal
 
@@ -21,11 +21,12 @@ from numpy.typing import NDArray
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
-from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.query.summaries.outages import Outage
 from appliance.web.views.names import Name
-from appliance.web.views.store_reads import as_previewed
+from appliance.web.views.store_reads import as_previewed, in_milliseconds, read_chunks, read_reported
 from appliance.web.views.values import as_json_number
 
 CHANGES_MAX: Final = 200
@@ -35,21 +36,24 @@ STRETCHES_MAX: Final = 2_000
 """The most stretches that are drawn."""
 
 KEPT_MAX: Final = 100_000
-"""The most texts, and the most changes of numbers, that are read."""
+"""The most changes of text, and of numbers, that are read."""
 
-NUMBERS_MAX: Final = 3_000_000
-"""The most numbers that are read: a year of one in eleven seconds."""
+READINGS_MAX: Final = 3_000_000
+"""The most numbers, and texts, that are read where a span has both, so that no repeat can be skipped."""
+
+TEXTS_AT_ONCE: Final = 65_536
+"""The texts that wait in memory for the numbers between them: 1 MB."""
 
 Codes = NDArray[np.int64]
 """Indexes into the list of a timeline's states."""
 
 
 class TimelineState(Struct, kw_only=True):
-    """A text, a value, or all `other` texts or values."""
+    """A text, a value, all `other` texts or values, or the sensor's outages."""
 
     text: str | UnsetType = UNSET
     value: float | str | UnsetType = UNSET
-    other: Literal["text", "value"] | UnsetType = UNSET
+    other: Literal["text", "value", "outage"] | UnsetType = UNSET
     duration_ms: float
     count: int
     """The number of its stretches."""
@@ -100,14 +104,19 @@ class _Readings:
         self._codes: dict[object, int] = {}
         self._parts: list[tuple[Times, Codes]] = [(np.empty(0, np.int64), np.empty(0, np.int64))]
         self._count = 0
+        self.read_count = 0
         self.is_cut = False
 
-    def add(self, times: Times, values: list[Any]) -> None:
-        """Keep readings, up to KEPT_MAX in all. A value of None stands for any number."""
-        kept = values[: KEPT_MAX - self._count]
-        self.is_cut = len(kept) < len(values)
-        self._count += len(kept)
-        self._parts.append((times[: len(kept)], np.array(list(map(self._code_of, kept)), np.int64)))
+    def add(self, times: Times, codes: Codes) -> None:
+        """Keep readings, up to KEPT_MAX in all."""
+        room = KEPT_MAX - self._count
+        self.is_cut = room < len(times) or self.read_count > READINGS_MAX
+        self._count += min(room, len(times))
+        self._parts.append((times[:room], codes[:room]))
+
+    def codes_of(self, values: Iterable[object]) -> Codes:
+        """Return the code of each value. None stands for any number."""
+        return np.array(list(map(self._code_of, values)), np.int64)
 
     def columns(self) -> tuple[Times, Codes]:
         """Return the times and the codes, the oldest first."""
@@ -126,65 +135,102 @@ class _Readings:
 async def timeline(node: AnyNode, name: Name, start: int, end: int, *, is_state: bool) -> Timeline:
     """Return the timeline of the span [start, end). Unless `is_state`, all numbers count as one value."""
     states: list[dict[str, Any]] = []
-    texts = _Readings("text", states)
-    async with aclosing(_backwards(node, name, start, end, is_text=True)) as pieces:
-        async for times, values in pieces:
-            texts.add(times, values.tolist())
-            if texts.is_cut:
-                break
-    numbers = _Readings("value", states)
-    text_times, _ = texts.columns()
-    count = 0
-    async with aclosing(_backwards(node, name, start, end, is_text=False)) as pieces:
-        async for times, values in pieces:
-            if count >= NUMBERS_MAX:
-                numbers.is_cut = True
-                break
-            count += len(times)
-            _add_changes(numbers, times, values if is_state else None, text_times)
-            if numbers.is_cut:
-                break
-    # At the limits, each of these two steps takes longer than an event-loop iteration should.
+    numbers, texts = _Readings("value", states), _Readings("text", states)
+    outages: list[Outage] = []
+    if start < end:
+        within = QuerySpec(*name, start + 1, end, descending=True)
+        # A repeated number is a change if a text came between the two, and the other way round.
+        is_mixed = len(await read_chunks(node, replace(within, include_text=True, limit=1))) > 1
+        opening = replace(within, start=None, end=start + 1, limit=1)
+        for spec in (replace(within, may_skip_repeats=not is_mixed), opening):
+            await _read(node, spec, numbers, texts, is_state=is_state)
+        asked = QuerySpec(*name, start, end, only_outages=True, caveats_max=KEPT_MAX)
+        for spec in (asked, _of_text(asked)) if is_state else (_of_text(asked),):
+            outages += (await read_reported(node, spec))[1].outages
+    # At the limits, each of these steps takes longer than an event-loop iteration should.
     budget = Budget()
     times, codes = await budget.in_thread(lambda: _changes(numbers, texts, start))
     is_cut = (numbers.is_cut or texts.is_cut) and int(times[0]) > start
+    if outages and len(times):
+        times, codes = await budget.in_thread(
+            lambda: _with_outages(times, codes, outages, len(states), start, end)
+        )
+        states.append({"other": "outage"})
     return await budget.in_thread(lambda: _describe(times, codes, states, start, end, is_cut=is_cut))
 
 
-async def _backwards(
-    node: AnyNode, name: Name, start: int, end: int, *, is_text: bool
-) -> AsyncGenerator[tuple[Times, NDArray[Any]]]:
-    """Yield times and values, from the end back to the reading that held at the start.
+def _of_text(spec: QuerySpec) -> QuerySpec:
+    return replace(spec, include_text=True, include_numbers=False)
 
-    Of a long run of one value, only some readings come.
-    """
-    if start >= end or not node.state.find_series(*name, is_text=is_text):
+
+async def _read(
+    node: AnyNode, spec: QuerySpec, numbers: _Readings, texts: _Readings, *, is_state: bool
+) -> None:
+    """Add the changes among a descending query's readings: some texts, the numbers between them, and so on."""
+    while not (numbers.is_cut or texts.is_cut):
+        parts = [(np.empty(0, np.int64), np.empty(0, np.int64))]
+        async with aclosing(
+            _pieces(node, replace(_of_text(spec), limit=spec.limit or TEXTS_AT_ONCE))
+        ) as pieces:
+            parts += [(times, texts.codes_of(values.tolist())) async for times, values in pieces]
+        times, codes = map(np.concatenate, zip(*parts, strict=True))
+        has_more = len(times) == TEXTS_AT_ONCE
+        between = replace(spec, start=times.item(-1)) if has_more else spec
+        await _read_numbers(node, between, numbers, times[::-1].copy(), is_state=is_state)
+        is_kept = _may_be_change(codes, numbers.columns()[0].searchsorted(times, side="right"))
+        texts.read_count += len(times)
+        texts.add(times[is_kept], codes[is_kept])
+        if not has_more:
+            return
+        spec = replace(spec, end=between.start)
+
+
+async def _read_numbers(
+    node: AnyNode, spec: QuerySpec, numbers: _Readings, text_times: Times, *, is_state: bool
+) -> None:
+    async with aclosing(_pieces(node, spec)) as pieces:
+        async for times, values in pieces:
+            is_kept = _may_be_change(
+                values if is_state else np.zeros(len(times)), text_times.searchsorted(times)
+            )
+            kept = [as_json_number(value) if is_state else None for value in values[is_kept].tolist()]
+            numbers.read_count += len(times)
+            numbers.add(times[is_kept], numbers.codes_of(kept))
+            if numbers.is_cut:
+                return
+
+
+async def _pieces(node: AnyNode, spec: QuerySpec) -> AsyncGenerator[tuple[Times, NDArray[Any]]]:
+    if not node.state.find_series(spec.sensor, spec.metric, is_text=spec.include_text):
         return
-    spec = QuerySpec(*name, descending=True, include_text=is_text, include_numbers=not is_text)
-    # A repeated number is a change if a text came between the two, and the other way round.
-    is_alone = not node.state.find_series(*name, is_text=not is_text)
-    within = replace(spec, start=start + 1, end=end, may_skip_repeats=is_alone)
-    for part in (within, replace(spec, end=start + 1, limit=1)):
-        async with aclosing(await node.query(as_previewed(part))) as result:
-            async for chunks in result:
-                for chunk in chunks:
-                    yield chunk.times, chunk.values
-                    await maybe_yield()
+    async with aclosing(await node.query(as_previewed(spec))) as result:
+        async for chunks in result:
+            for chunk in chunks:
+                yield chunk.times, chunk.values
+                await maybe_yield()
 
 
-def _add_changes(numbers: _Readings, times: Times, values: NDArray[Any] | None, text_times: Times) -> None:
-    """Add to `numbers` the readings that may be a change: they differ from the one before, or follow a text.
+def _may_be_change(values: NDArray[Any], others_before: NDArray[np.intp]) -> NDArray[np.bool_]:
+    """Return which readings differ from the one before, or follow one of the other type. They are newest first."""
+    is_kept = np.ones(len(values), bool)
+    is_kept[:-1] = (values[:-1] != values[1:]) | (others_before[:-1] != others_before[1:])
+    return is_kept
 
-    The columns are newest first. With `values` None, all numbers count as one value.
-    """
-    texts_before = np.searchsorted(text_times, times)
-    is_kept = np.ones(len(times), bool)
-    is_kept[:-1] = texts_before[:-1] != texts_before[1:]
-    if values is None:
-        numbers.add(times[is_kept], [None] * int(is_kept.sum()))
-        return
-    is_kept[:-1] |= values[:-1] != values[1:]
-    numbers.add(times[is_kept], list(map(as_json_number, values[is_kept].tolist())))
+
+def _with_outages(
+    times: Times, codes: Codes, outages: list[Outage], outage_code: int, start: int, end: int
+) -> tuple[Times, Codes]:
+    """Return the changes with one to `outage_code` where each outage starts, and one back where it ends."""
+    last_seen, starts, overdue, ends = np.array(outages, np.int64).T
+    # The numbers of a name pause while it sends text, and the other way round.
+    following = times.searchsorted(last_seen, side="right")
+    ends = np.minimum(ends, np.append(times, TIME_MAX)[following])
+    is_real = (ends > overdue) & (following > 0)
+    starts, ends = starts[is_real], ends[is_real]
+    edges = np.union1d(times, np.append(starts, ends))
+    edges = edges[max(int(edges.searchsorted(start, side="right")) - 1, 0) : edges.searchsorted(end)]
+    held = codes[times.searchsorted(edges, side="right") - 1]
+    return edges, np.where(np.isin(edges, starts), outage_code, held)
 
 
 def _changes(numbers: _Readings, texts: _Readings, start: int) -> tuple[Times, Codes]:
@@ -213,7 +259,7 @@ def _changes(numbers: _Readings, texts: _Readings, start: int) -> tuple[Times, C
 def _describe(
     times: Times, codes: Codes, states: list[dict[str, Any]], start: int, end: int, *, is_cut: bool
 ) -> Timeline:
-    begins_ms = np.maximum(times, start) / MILLISECOND_NS
+    begins_ms = in_milliseconds(np.maximum(times, start))
     end_ms = end / MILLISECOND_NS
     durations_ms = np.bincount(codes, np.diff(begins_ms, append=end_ms), len(states))
     counts = np.bincount(codes, minlength=len(states))

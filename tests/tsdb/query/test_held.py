@@ -238,3 +238,24 @@ def test_the_number_of_windows_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> N
         results(node, QuerySpec("s", "m", 0, 11, step_ns=1))
     for descending in (False, True):
         assert len(results(node, QuerySpec("s", "m", 0, 10**18, 3, descending, step_ns=1))[0]) == 3
+
+
+@pytest.mark.parametrize(
+    ("running_minutes", "zero_minutes", "pause_ns", "is_silence"),
+    [
+        pytest.param(120, 1, 31 * DAY_NS, False, id="a washer rests"),
+        pytest.param(120, 1, 31 * DAY_NS + 1, True, id="its plug is gone"),
+        pytest.param(120, 3, 3 * DAY_NS, False, id="it sends some zeros as it stops"),
+        pytest.param(120, 20, 3 * DAY_NS, True, id="it reports at rest"),
+        pytest.param(360, 1, 3 * DAY_NS, True, id="an inverter does not wake"),
+    ],
+)
+def test_the_0_of_a_plug_that_reports_changes_holds_for_a_month(
+    running_minutes: int, zero_minutes: int, pause_ns: int, is_silence: bool
+) -> None:
+    values = [900.0] * running_minutes + [0.0] * zero_minutes
+    times = [minute * MINUTE_NS for minute in range(1 - len(values), 1)]
+    node = holding([*times, pause_ns], [*values, 900.0])
+    for start in (-DAY_NS, DAY_NS):
+        spec = QuerySpec("s", "m", start, 2 * DAY_NS, aggregations=BOTH, as_chart=True, caveats_max=1)
+        assert any(node.query(spec)[-1].report.caveats) == is_silence

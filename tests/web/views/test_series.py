@@ -33,7 +33,7 @@ async def test_a_chart_reads_windows_only_after_one_reading_more_than_it_may_dra
     await get(http, "chart", sensor="s", metric="m", start=0, end=100, points=100)
     assert not any(spec.has_steps for spec in specs)
     await get(http, "chart", sensor="s", metric="m", start=0, end=1_000, points=100)
-    assert max(spec.limit for spec in specs if not spec.aggregations) == 101
+    assert [spec.limit for spec in specs if not spec.aggregations and spec.end == 10**9] == [101]
 
 
 async def test_charts_take_turns_and_too_many_are_sent_away() -> None:

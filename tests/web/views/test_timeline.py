@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from itertools import pairwise
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from appliance.tsdb.query import one_series
 from appliance.web.views import timeline
 from tests.web.web_port import (
     get,
@@ -31,7 +34,8 @@ def durations_of(found: dict[str, Any]) -> dict[object, float]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-async def test_durations_are_those_of_a_count_by_milliseconds(node, http, seed: int) -> None:
+async def test_durations_are_those_of_a_count_by_milliseconds(node, http, monkeypatch, seed: int) -> None:
+    monkeypatch.setattr(timeline, "TEXTS_AT_ONCE", 100)
     chance = random.Random(seed)
     choices = [0, 1, "heat", "cool"]
     values = dict(enumerate(chance.choices(choices, [30, 60, 1, 1], k=20_000)))
@@ -72,17 +76,19 @@ async def test_a_long_timeline_is_cut_and_says_so(
 
 
 @pytest.mark.parametrize(("limit", "is_cut"), [(100, True), (20_000, False)])
-async def test_too_many_equal_numbers_are_cut_too(node, http, monkeypatch, limit: int, is_cut: bool) -> None:
-    monkeypatch.setattr(timeline, "NUMBERS_MAX", limit)
-    await store(node, DOOR, dict.fromkeys(range(20_000), 1))
+async def test_too_many_equal_numbers_beside_a_text_are_cut_too(
+    node, http, monkeypatch, limit: int, is_cut: bool
+) -> None:
+    monkeypatch.setattr(timeline, "READINGS_MAX", limit)
+    await store(node, DOOR, dict.fromkeys(range(20_000), 1) | {19_990: "jam"})
     found = (await chart(http, 0, 20_000))["timeline"]
-    assert (found["is_cut"], durations_of(found)[1] < 20_000) == (is_cut, is_cut)
+    assert (found["is_cut"], durations_of(found)[1] < 19_999) == (is_cut, is_cut)
 
 
 @pytest.mark.parametrize(("off", "on"), [(0, 1), ("idle and waiting", "running")])
 async def test_stored_blocks_of_one_value_are_skipped(node, http, monkeypatch, off, on) -> None:
-    monkeypatch.setattr(timeline, "NUMBERS_MAX", 20_000)
-    monkeypatch.setattr(timeline, "KEPT_MAX", 20_000)
+    thinned = Mock(wraps=one_series._ends_of_runs)
+    monkeypatch.setattr(one_series, "_ends_of_runs", thinned)
     for begin in range(0, 70_000, 4_000):
         times = range(10 * begin, 10 * begin + 40_000, 10)
         await store(node, DOOR, {at: on if 400_000 <= at < 403_000 else off for at in times})
@@ -90,6 +96,7 @@ async def test_stored_blocks_of_one_value_are_skipped(node, http, monkeypatch, o
     found = (await chart(http, 45_005, 700_000))["timeline"]
     assert [change["time_ms"] for change in found["changes"]] == [403_000, 400_000, 45_000]
     assert (durations_of(found), found["is_cut"]) == ({off: 651_995, on: 3_000}, False)
+    assert 0 < sum(len(call.args[0].times) for call in thinned.call_args_list) < 20_000
 
 
 async def test_too_many_different_texts_become_one_other(node, http, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,3 +104,58 @@ async def test_too_many_different_texts_become_one_other(node, http, monkeypatch
     await store(node, DOOR, dict(enumerate("abcde")))
     found = (await chart(http, 0, 5))["timeline"]
     assert durations_of(found) == {"text": 3, "d": 1, "e": 1}
+
+
+@pytest.mark.parametrize("fault", ["fault", 0])
+async def test_a_text_that_comes_with_each_reading_is_not_cut(node, http, monkeypatch, fault) -> None:
+    monkeypatch.setattr(timeline, "KEPT_MAX", 20)
+    monkeypatch.setattr(timeline, "TEXTS_AT_ONCE", 300)
+    await store(node, DOOR, {at: fault if 10 <= at < 13 else "running" for at in range(1_001)})
+    found = (await chart(http, 0, 1_000))["timeline"]
+    assert (durations_of(found), found["is_cut"]) == ({"running": 997, fault: 3}, False)
+
+
+MINUTE = 60_000
+
+
+def every(step: int, start: int, end: int, value: object) -> dict[int, object]:
+    return dict.fromkeys(range(start, end, step), value)
+
+
+SENDERS = {
+    "timer": (every(5, 0, 200, 1) | every(5, 900, 1_001, 1), {1: 300, "outage": 700}),
+    "text": (every(5, 0, 200, "run") | every(5, 900, 1_001, "run"), {"run": 300, "outage": 700}),
+    "dead": (every(5, 0, 200, 1), {1: 200, "outage": 800}),
+    "dying": (every(5, 0, 200, 1) | {500: 1, 800: 1}, {1: 210, "outage": 790}),
+    "four lost": (every(5, 0, 200, 1) | every(5, 220, 1_001, 1), {1: 1_000}),
+    "five lost": (every(5, 0, 200, 1) | every(5, 225, 1_001, 1), {1: 975, "outage": 25}),
+    "changes only": (every(10, 0, 200, 1) | every(10, 5, 200, 0), {1: 100, 0: 900}),
+    "motion": (every(1, 0, 200, 1) | {200: 0}, {1: 200, 0: 800}),
+    "burst": (every(1, 0, 20, 1), {1: 1_000}),
+    "no timer": (every(20, 0, 200, 1) | every(20, 2, 200, 1) | every(20, 5, 200, 1), {1: 1_000}),
+    "text, then numbers": (every(5, 0, 200, "run") | every(5, 202, 1_005, 0), {"run": 202, 0: 798}),
+    "returns with a number": (every(5, 0, 200, "run") | {900: 0}, {"run": 200, "outage": 700, 0: 100}),
+}
+
+
+@pytest.mark.parametrize("sender", SENDERS)
+async def test_only_a_state_that_a_timer_repeats_has_outages(node, http, sender: str) -> None:
+    readings, minutes = SENDERS[sender]
+    await store(node, DOOR, {at * MINUTE: value for at, value in readings.items()})
+    for edges in ([0, 1_000], [0, 197, 210, 600, 950, 1_000]):
+        total: Counter[object] = Counter()
+        for start, end in pairwise(edges):
+            total.update(durations_of((await chart(http, start * MINUTE, end * MINUTE))["timeline"]))
+        assert total == {state: length * MINUTE for state, length in minutes.items()}
+    if 1 in minutes:
+        asked = {"aggregate": "integral", "as_chart": "true", "format": "json", "end": "1970-01-01T16:40Z"}
+        (row,) = await get(http, "readings", **asked)
+        assert row["value"] * 60 == pytest.approx(minutes[1])
+
+
+async def test_an_outage_is_found_between_summaries(node, http) -> None:
+    for begin in (*range(0, 40_000, 4_000), *range(50_000, 90_000, 4_000)):
+        await store(node, DOOR, every(100, begin * 100, (begin + 4_000) * 100, 1))
+    await node.checkpoint()
+    found = (await chart(http, 0, 9_000_000))["timeline"]
+    assert durations_of(found) == {1: 8_000_000, "outage": 1_000_000}
