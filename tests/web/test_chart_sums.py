@@ -17,9 +17,11 @@ PRELUDE = """
   import { billOf, billText, money } from "./chart/costs.js";
   import { alignedBars, earlierOf } from "./chart/earlier.js";
   import { earlierPart } from "./chart/load.js";
+  import { linePanel } from "./chart/lines.js";
+  import { typedRange } from "./chart/typed-range.js";
   import { periodAt } from "./chart/spans.js";
   import { spreadsheetOf } from "./chart/spreadsheet.js";
-  import { sharesOf } from "./chart/timeline.js";
+  import { sharesOf, stateColoursOf, statesOf } from "./chart/timeline.js";
   import { totalsOf } from "./chart/totals.js";
   import { inCommonUnits } from "./chart/units.js";
   import { View } from "./chart/view.js";
@@ -311,3 +313,48 @@ def test_empty_lines_have_no_range_and_name_their_common_alarm_once(tmp_path: Pa
       return [totalsOf(chart, true)[0].notes.filter(Boolean), caption(chart, false).match(/warm/g)];
     }"""
     assert computed(tmp_path, script) == [[], ["warm"]]
+
+
+def test_a_range_is_typed_to_the_second_or_as_whole_days(tmp_path: Path) -> None:
+    times = [
+        ["", ""],
+        ["2:32:07 PM", "14.33"],
+        ["12:05 am", "9:00"],
+        ["25:00", ""],
+        ["x", ""],
+        ["9:00", "9:00"],
+    ]
+    script = f"""{as_script(times)}.map(([since, until]) => {{
+      try {{
+        const range = typedRange({{ first: "2026-03-29", since, last: "2026-03-29", until }});
+        return range.map((time) => localTime(time).slice(8, 19)).join(" to ");
+      }} catch (error) {{ return error.message.slice(0, 11); }}
+    }})"""
+    assert computed(tmp_path, script) == [
+        "29 00:00:00 to 30 00:00:00",
+        "29 14:32:07 to 29 14:33:00",
+        "29 00:05:00 to 29 09:00:00",
+        "Type a time",
+        "Type a time",
+        "The end mus",
+    ]
+
+
+def test_one_text_has_one_colour_in_all_timelines(tmp_path: Path) -> None:
+    script = """{
+      const drawn = [["running"], ["running", "fault"]].map((texts, place) => (
+        { colour: `c${place}`, answer: { timeline: { states: texts.map((text) => ({ text })) } } }));
+      const stateColours = stateColoursOf(drawn);
+      return drawn.flatMap((each) => statesOf({ ...each, stateColours }).map(({ colour }) => colour));
+    }"""
+    first, second, fault = computed(tmp_path, script)
+    assert first == second != fault
+
+
+def test_extremes_have_lines_and_close_points_have_milliseconds(tmp_path: Path) -> None:
+    script = """[100, 1000].map((step_ms) => {
+      const windows = { step_ms, times_ms: [0, step_ms], min: [3, 3], mean: [3, 4], max: [3, 8] };
+      const panel = linePanel([{ answer: { ...windows, limits: [], gaps_ms: [], metric: "bar" } }]);
+      return [panel.series.filter(({ width }) => width).length, panel.readAt(step_ms, 1)[0].when.slice(13, -3)];
+    })"""
+    assert computed(tmp_path, script) == [[3, "1:00:00.100"], [3, "1:00:01"]]

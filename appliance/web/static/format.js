@@ -37,6 +37,15 @@ const exponent = numbers({ notation: "scientific", maximumSignificantDigits: 4 }
 const timeOfDay = times({ hour: "numeric", minute: "2-digit" });
 const withFraction = times({ hour: "numeric", minute: "2-digit", second: "2-digit", fractionalSecondDigits: 3 });
 const dateAndTime = times({ dateStyle: "medium", timeStyle: "medium" });
+const dateAndFraction = times({
+  year: "numeric",
+  month: "short",
+  day: "numeric",
+  hour: "numeric",
+  minute: "2-digit",
+  second: "2-digit",
+  fractionalSecondDigits: 3,
+});
 const dateAndMinute = times({ day: "numeric", month: "short", hour: "numeric", minute: "2-digit" });
 const date = times({ dateStyle: "medium" });
 
@@ -126,6 +135,10 @@ export function since(milliseconds, now = Date.now()) {
 
 export const clock = withFraction.format;
 export const when = dateAndTime.format;
+export const whenExactly = dateAndFraction.format;
+
+/** Compare names so that pump-2 comes before pump-10. @param {string} one @param {string} other */
+export const compareNames = (one, other) => one.localeCompare(other, undefined, { numeric: true });
 
 // Values and texts ----------------------------------------------------------------------------------------------------
 

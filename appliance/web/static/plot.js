@@ -93,7 +93,7 @@ export class Plot {
             stroke: plainColour(each.colour),
             width: each.width ?? 1.8,
             fill: each.fill ? `${plainColour(each.colour)}22` : undefined,
-            points: { show: each.points },
+            points: { show: each.points, ...(each.marksLonePoints && { filter: lonePoints }) },
             dash: each.isDashed ? [4 * devicePixelRatio, 3 * devicePixelRatio] : undefined,
             spanGaps: each.spanGaps ?? false,
             ...(paint && { paths: () => null }),
@@ -182,6 +182,14 @@ export class Plot {
     document.removeEventListener("themechange", this.redraw);
     this.plot.destroy();
   }
+}
+
+// A point between two gaps has no line, and may be the peak of a short burst. null: those that `show` says.
+function lonePoints({ data }, place, showsAll) {
+  const own = [...data[place].entries()].filter(([, value]) => value !== undefined);
+  const has = (at) => typeof own[at]?.[1] === "number";
+  const lone = own.filter((_, at) => has(at) && !has(at - 1) && !has(at + 1));
+  return showsAll || !lone.length ? null : lone.map(([index]) => index);
 }
 
 // So many that neighbouring labels differ.

@@ -37,7 +37,9 @@ def visit_all(tour: Tour) -> None:
 
 
 def figure(page: Page, name: str) -> Locator:
-    return page.locator(".series-card dl > div", has=page.get_by_text(name, exact=True)).locator("dd")
+    return page.locator(".series-card dl > div", has=page.get_by_text(name, exact=True)).locator(
+        "dd:first-of-type"
+    )
 
 
 def choose_span(page: Page, name: str) -> None:

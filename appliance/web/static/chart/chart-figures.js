@@ -8,7 +8,7 @@ import { durationsOf, hasTimeline } from "./timeline.js";
 
 /**
  * @import { Drawn } from "./lines.js"
- * @typedef {{ name: string, value: string, note?: string, colour?: string }} Figure
+ * @typedef {{ name: string, value: string, note?: string, colour?: string, extreme?: import("#api").Extreme | null }} Figure
  */
 
 const DIGITS = 4;
@@ -66,9 +66,14 @@ export function figuresToShow(drawn, per) {
     const figures = Object.entries(
       answer.bars ? { Mean: mean, Last: last } : { Minimum: low, Mean: mean, Maximum: high, Last: last },
     );
+    const extremes = new Map(Object.entries({ Minimum: answer.lowest, Maximum: answer.highest }));
     const energy = { name: "Energy", value: format.described(answer.energy_kwh, ENERGY), note: warningOf([answer]) };
     return [
-      ...figures.map(([name, value]) => ({ name, value: format.scaled(value, answer, DIGITS) })),
+      ...figures.map(([name, value]) => ({
+        name,
+        value: format.scaled(value, answer, DIGITS),
+        extreme: extremes.get(name),
+      })),
       ...(typeof answer.energy_kwh === "number" ? [energy] : []),
       ...barFigures,
       ...durations,

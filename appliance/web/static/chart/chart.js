@@ -157,11 +157,17 @@ function Charts({ parameters, first }) {
     if (isWanted) document.querySelector(".plot")?.scrollIntoView({ block: "center" });
   }
 
+  /** @param {number[]} range */
+  function show([begin, end]) {
+    change(() => view.show(begin, end));
+    document.querySelector(".plot")?.scrollIntoView({ block: "nearest" });
+  }
+
   const drawn = chart?.drawn ?? [];
   const alone = drawn.length === 1 ? drawn[0].answer : null;
   const cards = drawn.map(
     (each) => html`<${SeriesCard} key=${keyOf(each.answer)} drawn=${each} chart=${chart} onChange=${reload}
-      onRemove=${() => remove(each.answer)} showsStruck=${withStruck.includes(keyOf(each.answer))}
+      onRemove=${() => remove(each.answer)} onShow=${show} showsStruck=${withStruck.includes(keyOf(each.answer))}
       onShowStruck=${(/** @type {boolean} */ isWanted) => showStruck(each.answer, isWanted)} />`,
   );
   const shown = html`<div>

@@ -9,7 +9,8 @@ import { EARLIER } from "./bars.js";
  * @template {keyof ChartAnswer} [Has=never]
  * @typedef {{ answer: ChartAnswer & Required<Pick<ChartAnswer, Has>>, colour: string,
  *   look: "bars" | "timeline" | "line", earlier?: ReturnType<typeof import("./load.js").earlierPart>,
- *   struck?: number[][] }} Drawn `struck`: times and values, if they were asked for
+ *   struck?: number[][], stateColours?: Map<string, string> }} Drawn
+ *   `struck`: times and values, if they were asked for. `stateColours`: by label, for all timelines of the chart
  */
 /**
  * @typedef {object} Panel What one plot shows. The plot is made anew only when `shape` changes.
@@ -26,7 +27,6 @@ import { EARLIER } from "./bars.js";
 const SPARSE_POINTS = 80;
 const READING_DIGITS = 7;
 const UNEVEN_FACTOR = 4;
-const PEAK_FACTOR = 3;
 
 /** @param {Drawn[]} drawn @returns {Panel} */
 export function linePanel(drawn) {
@@ -63,7 +63,8 @@ function pointAt({ answer, colour }, time, reach) {
     return [];
   const [usual, low, high] = [mean, min, max].map((column) => format.scaled(column[at], answer, 4));
   const text = step_ms ? `${usual} (${low} to ${high})` : format.scaled(values[at], answer, READING_DIGITS);
-  return [{ when: format.when(times[at]), title: answer.title, colour, text }];
+  const isFast = [at - 1, at + 1].some((place) => Math.abs(times[place] - times[at]) < 1000);
+  return [{ when: (isFast ? format.whenExactly : format.when)(times[at]), title: answer.title, colour, text }];
 }
 
 /** @param {Drawn} drawn @param {number} time */
@@ -88,6 +89,7 @@ function columnsOf(drawn) {
     const line = {
       label: answer.title,
       colour,
+      marksLonePoints: true,
       isStepped: answer.kind === "state" || isSwitch(answer) || isUneven(answer),
     };
     if (earlier) {
@@ -97,7 +99,9 @@ function columnsOf(drawn) {
     }
     if (answer.step_ms !== 0) {
       bands.push({ series: [data.length, data.length + 1], colour });
-      series.push({ ...line, width: hasPeaks(answer) ? 0.8 : 0, points: false }, { ...line, width: 0, points: false });
+      // The pale band alone would hide a peak of one window.
+      const edge = { ...line, width: 0.7, points: false };
+      series.push(edge, edge);
       data.push(spread(answer, answer.max), spread(answer, answer.min));
     }
     series.push({ ...line, width: 1.8, points: answer.times_ms.length < SPARSE_POINTS });
@@ -131,13 +135,6 @@ function pointsOf({ times_ms: times, gaps_ms: gaps, opening, held_until_ms: unti
   const last = Math.max(...points.keys());
   if (until && until > last) points.set(until, points.get(last));
   return points;
-}
-
-/** Tell whether the maxima rise so far above the means that a pale band would hide them. @param {ChartAnswer} answer */
-function hasPeaks({ mean = [], max = [] }) {
-  const [means, highs] = [mean, max].map((column) => column.filter((each) => each !== null));
-  const low = Math.min(...means);
-  return low >= 0 && Math.max(...highs) > PEAK_FACTOR * Math.max(...means);
 }
 
 /** Tell whether a sensor reports on change. A slope between its readings would show what never was. @param {ChartAnswer} answer */

@@ -6,6 +6,7 @@ import { areTariffs, stacksOf } from "./bars.js";
 import { ZONE } from "./caption.js";
 import { alignedBars, earlierOf } from "./earlier.js";
 import { lookOf, panelsOf } from "./panels.js";
+import { stateColoursOf } from "./timeline.js";
 import { inCommonUnits, isPower } from "./units.js";
 
 /**
@@ -80,7 +81,9 @@ export async function load(names, view, withStruck = []) {
     colour: COLOURS[place],
     look: lookOf(answer, look === "line"),
   }));
+  const stateColours = stateColoursOf(drawn);
   for (const [place, each] of drawn.entries()) {
+    each.stateColours = stateColours;
     const factor = inOwnUnits[place].unit_size / each.answer.unit_size;
     if (withStruck.includes(keyOf(names[place]))) each.struck = await askStruck(names[place], range, factor);
   }

@@ -166,7 +166,7 @@ function timeAt({ area, left }, [begin, end]) {
 
 /** @param {Drawn[]} drawn */
 const legendOf = (drawn) => html`<div class="legend">
-  ${drawn.map(({ answer, colour }) => html`<span><${Dot} colour=${colour} />${answer.title}</span>`)}
+  ${drawn.map(({ answer, colour, look }) => html`<span>${look !== "timeline" && html`<${Dot} colour=${colour} />`}${answer.title}</span>`)}
 </div>`;
 
 /** @param {{ pointer: Pointer, panels: Panel[], range: number[] }} props */

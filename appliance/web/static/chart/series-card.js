@@ -14,17 +14,21 @@ import { CorrectButton, Corrections } from "./correcting/list.js";
 import { billOf, money, sumOf, unpricedText } from "./costs.js";
 import { hasTimeline, lasting, moments, statesOf } from "./timeline.js";
 
-/** @import { Drawn } from "./lines.js" */
+/**
+ * @import { Extreme } from "#api"
+ * @import { Drawn } from "./lines.js"
+ */
 
 const FIGURES_MAX = 12;
 const CHANGES_SHOWN = 10;
 
 /**
- * @param {{ drawn: Drawn, chart: import("./load.js").Chart, onChange: () => unknown, onRemove: () => void }
+ * @param {{ drawn: Drawn, chart: import("./load.js").Chart, onChange: () => unknown, onRemove: () => void,
+ *   onShow: (range: number[]) => void }
  *   & import("./correcting/list.js").StruckSwitch} props
  *   `onChange`: the series was renamed, pinned, or given an alarm or prices
  */
-export function SeriesCard({ drawn, chart, onChange, onRemove, showsStruck, onShowStruck }) {
+export function SeriesCard({ drawn, chart, onChange, onRemove, onShow, showsStruck, onShowStruck }) {
   const { answer } = drawn;
   const { sensor, metric, title } = answer;
   const [hasTable, setHasTable] = useState(false);
@@ -46,6 +50,12 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, showsStruck, onSh
   const pin = isPinned(answer) ? "Unpin from Home" : "Pin to Home";
   const isFull = !isPinned(answer) && !mayPin(answer);
   const [begin, end] = chart.range;
+  /** @param {Extreme} extreme */
+  function showExtreme({ time_ms, reach_ms }) {
+    // Each further press zooms in.
+    const reach = Math.min(reach_ms, (end - begin) / 8);
+    onShow([time_ms - reach, time_ms + reach]);
+  }
   const asked = new URLSearchParams({ sensor, metric, start: `${Math.floor(begin)}`, end: `${Math.ceil(end)}` });
   if (answer.timeline) asked.set("text", "true");
   const alarmButton = html`<${Button} aria-label=${`Alarm on this: ${title}`} onPress=${() => alarm().then(onChange)}>
@@ -75,10 +85,10 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, showsStruck, onSh
   // The page's heading names a series that is alone.
   return html`<section class="card series-card" aria-label=${title}>
     <header hidden=${chart.drawn.length === 1}>
-      <h2><${Dot} colour=${drawn.colour} /><span>${breakable(title)}</span></h2>
+      <h2>${drawn.look !== "timeline" && html`<${Dot} colour=${drawn.colour} />`}<span>${breakable(title)}</span></h2>
       ${ownName(answer)}
     </header>
-    <dl>${figures.slice(0, FIGURES_MAX).map(figureLine)}</dl>
+    <dl>${figures.slice(0, FIGURES_MAX).map((figure) => figureLine(figure, showExtreme))}</dl>
     <p class="hint">${restCount > 0 && `${restCount} more held for a shorter time.`}</p>
     <div class="series-actions">${isStored ? actions : removeButton}</div>
     <${Corrections} drawn=${drawn} showsStruck=${showsStruck} onShowStruck=${onShowStruck} />
@@ -87,10 +97,16 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, showsStruck, onSh
   </section>`;
 }
 
-/** @param {import("./chart-figures.js").Figure} figure */
-const figureLine = ({ name, value, note, colour }) => html`<div>
+/** @param {import("./chart-figures.js").Figure} figure @param {(extreme: Extreme) => void} show */
+const figureLine = ({ name, value, note, colour, extreme }, show) => html`<div>
   <dt>${colour && html`<${Dot} colour=${colour} />`}<bdi>${name}</bdi></dt>
   <dd>${value}${note && html`<small>${note}</small>`}</dd>
+  ${
+    extreme &&
+    html`<dd><button type="button" class="moment" title=${`Zoom in on the ${name.toLowerCase()}`} onClick=${() => show(extreme)}>
+    ${!extreme.is_exact && "about "}${format.when(extreme.time_ms)}
+  </button></dd>`
+  }
 </div>`;
 
 /** Show the newest changes of a state. @param {{ drawn: Drawn<"timeline"> }} props */

@@ -3,15 +3,18 @@
 import { localTime } from "./caption.js";
 import { isPower } from "./units.js";
 import { FormDialog, openDialog } from "../ui/dialogs.js";
-import { Field, FieldError, useForm } from "../ui/forms.js";
+import { Field, useForm } from "../ui/forms.js";
 import { html, useRef } from "../ui/preact.js";
 import { PERIODS, SPAN_OF_BARS, SPANS } from "./spans.js";
+import { typedRange } from "./typed-range.js";
 
 /**
  * @import { Drawn } from "./lines.js"
  * @typedef {{ view: import("./view.js").View, change: (alter: () => void) => void }} ViewProps
  * @typedef {{ currentTarget: HTMLInputElement }} Change
  */
+
+const DAY_MS = 86400e3;
 
 /** @param {(string | number)[]} choice */
 const option = ([label, value]) => html`<option value=${value}>${label}</option>`;
@@ -20,17 +23,21 @@ const option = ([label, value]) => html`<option value=${value}>${label}</option>
 const dayOf = (time) => localTime(time).slice(0, 10);
 
 /** @param {ViewProps} props */
-function DaysForm({ view, change }) {
+function RangeForm({ view, change }) {
   const [begin, end] = view.range();
-  const form = useForm({ first: dayOf(begin), last: dayOf(end - 1) });
+  const isShort = end - begin < DAY_MS && !view.period && !view.hasDays;
+  const clockOf = (/** @type {number} */ time) => (isShort && !view.isLive ? localTime(time).slice(11, 19) : "");
+  const until = clockOf(end + 999);
+  const form = useForm({ first: dayOf(begin), since: clockOf(begin), last: dayOf(until ? end + 999 : end - 1), until });
   function show() {
-    const [first, last] = [form.values.first, form.values.last].map((day) => new Date(`${day}T00:00`).getTime());
-    if (!(first <= last)) throw new FieldError("last", "The last day is before the first.");
-    change(() => view.showDays(first, last));
+    const [from, to] = typedRange(form.values);
+    change(() => (form.values.since || form.values.until ? view.show(from, to) : view.showDays(from, to - 1)));
   }
-  return html`<${FormDialog} title="Choose days" form=${form} onSubmit=${show} submit="Show">
+  return html`<${FormDialog} title="Choose a range" form=${form} onSubmit=${show} submit="Show">
     <${Field} name="first" label="First day" type="date" min="1900-01-01" max="2099-12-31" required />
+    <${Field} name="since" label="From" placeholder="00:00:00" />
     <${Field} name="last" label="Last day" type="date" min="1900-01-01" max="2099-12-31" required />
+    <${Field} name="until" label="Until" placeholder="24:00:00" hint="Leave the times empty for whole days." />
   <//>`;
 }
 
@@ -42,7 +49,7 @@ export function SpanBar({ view, change, onAll }) {
     if (choice === "all") return onAll();
     // The list must show its old choice again if the form is cancelled.
     if (choice === "days")
-      return openDialog(html`<${DaysForm} view=${view} change=${change} />`).then(() => change(() => {}));
+      return openDialog(html`<${RangeForm} view=${view} change=${change} />`).then(() => change(() => {}));
     if (view.look !== "line") view.look = "";
     change(() => (Number(choice) ? view.follow(Number(choice)) : view.showPeriod(choice)));
   }

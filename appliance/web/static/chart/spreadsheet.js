@@ -112,6 +112,12 @@ function* ownColumns(drawn, chart) {
     const name = withUnit(words.filter(Boolean).join(", "), answer.unit);
     yield { name, times: [...answer.times_ms], cells: values ?? [] };
   }
+  if (look === "line" && answer.step_ms) {
+    const { title, unit, times_ms, exact, min = [], max = [] } = answer;
+    const times = [...times_ms];
+    yield { name: withUnit(`${title}, minimum`, unit), times, cells: exact?.min?.map(BigInt) ?? min };
+    yield { name: withUnit(`${title}, maximum`, unit), times, cells: exact?.max?.map(BigInt) ?? max };
+  }
   if (look === "line" && earlier && chart.earlier) {
     const name = withUnit(`${answer.title}, ${spanText(chart.earlier.range)}`, answer.unit);
     const { times_ms, mean, values } = earlier.same;

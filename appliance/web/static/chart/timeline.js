@@ -14,6 +14,8 @@ const COLUMN_PX = 2;
 // A state that is in so few columns gets its full colour, and any other at least a tint: a door is open for seconds.
 const RARE_SHARE = 0.05;
 const TINT_MIN = 0.1;
+// A shorter stretch is given to the millisecond.
+const BRIEF_MS = 10_000;
 const LABEL_PADDING = 8;
 const LABEL_LETTERS_MAX = 40;
 const RESTING = "var(--resting)";
@@ -31,7 +33,7 @@ export const moments = new Intl.DateTimeFormat(undefined, {
 });
 
 export const lasting = (/** @type {number} */ milliseconds) =>
-  format.duration(milliseconds / 1000).replace(/^0 s$/, "under 1 s");
+  milliseconds < BRIEF_MS ? `${format.value(Math.round(milliseconds) / 1000)} s` : format.duration(milliseconds / 1000);
 
 /** A measurement has a timeline only in a span with text. @param {Drawn} drawn @returns {drawn is Drawn<"timeline">} */
 export const hasTimeline = (drawn) =>
@@ -39,31 +41,39 @@ export const hasTimeline = (drawn) =>
 
 /** @param {TimelineState} state @param {ChartAnswer} answer */
 function labelOf(state, answer) {
+  if (state.other === "outage") return "No readings";
   if (state.other === "text") return "Other texts";
   if (state.other) return answer.kind === "state" ? "Other values" : "A number";
   if (state.text === undefined) return format.described(state.value, answer, 7);
   return format.describedText(state.text, answer, Infinity);
 }
 
-/**
- * Return the states with `label` and `colour`. A state of rest is grey, so that others stand out.
- * @param {Drawn<"timeline">} drawn
- */
-export function statesOf({ answer, colour }) {
-  const states = answer.timeline.states.map((state) => ({ ...state, label: labelOf(state, answer) }));
-  const greyOf = (/** @type {typeof states[0]} */ { other, label }) => {
-    if (UNKNOWN_WORDS.test(label) && answer.kind === "state") return UNKNOWN;
-    return other || RESTING_WORDS.test(label) ? RESTING : null;
-  };
-  // By name, so that a state keeps its colour when another one overtakes it.
-  const coloured = states.filter((state) => !greyOf(state)).map(({ label }) => label);
-  coloured.sort();
-  const palette = [colour, ...PALETTE.filter((each) => each !== colour)];
-  return states.map((state) => ({
-    ...state,
-    colour: greyOf(state) ?? palette[coloured.indexOf(state.label) % palette.length],
-  }));
+/** A state of rest is grey, so that others stand out. @param {TimelineState} state @param {ChartAnswer} answer */
+function greyOf(state, answer) {
+  const label = labelOf(state, answer);
+  if (state.other === "outage" || (UNKNOWN_WORDS.test(label) && answer.kind === "state")) return UNKNOWN;
+  return state.other || RESTING_WORDS.test(label) ? RESTING : null;
 }
+
+/** Return the colour of each label in these series' timelines, by the label in small letters. @param {Drawn[]} drawn */
+export function stateColoursOf(drawn) {
+  const timelines = drawn.filter(hasTimeline);
+  const labels = timelines.flatMap(({ answer }) =>
+    answer.timeline.states
+      .filter((state) => !greyOf(state, answer))
+      .map((state) => labelOf(state, answer).toLowerCase()),
+  );
+  const palette = [...new Set([timelines[0]?.colour, ...PALETTE])];
+  // By name, so that a state keeps its colour when another one overtakes it.
+  return new Map([...new Set(labels)].sort().map((label, place) => [label, palette[place % palette.length]]));
+}
+
+/** Return the states with `label` and `colour`. @param {Drawn<"timeline">} drawn */
+export const statesOf = ({ answer, colour, stateColours }) =>
+  answer.timeline.states.map((state) => {
+    const label = labelOf(state, answer);
+    return { ...state, label, colour: stateColours?.get(label.toLowerCase()) ?? greyOf(state, answer) ?? colour };
+  });
 
 /** @param {Drawn<"timeline">} drawn @returns {Panel} */
 export function timelinePanel(drawn) {
@@ -99,7 +109,9 @@ export function timelinePanel(drawn) {
         [...label].length > LABEL_LETTERS_MAX ? `${[...label].slice(0, LABEL_LETTERS_MAX).join("")}…` : label;
       const more = timeline.is_open && found === stretches[0] ? "at least " : "";
       const text = found.count > 1 ? `${name} at times: zoom in` : `${name} for ${more}${lasting(length(found))}`;
-      return [{ when: moments.formatRange(found.begin, found.end), title, colour, text }];
+      const when =
+        length(found) < BRIEF_MS ? format.whenExactly(found.begin) : moments.formatRange(found.begin, found.end);
+      return [{ when, title, colour, text }];
     },
   };
 }
