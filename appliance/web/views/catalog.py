@@ -15,6 +15,7 @@ from array import array
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from enum import IntEnum
+from functools import lru_cache
 from itertools import islice
 from typing import Final
 
@@ -34,8 +35,8 @@ from appliance.times.time_slice import ITEMS_PER_STEP
 from appliance.tsdb.encoding.series_keys import names_of
 from appliance.tsdb.series.limit import family_key, is_roll_up_key
 from appliance.util.batched import batched
-from appliance.web.views.names import Indexes, Name, Names, SortedNames
-from appliance.web.views.packed_lines import PackedLines, lines_in_order
+from appliance.web.views.names import Indexes, Name, Names, SortedNames, name_key
+from appliance.web.views.packed_lines import PackedLines, lines_in_order, natural_key
 
 SMALL_COUNT: Final = 8 * BLOCK_SIZE
 """The most series for which a request waits until they are described. That takes a fraction of a second."""
@@ -329,7 +330,7 @@ def _entries(
     source: Name | None = None
     label, sort_key = "", 0
     for name in names:
-        while head is not None and head[0] < name:
+        while head is not None and head[0] != name and name_key(head[0]) < name_key(name):
             head = next(known, None)
             yield None
         if head is not None and head[0] == name:
@@ -372,6 +373,9 @@ async def _tiles(labels: PackedLines, sort_keys: array[int]) -> tuple[Tiles, lis
     Devices without a room come last.
     """
 
+    # The series of a device mostly follow each other.
+    key_of = lru_cache(maxsize=2)(lambda text: natural_key(text.casefold()))
+
     def keys() -> Iterator[str | None]:
         for index, (label, sort_key) in enumerate(zip(labels, sort_keys, strict=True)):
             if sort_key >> _SECTION_SHIFT == Section.ROLL_UP:
@@ -379,7 +383,7 @@ async def _tiles(labels: PackedLines, sort_keys: array[int]) -> tuple[Tiles, lis
                 continue
             room, name, device, _ = label.split("\t")
             order = f"{sort_key >> _KIND_SHIFT:03x}{index:06x}"
-            yield f"{not room:d}{room.casefold()}\t{room}\t{name.casefold()}\t{device}\t{order}"
+            yield f"{not room:d}{key_of(room)}\t{room}\t{key_of(name)}\t{device}\t{order}"
 
     indexes = array("I")
     begins = array("I")

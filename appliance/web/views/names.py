@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from appliance.api.sorting import BLOCK_SIZE
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield, yielding
-from appliance.web.views.packed_lines import PackedLines, lines_in_order
+from appliance.web.views.packed_lines import PackedLines, from_natural_key, lines_in_order, natural_key
 
 Name = tuple[str, str]
 """Sensor and metric."""
@@ -31,7 +31,7 @@ NAMES_KEPT_S: Final = 5.0
 
 
 class SortedNames:
-    """Names in their order.
+    """Names in the order of `name_key`.
 
     A line is a sensor, a tab and a metric. Names hold no control characters, so lines sort as names do.
     """
@@ -44,8 +44,8 @@ class SortedNames:
     async def of(cls, names: Iterable[Name]) -> SortedNames:
         """Return the names sorted."""
         lines = PackedLines()
-        async for part in lines_in_order(map("\t".join, names)):
-            lines.extend(part)
+        async for part in lines_in_order(map(name_key, names)):
+            lines.extend(list(map(from_natural_key, part)))
         return cls(lines)
 
     def __iter__(self) -> Iterator[Name]:
@@ -119,6 +119,10 @@ class Names:
                 self._made_s = time.monotonic()
                 self._version = version
             return self._all
+
+
+def name_key(name: Name) -> str:
+    return natural_key("\t".join(name))
 
 
 def _name_in(line: str) -> Name:

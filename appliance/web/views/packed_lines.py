@@ -6,15 +6,30 @@ Invariant: no object is kept per line. Lines hold no line feed.
 from __future__ import annotations
 
 import heapq
+import re
 import zlib
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from functools import lru_cache
 from io import BytesIO
 from itertools import chain, groupby
+from typing import Final
 
 from appliance.api.sorting import BLOCK_SIZE
 from appliance.node.yielding import yielding
 from appliance.util.batched import batched
+
+_NUMBER: Final = re.compile("[0-9]+")
+_NUMBERS_MAX: Final = 6
+"""The numbers of a name that sort by their size. It bounds the work for a long hexadecimal id."""
+
+
+def natural_key(text: str) -> str:
+    """Put the length of each number before it, so that pump-2 sorts before pump-10."""
+    return _NUMBER.sub(lambda number: f"{len(number[0]):03}{number[0]}", text, _NUMBERS_MAX)
+
+
+def from_natural_key(key: str) -> str:
+    return _NUMBER.sub(lambda number: number[0][3:], key, _NUMBERS_MAX)
 
 
 class PackedLines:

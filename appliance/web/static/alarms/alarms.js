@@ -1,6 +1,7 @@
 // The page Alarms: all alarms, ringing or quiet, the targets that are told of them, and their history.
 
 import { get } from "../call.js";
+import { compareNames } from "../format.js";
 import { isOwner } from "../session.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button, ErrorLine, OwnerNotice, toast } from "../ui/parts.js";
@@ -16,7 +17,7 @@ const REFRESH_MS = 3000;
 async function ask() {
   const begun_ms = performance.now();
   const found = await get("/api/v1/alarms");
-  found.alarms.sort((a, b) => stateOf(a).rank - stateOf(b).rank || a.alarm.name.localeCompare(b.alarm.name));
+  found.alarms.sort((a, b) => stateOf(a).rank - stateOf(b).rank || compareNames(a.alarm.name, b.alarm.name));
   // Never more than a tenth of the node's time.
   return { ...found, pause_ms: Math.max(REFRESH_MS, 9 * (performance.now() - begun_ms)) };
 }

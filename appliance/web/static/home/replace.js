@@ -36,7 +36,7 @@ function ReplaceForm({ device, name }) {
   const others = (listed.answer ?? []).flatMap((part) => part.devices).filter((one) => one.device !== device);
   const choices = others
     .filter((one, place) => place < CHOICES_MAX || one.device === new_device)
-    .sort((a, b) => a.name.localeCompare(b.name))
+    .sort((a, b) => format.compareNames(a.name, b.name))
     .map((one) => [
       one.device,
       [one.name, one.room, !one.device.endsWith(one.name) && one.device].filter(Boolean).join(" · "),

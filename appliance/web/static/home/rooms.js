@@ -24,7 +24,7 @@ function RoomsForm({ rooms }) {
   const ask = () => call("DeviceService/ListDevices", { search, consistency: "CONSISTENCY_LOCAL" });
   const { answer, error, reload } = useAnswer(ask, [search], { after_ms: SEARCH_AFTER_MS });
   const found = (answer ?? []).flatMap(({ devices }) => devices).filter(({ hidden }) => !hidden);
-  found.sort((a, b) => a.room.localeCompare(b.room) || a.name.localeCompare(b.name));
+  found.sort((a, b) => format.compareNames(a.room, b.room) || format.compareNames(a.name, b.name));
   const listed = found.slice(0, LISTED_MAX);
   const ticked = Object.keys(form.values).filter((name) => name.startsWith(" ") && form.values[name]);
 
