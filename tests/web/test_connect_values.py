@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import shlex
 import tomllib
@@ -26,7 +27,7 @@ def report(node: str, host: str, web_host: str = "") -> dict[str, Any]:
 def test_names_and_secrets_stay_text_in_files_and_commands(tmp_path: Path) -> None:
     script = f"""
         import {{ PROGRAMS }} from "./connect/programs.js";
-        const values = {as_script({**TO, "name": ODD, "secret": ODD})};
+        const values = {as_script({**TO, "grpcNodes": ["g"], "name": ODD, "secret": ODD})};
         const shown = (steps) => Object.fromEntries(
           steps.filter((one) => one?.value).map((one) => [one.label, one.value]));
         const answer = () => Object.fromEntries(
@@ -42,6 +43,7 @@ def test_names_and_secrets_stay_text_in_files_and_commands(tmp_path: Path) -> No
         line.strip().partition(": ")[::2] for line in shown["zigbee2mqtt"]["configuration.yaml"].splitlines()
     )
     assert json.loads(yaml["user"]) == json.loads(yaml["password"]) == ODD
+    assert ast.literal_eval(shown["python"]["pump.py"].split("TOKEN = ")[1].splitlines()[0]) == ODD
     # These have no way to quote.
     assert shown["rtl_433"] == shown["esphome"] == "refused"
     assert list(shown["tasmota"]) == ["Host", "Port", "User", "Password"]

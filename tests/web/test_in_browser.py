@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import re
 import shlex
+import subprocess
+import sys
 
 import httpx
 import pytest
@@ -14,6 +16,7 @@ from playwright.sync_api import expect
 
 from appliance.web.views.static_files import load_static
 from tests.process.support.forks import FORKS
+from tests.process.support.nodes import ROOT
 from tests.system.browser.alarms import card, receiving, submit
 from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, choose_span, figure, open_menu, route, swipe
 from tests.system.browser.connect import row, run, shown
@@ -370,6 +373,38 @@ def test_connect_makes_a_token_and_shows_what_arrives_with_it(tour):
         press(page, "Make the token")
         assert run(shown(page, "Command")) == 0
         expect(row(page, "Arrived").filter(has_text="12.5")).to_be_visible()
+
+
+@pytest.mark.long
+def test_the_sdks_program_runs_as_it_is_shown(tour, tmp_path):
+    with tour.owner_page("#/connect?with=python") as page:
+        press(page, "Make the token")
+        words = [sys.executable, "-c", shown(page, "pump.py")]
+        with subprocess.Popen(
+            words, cwd=tmp_path, env={"PYTHONPATH": str(ROOT / "clients/python")}
+        ) as program:
+            try:
+                expect(row(page, "Arrived")).to_contain_text("by gRPC")
+            finally:
+                program.terminate()
+        tour.inspect(page, "connect-python", full=True)
+
+
+def test_chart_leads_from_its_maximum_to_the_readings_in_a_file(tour):
+    write_hourly(tour, "boiler", "bar", dict.fromkeys(range(2_000), 3.1) | {700: 8.45})
+
+    def rows() -> list[str]:
+        with page.expect_download() as download:
+            press(page, "Download CSV")
+        return [line.partition(",")[2] for line in download.value.path().read_text().splitlines()]
+
+    with tour.owner_page(route("boiler\nbar", span=2_000 * 3_600_000, end=482_000 * 3_600_000)) as page:
+        assert "4.883333333,3.1,8.45" in rows()
+        span = page.locator(".plot-head h2")
+        whole = span.inner_text()
+        page.get_by_title("Zoom in on the maximum").click()
+        expect(span).not_to_have_text(whole)
+        assert rows()[1:] == ["3.1"] * 250 + ["8.45"] + ["3.1"] * 249
 
 
 def test_settings_adds_an_mqtt_user(tour):

@@ -27,10 +27,11 @@ export function destination(way, { nodes, shared, brokerNode }) {
       ? `${shared.address}:${splitAddress(address).port}`
       : address;
   return {
-    ...splitAddress(reached(way === "broker" ? ports.broker : ports.web)),
+    ...splitAddress(reached({ broker: ports.broker, grpc: ports.grpc }[way] ?? ports.web)),
     url: `${ports.web_encrypted ? "https" : "http"}://${reached(ports.web)}`,
     plainUrl: ports.devices && `http://${reached(ports.devices)}`,
     grpc: reached(ports.grpc),
+    grpcNodes: nodes.flatMap((each) => each.ports?.grpc || []),
     isEncrypted: ports.web_encrypted,
     node: report.node,
   };

@@ -145,6 +145,8 @@ function LaterSteps({ program, login, only }) {
 
 /** @param {{ cluster: Cluster, onChange: () => unknown }} props */
 function AddressAdvice({ cluster: { way, to, shared, arrivals }, onChange }) {
+  // The SDK gets the address of each node, so it needs no shared one.
+  if (way === "grpc" && to && !isLoopback(to.host)) return null;
   if (!to?.host || (shared.address && shared.holder && !isLoopback(to.host))) return null;
   if (isLoopback(to.host)) {
     const reach = "Only programs on the node's own machine reach this address.";
@@ -170,7 +172,7 @@ function AddressAdvice({ cluster: { way, to, shared, arrivals }, onChange }) {
 /** @param {{ program: Program, login: Login, cluster: Cluster }} props */
 function Values({ program, login, cluster: { to, certificate } }) {
   if (!to) return html`<p class="hint">Waiting for a node to serve the broker.</p>`;
-  if (!to.host)
+  if (!to.host && program.way === "broker")
     return html`<p class="error">${to.node} has no port for MQTT without TLS: set broker.address in its configuration.</p>`;
   const steps = program.steps({ ...to, ...login, certificate }).filter(Boolean);
   return steps.map((step) => html`<${Instruction} step=${step} login=${login} certificate=${certificate} />`);

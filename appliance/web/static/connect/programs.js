@@ -7,7 +7,7 @@ import { shellCommand } from "../shell.js";
  * @typedef {string | symbol | { label: string, value?: string, hint?: string, choice?: string }} Step
  *   A sentence, a `value` to copy, a `choice` in a box or a list, or CERTIFICATE.
  * @typedef {{ [name in "name" | "secret" | "host" | "port" | "url" | "plainUrl" | "grpc" | "isEncrypted" |
- *   "certificate"]?: any }} Values
+ *   "certificate" | "grpcNodes"]?: any }} Values
  * @typedef {{ title: string, about: string, icon: string, way: string, rights: { publish?: string[], read?: string[] },
  *   filter?: string, checkName?: (name: string) => string, steps: (values: Values) => Step[] }} Program
  *   `way`: how it comes in. `rights`: of its new MQTT user or token. An MQTT user without any may use all topics.
@@ -16,7 +16,7 @@ import { shellCommand } from "../shell.js";
 export const CERTIFICATE = Symbol("the certificate of the cluster's CA");
 export const CERTIFICATE_FILE = "raftberry-ca.pem";
 
-// JSON's strings are also strings of YAML and of TOML.
+// JSON's strings are also strings of YAML, TOML and Python.
 const quoted = (text) => JSON.stringify(text);
 
 const value = (label, text, hint) => ({ label, value: String(text), hint });
@@ -261,6 +261,38 @@ export const PROGRAMS = {
     way: "source",
   },
   wired: { title: "A wired probe", about: "DS18B20, BME280 and others, on a Pi", icon: "temperature" },
+  python: {
+    title: "Python, by gRPC",
+    about: "The SDK: fast sensors, and a spool for outages",
+    icon: "gauge",
+    way: "grpc",
+    rights: WRITE_ALL,
+    steps: ({ secret, grpcNodes }) => [
+      value(
+        "Install the SDK",
+        "pip install './clients/python[grpc]'",
+        "In a clone of Raftberry, and a virtual environment. Or install the Debian package python3-raftberry.",
+      ),
+      "Save this program, and run “python3 pump.py”. It sends ten readings a second until you stop it.",
+      value(
+        "pump.py",
+        [
+          "import random, time",
+          "from raftberry_grpc import Client",
+          "",
+          `NODES = [${grpcNodes.map(quoted).join(", ")}]`,
+          `TOKEN = ${quoted(secret)}`,
+          "",
+          'with Client(NODES, token=TOKEN, spool="spool.db") as client:',
+          "    while True:",
+          "        bar = round(random.uniform(3.0, 3.2), 2)  # read your sensor here",
+          '        client.write("pump", {"bar": bar})',
+          "        time.sleep(0.1)",
+        ].join("\n"),
+        "It names the nodes that answer now: reserve their addresses in your router. During an outage, readings wait in spool.db.",
+      ),
+    ],
+  },
   program: {
     title: "My own program",
     about: "By HTTP, from a script",
