@@ -45,6 +45,12 @@ _ROW_BYTES: Final = 2
 _SUMMARIES: Final = TABLES.index("summaries")
 _JOURNAL: Final = len(TABLES)
 """Number of the journal, which is read after the store's tables."""
+_BY_STORED_NUMBER: Final = (
+    *range(TABLES.index("tombstones")),
+    _JOURNAL,
+    *range(TABLES.index("tombstones"), _JOURNAL),
+)
+"""The table that each number in the record stands for. The journal keeps its number when tables are added."""
 
 
 class Cursor(Struct, frozen=True):
@@ -96,7 +102,9 @@ class Scrub:
     def record(self) -> Record:
         """Return the progress of the scrub as a record for a checkpoint."""
         cursor = self._cursor or Cursor()
-        fields = _RECORD.pack(self._member, self.ended_wall_ns, self._cursor is not None, cursor.table)
+        fields = _RECORD.pack(
+            self._member, self.ended_wall_ns, self._cursor is not None, _BY_STORED_NUMBER.index(cursor.table)
+        )
         return "meta", SCRUB_KEY, _FORMAT + fields + cursor.key
 
     def _step(self) -> None:
@@ -163,7 +171,9 @@ class Scrub:
         member, ended_wall_ns, is_running, table = _RECORD.unpack_from(record, 1)
         if member == self._member and table <= _JOURNAL:
             self.ended_wall_ns = ended_wall_ns
-            self._cursor = Cursor(table, record[1 + _RECORD.size :]) if is_running else None
+            self._cursor = (
+                Cursor(_BY_STORED_NUMBER[table], record[1 + _RECORD.size :]) if is_running else None
+            )
 
 
 def read_slice(store: StoreReader, journal: NodeJournal, cursor: Cursor, anchor: int, last: int) -> Slice:

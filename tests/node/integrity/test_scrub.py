@@ -111,6 +111,11 @@ def test_scrub_progress_is_saved_with_checkpoints_and_is_per_member(
 def test_the_record_has_golden_bytes() -> None:
     with cluster(size=1) as made:
         found = made.machines[MemberId(1)].core.scrub
+        for table, number in ((21, 21), (len(TABLES), 22), (22, 23)):
+            found._cursor = Cursor(table)
+            assert found.record()[2][-1] == number
+            found._restore(found.record()[2])
+            assert found._cursor == Cursor(table)
         found._cursor, found.ended_wall_ns = Cursor(8, b"key"), 5
         golden = "01 0000000000000001 0000000000000005 01 0008 6b6579"
         assert found.record() == ("meta", b"scrub", bytes.fromhex(golden.replace(" ", "")))
