@@ -326,12 +326,16 @@ class Space:
 
         The journal's file never shrinks. So the log leaves the store what its quota allows, up to 7/8 of the disk.
         """
+        full_store_bytes = (
+            self._quota_limit_bytes() if self.drops_oldest else self.limit_bytes - self.usual_log_bytes()
+        )
+        bytes_max = min(self.log_bytes_max(), self.quota_bytes - full_store_bytes)
         if (store_bytes_max := self.disk.store_bytes_max) is None:
-            return self.log_bytes_max()
+            return bytes_max
         shared_bytes = store_bytes_max + self.observed_journal_bytes
         store_share_bytes = min(self.limit_bytes, shared_bytes - shared_bytes // LOG_PART)
         room_bytes = shared_bytes - max(store_share_bytes, self.disk.pages.file_bytes)
-        return max(min(self.log_bytes_max(), room_bytes), 0)
+        return max(min(bytes_max, room_bytes), 0)
 
     def usual_log_bytes(self) -> int:
         """Return the size of the log beside a nearly full quota, while no member is behind."""

@@ -73,6 +73,7 @@ def test_a_full_store_keeps_log_for_an_absent_member_within_its_quota_and_takes_
     [
         (20_000, 6_000, 8_000, 256),  # journal.size_max
         (20_000, 7_900, 8_000, 100),  # the quota
+        (20_000, 0, 1_000, 214),  # what a full store will leave of the quota, as no file shrinks
         (356, 6_000, 7_000, 100),  # the free space above storage.disk_free_min
         (1_056, 0, 8_000, 100),  # an eighth of a disk that the store may yet fill
         (200, 6_000, 8_000, 0),
