@@ -93,7 +93,7 @@ class Summaries(NamedTuple):
         """Return the rows that overlap first <= time <= last."""
         return slice(int(self.end.searchsorted(first)), int(self.begin.searchsorted(last, side="right")))
 
-    def holding(self, times: Times) -> NDArray[np.intp]:
+    def containing(self, times: Times) -> NDArray[np.intp]:
         """Return the index of the row in which each time lies, for those that lie in one."""
         indexes = self.end.searchsorted(times)
         is_before_end = indexes < self.row_count

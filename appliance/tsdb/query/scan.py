@@ -212,18 +212,15 @@ class Scan:
         self, long: LongSeries, first: int, last: int, grid: WindowGrid, dtype: np.dtype[Any]
     ) -> Iterator[tuple[Piece, Weights | None]]:
         """Yield a series' readings without NaN, with stand-ins for the summaries that lie in one window."""
-        view = long.view
         read = SummarizedRead(
-            view,
+            long.view,
             self._store,
             in_one_window(grid, first),
             check=self._check,
             at_once=PIECE_READINGS,
             as_floats=dtype == np.float64,
         )
-        for some, weights in map(
-            weighted, read.between(max(first, view.first_time), min(last, view.last_time))
-        ):
+        for some, weights in map(weighted, read.between(first, last)):
             if count := len(some.times):
                 yield Piece(np.array([long.position]), np.array([count]), some.times, some.values), weights
 

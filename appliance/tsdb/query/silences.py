@@ -20,7 +20,8 @@ Any thread, one at a time.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -116,34 +117,52 @@ class PowerSilences:
 
 def holding(readings: SeriesReader, first: int, last: int, usable: Usable = all_of) -> Iterator[Columns]:
     """Return the usable readings with first <= time <= last, preceded by the one that holds at `first`."""
-    pieces = readings.checked(rechunk(readings.between(first, last), readings.at_once))
-    return chain([readings.last_before(first, 1, usable)], map(usable, pieces))
+    return _after_previous(readings, first, readings.between(first, last), usable)
 
 
-def _summarized_holding(
-    readings: SeriesReader, first: int, last: int, grid: WindowGrid, interval_ns_max: int, *, skips_nan: bool
+def _after_previous(
+    readings: SeriesReader, first: int, pieces: Iterator[Columns], usable: Usable
 ) -> Iterator[Columns]:
-    """Do as `holding`, with stand-ins for summaries. They have the same integral in each window of the grid.
+    """Return the last usable reading before `first`, and then the usable readings of the pieces."""
+    even = readings.checked(rechunk(pieces, readings.at_once))
+    return chain([readings.last_before(first, 1, usable)], map(usable, even))
+
+
+def _with_stand_ins(
+    readings: SeriesReader,
+    first: int,
+    last: int,
+    grid: WindowGrid,
+    interval_ns_max: int,
+    accepts: Callable[[Summaries], Mask],
+) -> Iterator[Columns]:
+    """Return the readings of first..last, with stand-ins for summaries that have the same integral in each window.
 
     interval_ns_max: the longest interval that the caller's rule never takes for a silence or a pause.
+    accepts: says which rows that rule allows otherwise.
     """
     in_window = stand_ins.in_one_window(grid, first)
 
     def applies(rows: Summaries) -> Mask:
         # The value that holds at `first` is reported, so it must be a real one.
-        can: Mask = (rows.begin > first) & in_window.applies(rows) & stand_ins.can_hold(rows, interval_ns_max)
-        if skips_nan:
-            can &= (rows.nan_count == 0) | (rows.valid_count == 0)
-            return can
-        for times in _offline_times(readings, rows.begin.item(0), rows.end.item(-1)):
-            can[rows.holding(times)] = False
-        return can
+        is_inside: Mask = (rows.begin > first) & in_window.applies(rows)
+        return is_inside & stand_ins.can_hold(rows, interval_ns_max) & accepts(rows)
 
     use = Use(applies, min(in_window.length_ns_max, stand_ins.HELD_STAND_INS_MAX * interval_ns_max))
-    usable = without_nan if skips_nan else all_of
-    pieces = (stand_ins.held(piece, interval_ns_max) for piece in readings.summarized(first, last, use))
-    even = readings.checked(rechunk(pieces, readings.at_once))
-    return chain([readings.last_before(first, 1, usable)], map(usable, even))
+    return (stand_ins.held(piece, interval_ns_max) for piece in readings.summarized(first, last, use))
+
+
+def _has_no_partial_nan(rows: Summaries) -> Mask:
+    """Return which rows have no NaN, or nothing else. The area of the others lacks the values that hold through NaN."""
+    is_uniform: Mask = (rows.nan_count == 0) | (rows.valid_count == 0)
+    return is_uniform
+
+
+def _stays_online(readings: SeriesReader, rows: Summaries) -> Mask:
+    is_online = np.ones(rows.row_count, np.bool_)
+    for times in _offline_times(readings, rows.begin.item(0), rows.end.item(-1)):
+        is_online[rows.containing(times)] = False
+    return is_online
 
 
 def held_through(
@@ -162,7 +181,8 @@ def held_through(
     Within them, readings may be stand-ins for summaries.
     """
     find = PowerSilences(readings).among
-    pieces = _summarized_holding(readings, first, last, grid, PAUSE_NS - 1, skips_nan=True)
+    pieces = _with_stand_ins(readings, first, last, grid, PAUSE_NS - 1, _has_no_partial_nan)
+    pieces = _after_previous(readings, first, pieces, without_nan)
     for edges, values in _intervals(pieces, readings, last, until):
         doubts = _held_too_long(edges[:-1], edges[1:], values) if is_power else np.zeros(len(values))
         doubts[find(edges, values, edges[1:])] = np.inf
@@ -222,12 +242,15 @@ def held_until_silent(
     has_states = is_state and not part
     outages = list(state_outages(readings, first, last, until)) if has_states else []
     if grid is None:
-        pieces = holding(readings, first, last)
+        pieces = readings.between(first, last)
     elif outages:
-        pieces = _summarized_holding(readings, first, last, grid, HELD_NS, skips_nan=False)
+        pieces = _with_stand_ins(readings, first, last, grid, HELD_NS, partial(_stays_online, readings))
     else:
         interval_ns_max = PAUSE_NS - 1 if is_power else TICK_NS
-        pieces = _summarized_holding(readings, first, last, grid, interval_ns_max, skips_nan=False)
+        pieces = _with_stand_ins(
+            readings, first, last, grid, interval_ns_max, partial(_stays_online, readings)
+        )
+    pieces = _after_previous(readings, first, pieces, all_of)
     for edges, values in _intervals(pieces, readings, last, until):
         times, ends = edges[:-1], _online_until(readings, edges, values)
         if has_states:

@@ -19,7 +19,7 @@ from appliance.errors import CorruptData
 from appliance.model import FLOAT_TYPE
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.chunks import Span, load_chunk
-from appliance.tsdb.encoding.columns import FLOAT_WHOLE_MAX, Columns, value_dtype
+from appliance.tsdb.encoding.columns import FLOAT_WHOLE_MAX, Columns, concatenate, value_dtype
 from appliance.tsdb.format.summaries import (
     Mask,
     Summaries,
@@ -27,7 +27,6 @@ from appliance.tsdb.format.summaries import (
     decode_summaries,
     join_summaries,
 )
-from appliance.tsdb.head_parts import ranges
 from appliance.tsdb.query.corrected import without_hidden
 from appliance.tsdb.query.iterator import Helper, memory_runs, merged_runs, read_ascending
 from appliance.tsdb.query.pieces import changes, run_lengths
@@ -85,6 +84,7 @@ class SummarizedRead:
 
     def between(self, first: int, last: int) -> Iterator[Summarized]:
         """Return the readings with first <= time <= last, in order of time."""
+        first, last = max(first, self._view.first_time), min(last, self._view.last_time)
         if self._view.reading_count < SERIES_READINGS_MIN:
             return self._decoded(first, last)
         batches = self._used_batches(first, last)
@@ -173,7 +173,7 @@ class SummarizedRead:
             # One late reading makes its chunk reach over many rows, so the times themselves decide.
             if is_usable[rows.meeting(run.chunk.min_time, run.chunk.max_time)].any():
                 columns = load_chunk(run.chunk, value_type=view.value_type or FLOAT_TYPE, where=view.where)
-                is_usable[rows.holding(columns.times)] = False
+                is_usable[rows.containing(columns.times)] = False
         return is_usable
 
     def _other_runs(self, view: SeriesView, span: Span) -> Iterator[StoredRun]:
@@ -245,5 +245,6 @@ def _outside(piece: Columns, rows: Summaries) -> Columns:
         return piece
     begins = np.append(0, times.searchsorted(rows.end[met], side="right"))
     ends = np.append(times.searchsorted(rows.begin[met]), len(times))
-    kept = ranges(begins, ends - begins)
-    return Columns(times[kept], piece.values[kept])
+    is_gap = begins < ends
+    gaps = map(slice, begins[is_gap].tolist(), ends[is_gap].tolist())
+    return concatenate([Columns(times[gap], piece.values[gap]) for gap in (slice(0), *gaps)])

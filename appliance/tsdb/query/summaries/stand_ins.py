@@ -70,26 +70,13 @@ def weighted(piece: Summarized) -> Weighted:
     )
     earlier, later = np.where(is_rising, rows.min, rows.max), np.where(is_rising, rows.max, rows.min)
     merge = _Merge(readings.times, rows.begin, np.full(rows.row_count, 4))
-    values = readings.values
-    float_sums = merge.columns(values.astype(np.float64, copy=False), _in_turn(rows.float_sum, 0, 0, 0))
-    sums = (
-        float_sums
-        if values.dtype == np.float64
-        else merge.columns(values, _in_turn(rows.integer_sum, 0, 0, 0))
-    )
-    return Weighted(
-        Columns(
-            merge.columns(
-                readings.times, _in_turn(rows.first_time, earlier_time, later_time, rows.last_time)
-            ),
-            merge.columns(values, _in_turn(rows.first, earlier, later, rows.last)),
-        ),
-        Weights(
-            merge.columns(np.ones(len(values), np.int64), _in_turn(rows.valid_count, 0, 0, 0)),
-            sums,
-            float_sums,
-        ),
-    )
+    times = merge.columns(readings.times, _in_turn(rows.first_time, earlier_time, later_time, rows.last_time))
+    values = merge.columns(readings.values, _in_turn(rows.first, earlier, later, rows.last))
+    counts = merge.overwritten(np.broadcast_to(1, len(times)), _in_turn(rows.valid_count, 0, 0, 0))
+    sums = float_sums = merge.overwritten(values, _in_turn(rows.float_sum, 0, 0, 0))
+    if values.dtype != np.float64:
+        sums = merge.overwritten(values, _in_turn(rows.integer_sum, 0, 0, 0))
+    return Weighted(Columns(times, values), Weights(counts, sums, float_sums))
 
 
 def can_hold(rows: Summaries, interval_ns_max: int) -> Mask:
@@ -180,3 +167,11 @@ class _Merge:
         merged[self._is_reading] = of_readings
         merged[self._places] = of_stand_ins
         return merged
+
+    def overwritten(self, merged: NDArray[Any], of_stand_ins: NDArray[Any]) -> NDArray[Any]:
+        """Return a copy of a merged column with other values for the stand-ins, which is faster than to merge again."""
+        if self._is_reading is None:
+            return of_stand_ins
+        copy = merged.astype(of_stand_ins.dtype)
+        copy[self._places] = of_stand_ins
+        return copy
