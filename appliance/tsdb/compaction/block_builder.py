@@ -131,10 +131,10 @@ class BlockBuilder:
     def _group(self, chunks: list[Chunk]) -> tuple[list[list[Chunk]], list[Chunk]]:
         """Return groups of chunks that fill a block's pages best, and the rest, which fills no block."""
         groups: list[list[Chunk]] = []
+        header_bytes = block_bytes(())
+        chunk_bytes = [block_bytes([chunk]) - header_bytes for chunk in chunks]
         while chunks:
-            sizes = [
-                block_bytes(chunks[:count]) for count in range(1, min(len(chunks), AS_IS_CHUNKS_MAX) + 1)
-            ]
+            sizes = [header_bytes + size for size in accumulate(chunk_bytes[:AS_IS_CHUNKS_MAX])]
             wastes = [self._waste(size) for size in sizes]
             index = next((index for index, waste in enumerate(wastes) if waste <= WASTE_MAX), None)
             if index is None:
@@ -143,6 +143,7 @@ class BlockBuilder:
                 index = wastes.index(min(wastes))
             groups.append(chunks[: index + 1])
             chunks = chunks[index + 1 :]
+            del chunk_bytes[: index + 1]
         return groups, chunks
 
     def _keep_or_share(self, runs: list[list[Chunk]]) -> None:

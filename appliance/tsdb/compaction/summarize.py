@@ -6,6 +6,7 @@ cut no row, and nothing is decoded for them, however large the blocks are. No re
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
@@ -114,7 +115,8 @@ def _row(times: Times, values: Values, reach: int) -> dict[str, Any]:
     held = values[:-1].astype(np.float64, copy=False)
     nan_count = nan_ns = 0
     # A NaN is found as the minimum.
-    if np.isnan(values[values.argmin()]):
+    lowest = values.argmin()
+    if math.isnan(values[lowest]):
         is_valid = ~np.isnan(values)
         nan_count = len(values) - int(np.count_nonzero(is_valid))
         nan_ns = intervals[~is_valid[:-1]].sum()
@@ -123,7 +125,8 @@ def _row(times: Times, values: Values, reach: int) -> dict[str, Any]:
             times, values = times[is_valid], values[is_valid]
         else:
             times, values = times[:1], np.zeros(1)
-    lowest, highest = values.argmin(), values.argmax()
+        lowest = values.argmin()
+    highest = values.argmax()
     return row | {
         "first_time": times[0],
         "last_time": times[-1],
