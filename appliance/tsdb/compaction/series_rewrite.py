@@ -10,7 +10,7 @@ placeholder.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain, groupby
 from typing import Final, NamedTuple
@@ -28,7 +28,7 @@ from appliance.storage.store import Record
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction.tail_writer import TailWriter, stored_series
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, Batch, ref_id
-from appliance.tsdb.encoding.chunks import load_chunk, raw_chunk
+from appliance.tsdb.encoding.chunks import Span, load_chunk, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Columns
 from appliance.tsdb.encoding.kinds import TEXT_KIND, VALUE_TYPES, kind_of
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, text_key
@@ -41,13 +41,13 @@ from appliance.tsdb.format.series import NamedSeries, decode_series, encode_seri
 from appliance.tsdb.format.stats import GROUP_BITS, RollUps, StoredStats, stats_record
 from appliance.tsdb.format.tails import decode_tail, encode_tail
 from appliance.tsdb.format.texts import decode_texts, encode_texts, scan_texts
-from appliance.tsdb.head import Head
+from appliance.tsdb.format.tombstones import Tombstone
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.iterator import read_ascending, rechunk
-from appliance.tsdb.query.reader import GATHERED_READINGS_MAX, StoredReadings
+from appliance.tsdb.query.reader import GATHERED_READINGS_MAX, Placement, StoredReadings
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.row import SPAN_LIMIT
-from appliance.tsdb.series.view import SeriesView
+from appliance.tsdb.series.view import SeriesView, view_stored
 
 PLACEHOLDER_SENSOR: Final = "salvaged"
 
@@ -73,6 +73,19 @@ class _Placed(Struct):
     value_type: ValueType | None = None
     bits: int = 0
     """One of its values in a segment."""
+
+
+class _SalvagedReadings(StoredReadings):
+    """Keeps the whole tail of a series whose stats are lost, because only they say if it is older than a tombstone."""
+
+    def __init__(self, store: StoreRemains, refs_with_stats: Container[int]) -> None:
+        super().__init__(store)
+        self._refs_with_stats = refs_with_stats
+
+    def _hidden_in_tail(self, tombstones: Sequence[Tombstone], placement: Placement) -> tuple[Span, ...]:
+        return super()._hidden_in_tail(
+            [one for one in tombstones if one.ref in self._refs_with_stats], placement
+        )
 
 
 class SeriesRewrite:
@@ -124,7 +137,7 @@ class SeriesRewrite:
 
         `losses` and `emptied` are complete afterwards.
         """
-        readings = StoredReadings(self._store)
+        readings = _SalvagedReadings(self._store, self._rows if self._are_rows_current else ())
         views = map(self._view, self._series.values())
         rows: list[list[int]] = []
         for view in readings.gathered(views, lambda view: view, first=TIME_MIN, last=TIME_MAX):
@@ -258,22 +271,9 @@ class SeriesRewrite:
         return row
 
     def _view(self, series: NamedSeries) -> SeriesView:
-        return SeriesView(
-            series_ref=series.series_ref,
-            sensor=series.sensor,
-            metric=series.metric,
-            value_type=series.value_type,
-            head=Head().view(),
-            row=0,
-            cuts=(),
-            reading_count=0,
-            first_time=TIME_MIN,
-            last_time=TIME_MAX,
-            dropped=(),
-            written_from=stats.NOTHING_WRITTEN,
-            dropped_before=stats.NOTHING_DROPPED,
-            roll_up=None,
-            segment_count=self._placed.get(series.series_ref, _Placed()).segment_count,
+        segment_count = self._placed.get(series.series_ref, _Placed()).segment_count
+        return view_stored(
+            series.series_ref, (series.sensor, series.metric), series.value_type, segment_count
         )
 
     # the new records -------------------------------------------------------------------------------------

@@ -161,7 +161,7 @@ class StoredReadings:
         tombstones = [one for one in self.tombstones.of(ref) if one.span.meets(first, last)]
         runs: list[Iterable[StoredRun]] = []
         if placement.waiting_count:
-            runs.append(self._tail_runs(ref, dropped + hidden_in_tail(tombstones, placement.compacted_index)))
+            runs.append(self._tail_runs(ref, dropped + self._hidden_in_tail(tombstones, placement)))
         if placement.next_sequence:
             scans = self._blocks(ref, placement, first, last) if has_blocks else self._late(ref, last)
             runs += [runs_of_blocks(starmap(decode_block, scan), dropped, tombstones) for scan in scans]
@@ -170,6 +170,9 @@ class StoredReadings:
                 self._runs_in_segments(view, placement.compacted_index, tombstones, Span(first, last))
             )
         yield from heapq.merge(*runs, key=begin_of)
+
+    def _hidden_in_tail(self, tombstones: Sequence[Tombstone], placement: Placement) -> tuple[Span, ...]:
+        return hidden_in_tail(tombstones, placement.compacted_index)
 
     def _runs_in_segments(
         self, view: SeriesView, compacted_index: int, tombstones: Sequence[Tombstone], span: Span

@@ -8,11 +8,13 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 
 from appliance.model import ValueType
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Values
-from appliance.tsdb.head import Cut, HeadView
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.head import Cut, Head, HeadView
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import RollUpProgress
+from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
 
 
 class ReadStored(Protocol):
@@ -86,6 +88,27 @@ def stored_spans(view: SeriesView, first: int, last: int) -> Iterator[StoredSpan
         yield from view.corrected.stored_spans(first, last)
     elif first <= last:
         yield StoredSpan(view, first, last)
+
+
+def view_stored(ref: int, names: Names, value_type: ValueType | None, segment_count: int) -> SeriesView:
+    """Return a view of all readings that the store has of a series, for a reader without the state in memory."""
+    return SeriesView(
+        series_ref=ref,
+        sensor=names[0],
+        metric=names[1],
+        value_type=value_type,
+        head=Head().view(),
+        row=0,
+        cuts=(),
+        reading_count=0,
+        first_time=TIME_MIN,
+        last_time=TIME_MAX,
+        dropped=(),
+        written_from=NOTHING_WRITTEN,
+        dropped_before=NOTHING_DROPPED,
+        roll_up=None,
+        segment_count=segment_count,
+    )
 
 
 def view_series(series: Series) -> SeriesView:

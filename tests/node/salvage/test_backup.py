@@ -18,16 +18,19 @@ from appliance.limits import PAGE_BYTES
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.node.salvage.backup import Losses, salvage_directory
 from appliance.node.salvage.replay import Replay
-from appliance.state.operations import encode_command
+from appliance.state.operations import encode_command, write_readings
 from appliance.state.reading_writes import ReadingWrites
+from appliance.state.retention.policies import drop_readings
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import parse_meta
 from appliance.storage.remains.lmdb_pages import LmdbPages
 from appliance.storage.ring_file import STRIDE_BYTES
 from appliance.storage.store import TABLE_BYTES
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
 from tests.node.salvage.house import START_NS, House, Readings, salvage, store_state, unexplained
+from tests.state.fakes import columns
 from tests.storage.memory import MemoryDisk, MemoryStore
 from tests.tiers import sampled
 
@@ -266,3 +269,26 @@ def test_only_a_salvage_skips_entries_whose_apply_raises(original, data, monkeyp
     assert len(losses.gaps) == 2
     assert not unexplained(original, found, losses)
     assert len(found) == len(original.readings) - 42 - 2
+
+
+def test_without_its_stats_a_series_keeps_the_readings_that_were_written_into_a_dropped_span(
+    tmp_path: Path,
+) -> None:
+    house = House(tmp_path / "data")
+    house.write({"cellar": 2_100})
+    house.checkpoint()
+    house.commit(drop_readings([Drop("cellar", "m", START_NS + 5 * SECOND_NS)]))
+    house.checkpoint()
+    times = list(range(START_NS + 1, START_NS + 601))
+    house.commit(write_readings([columns(times, [1.0] * len(times), "cellar")]))
+    house.checkpoint()
+    house.trim()
+    with house.directory.store.snapshot() as reader:
+        assert list(reader.keys("tombstones"))
+        ((_, stats),) = reader.scan("facts")
+    house.directory.close()
+    file = house.path / STORE
+    file.write_bytes(file.read_bytes().replace(stats, bytes(len(stats))))
+    salvaged = salvage(house.path)
+    assert salvaged.readings().keys() >= set(times)
+    assert salvaged.losses.has_stale_readings
