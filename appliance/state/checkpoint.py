@@ -216,14 +216,7 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     work = CheckpointWork(
         meta=Meta(keys.revision, tables.elapsed_ns, series.next_ref, producers.uses, is_segmented),
         position=tables.position,
-        series=SeriesCapture(
-            series,
-            options,
-            index=tables.position.index,
-            is_segmented=is_segmented,
-            has_tombstones=tables.feature_level >= features.V0_6,
-            has_summaries=tables.feature_level >= features.V0_6,
-        ),
+        series=SeriesCapture(series, options, index=tables.position.index, level=tables.feature_level),
         producers=producers.captures.begin(changed, _producer_record, lambda one: one.producer_id),
         alarms=tables.alarms.captures.begin(instances, _instance_record, lambda instance: instance.key),
         keys=keys.take_changes(),

@@ -340,25 +340,18 @@ class StateMachine(StateReads):
     @property
     def is_memory_full(self) -> bool:
         """Whether memory holds so many readings that a checkpoint is due, however short the log is."""
-        held = self._tables.series.stats.head.weight
-        return held >= self._options.segments.memory_readings_max and self.feature_level >= features.V0_1
+        return self.memory_fill() >= 1
 
-    @property
-    def memory_fill(self) -> float:
-        """The single readings and texts in the head, relative to the amount that triggers a checkpoint.
+    def memory_fill(self, *, with_compressed: bool = True) -> float:
+        """Return the readings and texts in the head, relative to the amount that triggers a checkpoint.
 
         It is 0 below features.V0_1, where memory triggers none.
         """
         if self.feature_level < features.V0_1:
             return 0.0
-        return self._tables.series.stats.head.single_weight / self._options.segments.memory_readings_max
-
-    @property
-    def memory_weight(self) -> float:
-        """The same as `memory_fill`, with the compressed readings too."""
-        if self.feature_level < features.V0_1:
-            return 0.0
-        return self._tables.series.stats.head.weight / self._options.segments.memory_readings_max
+        head = self._tables.series.stats.head
+        weight = head.weight if with_compressed else head.single_weight
+        return weight / self._options.segments.memory_readings_max
 
     def sharing_head(self) -> AbstractContextManager[None]:
         """Return a context in which all views of series share one view of the head. Nothing may be applied in it."""

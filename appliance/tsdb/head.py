@@ -298,6 +298,13 @@ class HeadView:
         """Return the rows of the series that have compressed chunks in the head."""
         return set(self._placed_by_row()) - {_VOID_ROW}
 
+    def chunked_counts(self, row_count: int) -> NDArray[np.int64]:
+        """Return the number of readings that each row has in compressed chunks."""
+        counts = np.zeros(row_count, np.int64)
+        for row in self.chunked_rows():
+            counts[row] = sum(placed.chunk.count for _, placed in self._placed_by_row()[row])
+        return counts
+
     def _singles(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
         found = self.sorted()
         begin, end = found.rows.searchsorted((row, row + 1)).tolist()

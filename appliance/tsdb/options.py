@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from appliance import limits
-from appliance.limits import KIB
+from appliance.limits import KIB, MIB
 
 
 class SegmentSizes(Struct, frozen=True):
@@ -18,6 +18,12 @@ class SegmentSizes(Struct, frozen=True):
     """The number of readings in a checkpoint or compaction from which a series gets its own tail and blocks.
 
     About a block's worth. Fewer would wait in a tail, which each checkpoint writes again.
+    """
+
+    rewritten_bytes_max: int = 8 * MIB
+    """The stored readings that a checkpoint's last transaction writes again, and likewise the summaries.
+
+    About the size of a full head, and enough for the tails of 2,000 series.
     """
 
     segments_per_compaction: int = 16

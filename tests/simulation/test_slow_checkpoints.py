@@ -34,9 +34,9 @@ def test_entries_are_paced_while_memory_is_too_full(monkeypatch: pytest.MonkeyPa
 
         with monkeypatch.context() as patch:
             patch.setattr(Checkpoints, "advance", lambda *_, **__: None)
-            world.run_until(lambda: core.state.memory_fill >= 1)
+            world.run_until(lambda: core.state.memory_fill(with_compressed=False) >= 1)
             assert pace_ns() == 0
-            world.run_until(lambda: core.state.memory_fill > PACED_FROM_FILL)
+            world.run_until(lambda: core.state.memory_fill(with_compressed=False) > PACED_FROM_FILL)
             assert 0 < pace_ns() < PACE_NS_MAX
             world.run_until(lambda: pace_ns() > PACE_NS_MAX)
             world.run_for(SECOND_NS)
@@ -56,7 +56,7 @@ def test_a_follower_with_slow_checkpoints_stops_applying_and_catches_up_later(
         slow = process.core
         with monkeypatch.context() as patch:
             patch.setattr(slow.housekeeping.checkpoints, "advance", lambda **_: None)
-            world.run_until(lambda: slow.state.memory_weight >= UNAPPLIED_FROM_FILL)
+            world.run_until(lambda: slow.state.memory_fill() >= UNAPPLIED_FROM_FILL)
             applied_index = slow.state.position.index
             world.run_for(2 * SECOND_NS)
             assert slow.state.position.index == applied_index < slow.log.durable_index - 10
@@ -78,7 +78,7 @@ def test_no_key_expires_while_its_renewal_waits_for_a_checkpoint() -> None:
         held = state.key("k0")
         assert held is not None
         with s.patch.context() as patch:
-            patch.setattr(StateMachine, "memory_weight", HELD_FROM_FILL)
+            patch.setattr(StateMachine, "memory_fill", lambda _, **__: HELD_FROM_FILL)
             renewal = s.put(leader, "k0", if_mod_revision=held.mod_revision)
             s.wait(4_000)
             assert renewal == Call(), "it has no answer yet"

@@ -25,7 +25,7 @@ from appliance.node.options import NodeOptions
 from appliance.node.serving.interfaces import AddressSetter, NoSetter
 from appliance.state import Applied, StateOptions
 from appliance.state.configuration import founding_configuration
-from appliance.tsdb.options import SegmentSizes
+from appliance.tsdb.options import SegmentSizes, SummarySizes
 from raftberry.internal.v1 import peer_pb2
 from tests.simulation import seams
 from tests.simulation.addresses import AddressFaults
@@ -69,12 +69,16 @@ from tests.storage.memory import MemoryDisk
 SMALL_SEGMENTS = SegmentSizes(
     memory_readings_max=150,
     own_tail_readings_min=12,
+    rewritten_bytes_max=1_000,
     segments_per_compaction=3,
     batch_readings_max=40,
     slice_bytes=600,
     names_per_slice=3,
 )
 """Segment sizes so small that compactions happen within minutes."""
+
+SMALL_SUMMARIES = SummarySizes(row_readings_min=6, record_rows_max=8, due_blocks=2, backfill_readings_max=100)
+"""Sizes at which the short series of a simulation get summaries."""
 
 HEAL_NS_MAX = 30 * SECOND_NS
 REST_NS_MAX = 15 * SECOND_NS
@@ -786,5 +790,7 @@ def _cluster(rng: random.Random, size: int, *, is_tiny: bool) -> ClusterOptions:
         checkpoint_bytes_min=rng.choice((300, 1_500, 6_000)) if is_tiny else 1 << 20,
     )
     consensus = ConsensusOptions(hot_bytes_max=rng.choice((0, 1_000, 10_000)) if is_tiny else 1 << 24)
-    state = StateOptions(page_bytes=rng.choice((128, 512)), segments=SMALL_SEGMENTS)
+    state = StateOptions(
+        page_bytes=rng.choice((128, 512)), segments=SMALL_SEGMENTS, summaries=SMALL_SUMMARIES
+    )
     return ClusterOptions(ClusterId(rng.getrandbits(63) + 1), members, node, consensus, state)

@@ -82,7 +82,10 @@ def test_a_checkpoint_is_due_when_memory_has_its_readings_and_segments_can_take_
     node = Cluster(StateOptions(segments=SegmentSizes(memory_readings_max=4)), level=level)
     for time in range(1, 5):
         node.commit(write([time], [1.0]))
-        assert (node.state.memory_fill, node.state.is_memory_full) == (fill * time / 4, fill * time == 4)
+        assert (node.state.memory_fill(with_compressed=False), node.state.is_memory_full) == (
+            fill * time / 4,
+            fill * time == 4,
+        )
 
 
 def test_a_hash_that_is_given_up_lets_go_of_its_reader_and_captures():

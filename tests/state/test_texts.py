@@ -66,6 +66,11 @@ def delete_span(node, first, last, sensor="s"):
     return command_pb2.Operation(delete_readings=delete)
 
 
+def purge(node):
+    while node.compact_some():
+        pass
+
+
 def records(node):
     return [decode_texts(key, value) for key, value in node.store.reader().scan("texts")]
 
@@ -146,6 +151,7 @@ def test_text_does_not_wait_for_the_roll_ups_of_its_name():
     node.apply(write([1, 9], [1.0, 2.0]), write_texts(node, [(1, "the older text"), (9, "the newer text")]))
     node.apply(drop_readings([Drop("s", "m", 5), Drop("s", "m", 5, is_text=True)]))
     node.checkpoint()
+    purge(node)
     assert node.state.find_series("s", "m").first_time == 1
     assert read(node) == {9: "the newer text"}
     assert stored_texts(node) == {"the newer text"}
@@ -176,13 +182,37 @@ def test_texts_make_a_checkpoint_due_and_leave_memory_with_it():
     assert not node.state.is_memory_full
     node.apply(write_texts(node, readings[100:]))
     assert node.state.is_memory_full
-    assert node.state.memory_fill > 2
+    assert node.state.memory_fill(with_compressed=False) > 2
     node.checkpoint()
-    assert node.state.memory_fill == 0
+    assert node.state.memory_fill(with_compressed=False) == 0
     in_memory = node.state.find_series("s", "m", is_text=True).stats.head_view().texts
     assert sum(map(len, in_memory)) == 1
     assert max(record.size_bytes for record in records(node)) < text_writer.SPLIT_BYTES
     assert read(node) == dict(readings)
+
+
+@pytest.mark.parametrize(("before", "kept_count"), [(2, 20), (15, 5)])
+def test_a_drop_rewrites_texts_only_when_half_of_them_go_and_in_small_transactions(before, kept_count):
+    node = Cluster(StateOptions(segments=SegmentSizes(slice_bytes=1)))
+    for sensor in "abcd":
+        node.apply(write_texts(node, [(time, f"{time:100}") for time in range(20)], sensor))
+    node.checkpoint()
+    stored = records(node)
+    node.apply(drop_readings([Drop(sensor, "m", before, is_text=True) for sensor in "abcd"]))
+    node.checkpoint()
+    assert records(node) == stored
+    node.compact_some()
+    assert records(node)[1:] == stored[1:]
+    purge(node)
+    assert [len(record.texts) for record in records(node)] == [kept_count] * 4
+
+
+def test_a_delete_of_the_end_also_removes_the_records_of_an_unpurged_delete_before_it():
+    node = with_several_records()
+    for first, last in ((10, 195), (196, 200)):
+        node.apply(delete_span(node, first, last))
+        node.checkpoint()
+    assert [(len(record.texts), record.last_time) for record in records(node)] == [(5, TIME_MAX)]
 
 
 def with_several_records():
@@ -235,7 +265,7 @@ def test_the_hash_notices_a_stored_text_that_is_not_the_written_one():
         node.hash()
 
 
-@pytest.mark.parametrize("seed", seeds(2, 12))
+@pytest.mark.parametrize("seed", seeds(2, 60))
 @pytest.mark.slow
 def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_without_checkpoints(
     seed, monkeypatch
@@ -243,7 +273,7 @@ def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_with
     monkeypatch.setattr(text_writer, "SPLIT_BYTES", 128)
     monkeypatch.setattr(text_writer, "PART_BYTES", 64)
     rng = random.Random(seed)
-    sizes = SegmentSizes(own_tail_readings_min=30, segments_per_compaction=3)
+    sizes = SegmentSizes(own_tail_readings_min=30, segments_per_compaction=3, slice_bytes=200)
     node = Cluster(StateOptions(segments=sizes))
     model = {"s": {}, "t": {}}
     was_overwritten = False
@@ -283,8 +313,8 @@ def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_with
             queries.append((begin_reading(node, sensor), dict(held)))
             node.state.checkpoint_done(running)
             running = None
-            while node.compact_some():
-                pass
+            if rng.random() < 0.5:
+                purge(node)
             if rng.random() < 0.3:
                 node.restart()
         queries.append((begin_reading(node, sensor), dict(model[sensor])))
@@ -293,6 +323,12 @@ def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_with
     assert all(query() == expected for query, expected in queries)
     assert node.hash() == node.hash_of_the_log()
     node.restart()
+    # Retention spares a few texts, which a delete does not.
+    node.apply(*(delete_span(node, min(held) + 1, min(held) + 1, one) for one, held in model.items() if held))
+    for held in filter(None, model.values()):
+        held.pop(min(held) + 1, None)
     node.reopen()
+    purge(node)
+    assert {sensor: read(node, sensor) for sensor in model} == model
     long_texts = {text for held in model.values() for text in held.values()} - {"on"}
     assert stored_texts(node) >= long_texts if was_overwritten else stored_texts(node) == long_texts

@@ -15,8 +15,9 @@ from appliance import features
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.quota import Space
+from appliance.node.upkeep.compaction import commit_and_measure
 from appliance.state.checkpoint import stored_feature_level
-from appliance.storage.store import Store, StoreBatch, StoreReader
+from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import HOUR_NS
 from appliance.tsdb.compaction.summary_backfill import BackfillPosition, BackfillStep, discard_all
 
@@ -109,7 +110,7 @@ class SummaryBackfill:
         else:
             self._node.workers.write(
                 "store",
-                partial(_commit, self._node.store, step.changes),
+                partial(commit_and_measure, self._node.store, step.changes),
                 partial(self._written, generation, began_ns, step),
             )
 
@@ -134,9 +135,3 @@ def _compute(
     """Return a step, and whether the store may have summaries. reader: opened on the loop, and closed here."""
     with reader:
         return compute(reader), stored_feature_level(reader) >= features.V0_6
-
-
-def _commit(store: Store, batch: StoreBatch) -> int:
-    """Write a batch and return the size of the store. Committer thread."""
-    store.commit(batch)
-    return store.size_bytes()

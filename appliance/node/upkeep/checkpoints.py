@@ -20,7 +20,7 @@ from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.quota import Space, deletes_readings, frees_space
 from appliance.node.upkeep.backfill import SummaryBackfill
-from appliance.node.upkeep.compaction import Compactions
+from appliance.node.upkeep.compaction import Compactions, commit_and_measure
 from appliance.node.upkeep.replay_cost import replay_cost_us, replay_limit_us
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
@@ -132,8 +132,7 @@ class CheckpointRun:
         """Write a transaction and return the size of the store. Committer thread."""
         if self._work.is_encoded:
             batch = replace(batch, puts=chain(batch.puts, self._own_records))
-        self._store.commit(batch)
-        return self._store.size_bytes()
+        return commit_and_measure(self._store, batch)
 
     def _committed(self, store_bytes: int) -> None:
         self._is_busy = False
@@ -245,18 +244,18 @@ class Checkpoints:
         """Return the least time between two entries, to slow writers that fill memory faster than it is stored."""
         if self.holds_writes:
             return HOUR_NS
-        excess = self._node.state.memory_fill - PACED_FROM_FILL
+        excess = self._node.state.memory_fill(with_compressed=False) - PACED_FROM_FILL
         return int(min(excess, 1.0) ** 2 * PACE_NS_MAX) if excess > 0 else 0
 
     @property
     def holds_writes(self) -> bool:
         """Whether memory is so full that a leader proposes no caller's operation until a checkpoint has ended."""
-        return self._node.state.memory_weight >= HELD_FROM_FILL
+        return self._node.state.memory_fill() >= HELD_FROM_FILL
 
     @property
     def holds_apply(self) -> bool:
         """Whether memory is so full that no entry may be applied until a checkpoint has ended."""
-        return self._node.state.memory_weight >= UNAPPLIED_FROM_FILL
+        return self._node.state.memory_fill() >= UNAPPLIED_FROM_FILL
 
     def installed(self, position: Position) -> None:
         """Abandon the running checkpoint, because a snapshot replaced store and state.

@@ -2,7 +2,8 @@
 
 Invariant: a checkpoint and a compaction never write at the same time. After each checkpoint, up to
 BATCHES_PER_CHECKPOINT batches go before the next one, so that neither starves under steady load. Compactions are due
-after checkpoints wrote segments, never because of the time: an idle node writes nothing. Loop thread only.
+after checkpoints and when space becomes short, never because of the time: an idle node writes nothing.
+Loop thread only.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ class Compactions:
         self._may_be_due = True
         """False after a search of the store found no compaction that is due."""
 
+        self._was_short = False
         self._generation = object()
         """Identity of the present store and state. A snapshot replaces it, so that late results of threads are
         ignored."""
@@ -46,7 +48,12 @@ class Compactions:
     @property
     def is_active(self) -> bool:
         """True if there is, or may be, something to compact."""
-        return self.is_busy or self._batch is not None or self._may_be_due
+        return self.is_busy or self._batch is not None or self._may_be_due or self._has_become_short
+
+    @property
+    def _has_become_short(self) -> bool:
+        """Whether space has become short since the last search, which has spared some dropped readings."""
+        return not self._was_short and self._space.segment_bytes_max() is not None
 
     @property
     def blocks_checkpoint(self) -> bool:
@@ -67,13 +74,14 @@ class Compactions:
 
     def advance(self) -> None:
         """Start computing the next batch in the pool, or writing the computed one. Not while a checkpoint runs."""
-        if self.is_busy or (self._batch is None and not self._may_be_due):
+        if self.is_busy or not self.is_active:
             return
         self.is_busy = True
         node = self._node
         if self._batch is None:
             read = node.store.snapshot
             bytes_max = self._space.segment_bytes_max()
+            self._was_short = bytes_max is not None
             node.workers.read(
                 lambda: node.state.compact_some(read, bytes_max=bytes_max),
                 partial(self._encoded, self._generation),
@@ -81,7 +89,7 @@ class Compactions:
         else:
             node.workers.write(
                 "store",
-                partial(_commit, node.store, self._batch.changes),
+                partial(commit_and_measure, node.store, self._batch.changes),
                 partial(self._written, self._generation),
             )
 
@@ -103,7 +111,7 @@ class Compactions:
             self._node.scheduler.emit(Event.STORAGE)
 
 
-def _commit(store: Store, batch: StoreBatch) -> int:
+def commit_and_measure(store: Store, batch: StoreBatch) -> int:
     """Write a batch and return the size of the store. Committer thread."""
     store.commit(batch)
     return store.size_bytes()

@@ -243,6 +243,7 @@ class Housekeeping:
             reason or leaders_reason,
             self._is_short,
             self.space.log_bytes_kept(),
+            self.space.segment_bytes_max() is None,
             self.space.quota_bytes,
         )
         if facts != self._announced:

@@ -201,13 +201,7 @@ class _Compaction:
             ("sheets", row_group_key(target.level, target.newest, last, ordinal), record)
             for ordinal, (last, record) in enumerate(cut_row_groups(readings, self._row_group_bytes, is_text))
         ]
-        target = target._replace(
-            reading_count=target.reading_count + len(readings.refs),
-            size_bytes=target.size_bytes + sum(len(record) for _, _, record in row_groups),
-            first_time=min(target.first_time, int(readings.times.min())),
-            last_time=max(target.last_time, int(readings.times.max())),
-        )
-        return target, row_groups
+        return target.extended(readings.times, sum(len(record) for _, _, record in row_groups)), row_groups
 
     def _end(self) -> CompactionBatch:
         """Return the compaction's last batch, which completes the output segment and deletes the source segments."""

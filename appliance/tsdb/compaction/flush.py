@@ -15,12 +15,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance import features
 from appliance.model import FLOAT_TYPE
 from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.compaction.block_builder import block_target
@@ -28,21 +29,22 @@ from appliance.tsdb.compaction.purge import purge
 from appliance.tsdb.compaction.row_group_builder import cut_row_groups
 from appliance.tsdb.compaction.tail_writer import TailWriter, stored_series
 from appliance.tsdb.compaction.text_writer import TextChanges, TextWriter, last_texts
-from appliance.tsdb.encoding.chunks import outside, raw_chunk
+from appliance.tsdb.encoding.chunks import load_chunk, outside, raw_chunk
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Times
 from appliance.tsdb.encoding.kinds import DELETED, TEXT_KIND
 from appliance.tsdb.format.ids import encode_id
-from appliance.tsdb.format.row_groups import Readings, row_group_key, sort_readings
+from appliance.tsdb.format.row_groups import Readings, join_readings, row_group_key, sort_readings
 from appliance.tsdb.format.segments import COMPLETE, Segment, orphans
 from appliance.tsdb.format.series import encode_series
 from appliance.tsdb.format.stats import GROUP_BITS, bounds_of, stats_record
 from appliance.tsdb.format.tombstones import StoredTombstones, Tombstone, store_tombstones
-from appliance.tsdb.head import Rows, Sorted
+from appliance.tsdb.head import Rows, Sorted, bits_of
 from appliance.tsdb.options import TsdbOptions
+from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import GROUPS_PER_STEP, KIND, PLACEMENT, REF, SEGMENT_COUNT
-from appliance.tsdb.series.table import SeriesTable, Stored
+from appliance.tsdb.series.stats import GROUPS_PER_STEP, KIND, PLACEMENT, REF, SEGMENT_COUNT, WAITING_BYTES
+from appliance.tsdb.series.table import READING_BYTES, SeriesTable, Stored
 from appliance.util.batched import batched
 
 CUTS_PER_STEP: Final = 512
@@ -59,27 +61,14 @@ class Slice(NamedTuple):
 class SeriesCapture:
     """Takes the changes of all series for one checkpoint, and makes their records."""
 
-    def __init__(
-        self,
-        table: SeriesTable,
-        options: TsdbOptions,
-        *,
-        index: int,
-        is_segmented: bool,
-        has_tombstones: bool,
-        has_summaries: bool,
-    ) -> None:
-        """Freeze the head and begin to copy the stats, as of log entry `index`.
-
-        is_segmented: all nodes can read segments. has_tombstones, has_summaries: they know these tables too.
-        """
+    def __init__(self, table: SeriesTable, options: TsdbOptions, *, index: int, level: int) -> None:
+        """Freeze the head and begin to copy the stats, as of log entry `index`. level: the cluster's feature level."""
         stats = table.stats
         self._options = options
         self._sizes = options.segments
         self._index = index
-        self._is_segmented = is_segmented
-        self._has_tombstones = has_tombstones
-        self._has_summaries = has_summaries
+        self._is_segmented = level >= features.V0_1
+        self._level = level
         self._stats = stats.begin_copy()
         self._text_refs = stats.head.texts.changed_refs
         self._last_texts = stats.head.texts.view.last
@@ -126,10 +115,10 @@ class SeriesCapture:
         for row in sorted(self._renamed):
             if not self._is_segmented or self._stats.ref[row] < self._stored.next_ref:
                 puts.append(self._name_record(row))
-        if self._has_tombstones:
+        if self._level >= features.V0_6:
             # First, because a tombstone must not hide the blocks of its own checkpoint.
             self._add_tombstones(StoredTombstones(reader), puts, deletes)
-        writer = TailWriter(reader, self._options, begins_summaries=self._has_summaries)
+        writer = TailWriter(reader, self._options, begins_summaries=self._level >= features.V0_6)
         self._write_tails(writer, reader)
         tails = writer.finish()
         for written in (tails, self._texts):
@@ -177,7 +166,7 @@ class SeriesCapture:
         if self._text_refs or self._cut_rows or self._dropped:
             with read() as reader:
                 self._texts = TextWriter(reader, self._stats, self._head).write(
-                    self._text_refs, self._cut_rows
+                    self._text_refs, self._cut_rows, has_tombstones=self._level >= features.V0_6
                 )
             self._last_texts = last_texts(self._stats)
 
@@ -194,43 +183,57 @@ class SeriesCapture:
 
     def _row_groups(self) -> Iterator[Slice]:
         """Yield the new segment's row groups, in slices: the readings of all series that are not in `_own_tails`."""
-        found = self._head.sorted()
         array = self._stats.array
+        holds_text = array[KIND] == TEXT_KIND
+        segment = Segment(0, self._index, reached=COMPLETE)
+        waiting_bytes = 0
+        puts: list[Record] = []
+        for by_row in self._shared_readings():
+            array[SEGMENT_COUNT] += np.bincount(by_row.refs, minlength=self._stats.count)
+            readings = by_row._replace(refs=array[REF][by_row.refs])
+            is_text = holds_text[by_row.refs] if holds_text.any() else None
+            row_groups = cut_row_groups(readings, block_target(self._options.page_bytes), is_text)
+            size_bytes = 0
+            for ordinal, (last, record) in enumerate(row_groups):
+                puts.append(("sheets", row_group_key(0, self._index, last, ordinal), record))
+                size_bytes += len(record)
+                waiting_bytes += len(record)
+                if waiting_bytes >= self._sizes.slice_bytes:
+                    yield Slice(puts, [])
+                    puts = []
+                    waiting_bytes = 0
+            segment = segment.extended(readings.times, size_bytes)
+        if segment.reading_count:
+            yield Slice(puts, [])
+            self._segment = segment
+
+    def _shared_readings(self) -> Iterator[Readings]:
+        """Yield the new segment's readings in order, in parts, so that few chunks are decoded at a time.
+
+        Their `refs` hold rows, which sort as the refs do.
+        """
+        found = self._head.sorted()
         is_shared = np.zeros(self._stats.count, np.bool_)
         is_shared[self._changed] = True
         is_shared[self._own_tails] = False
-        is_kept = is_shared[found.rows] & ~self._dropped_in_head(found)
-        # Here `refs` holds rows. They sort as the refs do, and are replaced by them below.
-        by_row = Readings(found.rows, found.times, found.bits)
-        by_row = sort_readings(by_row if is_kept.all() else by_row.select(is_kept))
-        if not len(by_row.refs):
-            return
-        array[SEGMENT_COUNT] += np.bincount(by_row.refs, minlength=self._stats.count)
-        readings = by_row._replace(refs=array[REF][by_row.refs])
-        size_bytes = 0
-        waiting_bytes = 0
-        puts: list[Record] = []
-        holds_text = array[KIND] == TEXT_KIND
-        is_text = holds_text[by_row.refs] if holds_text.any() else None
-        row_groups = cut_row_groups(readings, block_target(self._options.page_bytes), is_text)
-        for ordinal, (last, record) in enumerate(row_groups):
-            puts.append(("sheets", row_group_key(0, self._index, last, ordinal), record))
-            waiting_bytes += len(record)
-            if waiting_bytes >= self._sizes.slice_bytes:
-                yield Slice(puts, [])
-                size_bytes += waiting_bytes
-                puts = []
-                waiting_bytes = 0
-        yield Slice(puts, [])
-        self._segment = Segment(
-            0,
-            self._index,
-            len(readings.refs),
-            size_bytes + waiting_bytes,
-            COMPLETE,
-            int(readings.times.min()),
-            int(readings.times.max()),
-        )
+        counts = self._head.chunked_counts(self._stats.count) * is_shared
+        is_kept = (is_shared & (counts == 0))[found.rows] & ~self._dropped_in_head(found)
+        singles = Readings(found.rows, found.times, found.bits)
+        singles = singles if is_kept.all() else singles.select(is_kept)
+        begins = changes(counts.cumsum() // self._sizes.batch_readings_max).tolist()
+        for begin, end in pairwise([*begins, len(counts)]):
+            parts = [singles.part(*singles.refs.searchsorted((begin, end)).tolist())]
+            for row in (begin + np.flatnonzero(counts[begin:end])).tolist():
+                parts += self._decoded(Series(self._stats, row))
+            if len((readings := join_readings(parts)).refs):
+                yield sort_readings(readings)
+
+    def _decoded(self, series: Series) -> Iterator[Readings]:
+        """Yield a series' readings in the head, in the order of writing, with its row in place of its ref."""
+        value_type = series.value_type or FLOAT_TYPE
+        for chunk in self._head.chunks(series.row, series.cuts, value_type=value_type):
+            columns = load_chunk(chunk, value_type=value_type, where="readings in memory")
+            yield Readings(np.full(len(columns.times), series.row), columns.times, bits_of(columns.values))
 
     def _dropped_in_head(self, found: Sorted) -> NDArray[np.bool_]:
         """Return a mask of the head's single readings that were dropped after they were written."""
@@ -243,13 +246,22 @@ class SeriesCapture:
 
     @cached_property
     def _own_tails(self) -> Rows:
-        """The changed rows that go straight into tails and blocks: those with many readings, or with chunks."""
+        """The changed rows that go straight into tails and blocks: those with many readings, or with chunks.
+
+        Each rewrites its tail, and takes its readings in segments along. Where that is too much for one transaction,
+        those that rewrite the most for a new reading go into the segment instead.
+        """
         if not self._is_segmented:
             return self._changed
-        counts = np.bincount(self._head.sorted().rows, minlength=self._stats.count)
-        is_own = counts >= self._sizes.own_tail_readings_min
-        is_own[list(self._head.chunked_rows())] = True
-        if not self._has_tombstones:
+        array = self._stats.array
+        chunked_counts = self._head.chunked_counts(self._stats.count)
+        counts = chunked_counts + np.bincount(self._head.sorted().rows, minlength=self._stats.count)
+        is_own = (counts >= self._sizes.own_tail_readings_min) | (chunked_counts > 0)
+        rows = np.flatnonzero(is_own)
+        rewritten_bytes = array[WAITING_BYTES, rows] + READING_BYTES * array[SEGMENT_COUNT, rows]
+        order = (rewritten_bytes / counts[rows]).argsort(kind="stable")
+        is_own[rows[order]] = rewritten_bytes[order].cumsum() <= self._sizes.rewritten_bytes_max
+        if self._level < features.V0_6:
             is_own[list(self._cut_rows)] = True
         own: Rows = self._changed[is_own[self._changed]]
         return own
@@ -292,7 +304,7 @@ class SeriesCapture:
             extra = stats.extras[row]
             column = stats.array[:, row]
             tombstones = self._new_tombstones(row) if extra.cuts else []
-            if self._has_tombstones:
+            if self._level >= features.V0_6:
                 tombstones += store.tombstones.of(stats.ref[row])
             elif tombstones:
                 purged = purge(reader, tombstones, span_max=Series(stats, row).span_max)

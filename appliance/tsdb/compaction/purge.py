@@ -19,7 +19,7 @@ from appliance.tsdb.format.tombstones import Tombstone, hidden_in_block
 
 
 class Purged(Struct):
-    """Changes of a series' stored blocks. removed_bytes: by how much they shrink.
+    """Changes of a series' stored blocks or texts. removed_bytes: by how much they shrink.
 
     spans: where the table `blocks` loses readings. has_spared: a block keeps hidden readings, because they are too few.
     is_complete: no further block is to purge.

@@ -1,6 +1,6 @@
 """Frees the space of the readings that tombstones hide, in transactions of bounded size.
 
-A deleted span is removed from blocks, tail and segments, and then its tombstone goes. Retention instead takes a little
+A deleted span is removed from blocks, texts, tail and segments, and its tombstone goes. Retention takes a little
 of every series, again and again. Its tombstone therefore stays, and a block, a tail or the segments are rewritten only
 when half of them is hidden. So what is written follows what was dropped, and not what stays.
 
@@ -19,13 +19,17 @@ from numpy.typing import NDArray
 
 from appliance.storage.store import StoreBatch, StoreReader
 from appliance.times.nanoseconds import TIME_MIN
-from appliance.tsdb.compaction.purge import is_worth_rewriting, purge
+from appliance.tsdb.compaction.purge import Purged, is_worth_rewriting, purge
 from appliance.tsdb.compaction.tail_writer import CompactionBatch, TailWriter, stored_series
+from appliance.tsdb.compaction.text_writer import purge_texts
 from appliance.tsdb.encoding.chunks import raw_chunk
+from appliance.tsdb.encoding.kinds import TEXT_KIND
 from appliance.tsdb.format.ids import decode_id, encode_id
 from appliance.tsdb.format.segments import COMPLETE, Segment, segments_of
 from appliance.tsdb.format.stats import StoredStats, stats_record
 from appliance.tsdb.format.tombstones import (
+    PURGED,
+    PURGED_TIGHTLY,
     StoredTombstones,
     Tombstone,
     TombstoneGroup,
@@ -38,6 +42,7 @@ from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.stats import (
     COMPACTED_INDEX,
+    KIND,
     PLACEMENT,
     REF,
     SEGMENT_COUNT,
@@ -56,10 +61,11 @@ def reclaim_some(
     reader: StoreReader, segments: list[Segment], options: TsdbOptions, *, is_space_short: bool
 ) -> CompactionBatch | None:
     """Compute the store's changes that purge the next tombstones, or return None if all are purged."""
+    wanted = PURGED_TIGHTLY if is_space_short else PURGED
     for key, record in reader.scan("tombstones"):
         group = decode_tombstones(key, record)
-        if not group.is_purged:
-            reclaim = _Reclaim(reader, segments, options, is_space_short=is_space_short)
+        if (group.purge_states < wanted).any():
+            reclaim = _Reclaim(reader, segments, options, wanted)
             return reclaim.next_batch(decode_id("tombstones", key), group.by_ref())
     return None
 
@@ -100,12 +106,12 @@ class _Reclaim:
     """One transaction."""
 
     def __init__(
-        self, reader: StoreReader, segments: list[Segment], options: TsdbOptions, *, is_space_short: bool
+        self, reader: StoreReader, segments: list[Segment], options: TsdbOptions, wanted_state: int
     ) -> None:
         self._reader = reader
         self._segments = segments
         self._sizes = options.segments
-        self._is_space_short = is_space_short
+        self._wanted_state = wanted_state
         self._store = StoredReadings(reader)
         self._writer = TailWriter(reader, options)
 
@@ -116,7 +122,7 @@ class _Reclaim:
         before = stats.columns()
         columns = before.copy()
         for ref, tombstones in by_ref.items():
-            if all(one.is_purged for one in tombstones):
+            if all(one.purge_state >= self._wanted_state for one in tombstones):
                 continue
             by_ref[ref] = self._purge_series(columns[:, stats.index_of(ref)], tombstones)
             if self._blocks_left <= 0 or self._writer.put_bytes >= self._sizes.slice_bytes:
@@ -147,17 +153,36 @@ class _Reclaim:
         self._writer.add_purged(column, purged, tombstones)
         if not purged.is_complete:
             return tombstones
+        texts = self._purge_texts(column, tombstones, spared_bytes_max)
+        if not texts.is_complete:
+            return tombstones
         is_in_segments = self._are_in_segments(column, tombstones)
         if is_thorough and is_in_segments:
             self._move_to_tail(column, tombstones)
             return []
         is_tail_clean = self._purge_tail(column, tombstones, spared_bytes_max)
-        if is_tail_clean and not is_in_segments and not purged.has_spared:
+        if is_tail_clean and not (is_in_segments or purged.has_spared or texts.has_spared):
             return []
-        return [one._replace(is_purged=True) for one in tombstones]
+        return [one._replace(purge_state=self._wanted_state) for one in tombstones]
+
+    def _purge_texts(
+        self, column: NDArray[np.int64], tombstones: Sequence[Tombstone], spared_bytes_max: float
+    ) -> Purged:
+        if column[KIND] != TEXT_KIND:
+            return Purged()
+        purged = purge_texts(
+            self._reader,
+            self._store,
+            column.tolist(),
+            [one.span for one in tombstones],
+            spared_bytes_max=spared_bytes_max,
+            bytes_max=self._sizes.slice_bytes,
+        )
+        self._writer.add_purged(column, purged, tombstones)
+        return purged
 
     def _spared_bytes_max(self, column: NDArray[np.int64]) -> float:
-        if not self._is_space_short:
+        if self._wanted_state == PURGED:
             return math.inf
         return int(column[SIZE_BYTES] + column[WAITING_BYTES]) / SPARED_PART
 

@@ -66,16 +66,17 @@ class BlockChanges(Struct):
 
 
 def follow(
-    reader: StoreReader, changes: BlockChanges, sizes: SummarySizes, *, may_begin: bool
+    reader: StoreReader, changes: BlockChanges, sizes: SummarySizes, *, may_begin: bool, may_grow: bool
 ) -> tuple[list[Record], list[tuple[str, bytes]]]:
     """Return the summaries to put and to delete together with these changes. Raises SummariesDamaged.
 
-    may_begin: a series without summaries may get some.
+    may_begin: a series without summaries may get some. may_grow: new blocks may get some. Series that are written
+    together merge their largest records in the same transaction, so the caller leaves some of them to the backfill.
     """
     sequences = changes.new_sequences
     # Counted by sequence, because to count the blocks that wait would read them in each checkpoint.
     has_enough_blocks = sequences.start // sizes.due_blocks < sequences.stop // sizes.due_blocks
-    is_due = has_enough_blocks or changes.new_reading_count >= sizes.due_readings
+    is_due = may_grow and (has_enough_blocks or changes.new_reading_count >= sizes.due_readings)
     summaries = SeriesSummaries(reader, changes.ref, sizes)
     is_met = bool(summaries.spans) and any(span.first <= summaries.spans[-1].last for span in changes.spans)
     if not (is_met or (is_due and (may_begin or summaries.spans))):

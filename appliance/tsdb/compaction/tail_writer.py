@@ -136,6 +136,7 @@ class TailWriter:
         self._page_bytes = options.page_bytes
         self._target = block_target(options.page_bytes)
         self._summary_sizes = options.summaries
+        self._summary_bytes_max = options.segments.rewritten_bytes_max
         self._begins_summaries = begins_summaries
         self._puts: list[Record] = []
         self._deletes: list[tuple[str, bytes]] = []
@@ -150,14 +151,20 @@ class TailWriter:
 
     def finish(self) -> Written:
         """Return all changes, with those that the summaries need. Call it once."""
+        bytes_left = self._summary_bytes_max
         for changes in self._block_changes.values():
             try:
                 puts, deletes = follow(
-                    self._reader, changes, self._summary_sizes, may_begin=self._begins_summaries
+                    self._reader,
+                    changes,
+                    self._summary_sizes,
+                    may_begin=self._begins_summaries,
+                    may_grow=bytes_left > 0,
                 )
             except SummariesDamaged:
                 # The records that were computed so far are right, and are put after the deletion.
                 return Written(self._puts, self._deletes, [ALL_SUMMARIES])
+            bytes_left -= sum(len(record) for _, _, record in puts)
             self._puts += puts
             self._deletes += deletes
         return Written(self._puts, self._deletes, [])
@@ -165,7 +172,7 @@ class TailWriter:
     def add_purged(self, column: NDArray[np.int64], purged: Purged, tombstones: Sequence[Tombstone]) -> None:
         """Take over the result of a purge, and update the series' size in its stats. Call it before `add`."""
         self._purged_spans[int(column[REF])] = [one.span for one in tombstones]
-        if purged.deletes:
+        if purged.deletes or purged.puts:
             self._change_blocks(
                 stored_series(column.tolist()), purged.puts, purged.deletes
             ).spans += purged.spans

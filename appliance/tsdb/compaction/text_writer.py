@@ -1,21 +1,23 @@
-"""The texts' part of a checkpoint: it adds the long texts of new readings to the store, and removes deleted ones.
+"""Writes the table `texts`: a checkpoint adds the long texts of new readings, and a purge removes deleted ones.
 
-Invariant: afterwards the records of format/texts.py hold the text of every reading, and no text that only deleted
-readings had. A record that grows too large is split by time, so a new text rewrites one record of bounded size,
-however many the series has. Any thread may call this, while nothing else writes to the store.
+Invariant: the records of format/texts.py hold the text of every reading, and none follows that of the last reading.
+A record that grows too large is split by time, so a new text rewrites one record of bounded size, however many the
+series has. Any thread may call this, while nothing else writes to the store.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 import numpy as np
 from msgspec import Struct, field
 
 from appliance.limits import KIB
+from appliance.model import TEXT_TYPE
 from appliance.storage.store import Record, StoreReader
 from appliance.times.nanoseconds import TIME_MAX
+from appliance.tsdb.compaction.purge import Purged
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times
 from appliance.tsdb.encoding.kinds import TEXT_KIND
@@ -32,8 +34,8 @@ from appliance.tsdb.head import Bits, HeadView
 from appliance.tsdb.query.iterator import read_ascending
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import KIND, LAST_BITS, REF, FrozenStats
-from appliance.tsdb.series.view import view_series
+from appliance.tsdb.series.stats import KIND, LAST_BITS, LAST_TIME, REF, SEGMENT_COUNT, FrozenStats
+from appliance.tsdb.series.view import SeriesView, view_series, view_stored
 
 SPLIT_BYTES: Final = 64 * KIB
 """The size of texts from which a record is split, unless they repeat. It is checked again when it has doubled."""
@@ -68,8 +70,13 @@ class TextWriter:
         self._head = head
         self._changes = TextChanges()
 
-    def write(self, changed_refs: Collection[int], cut_rows: Collection[int]) -> TextChanges:
-        """Return the changes of the table `texts` for the series that got new texts, or had readings dropped."""
+    def write(
+        self, changed_refs: Collection[int], cut_rows: Collection[int], *, has_tombstones: bool
+    ) -> TextChanges:
+        """Return the changes of the table `texts` for the series that got new texts, or had readings dropped.
+
+        has_tombstones: `purge_texts` will remove the dropped texts later.
+        """
         array = self._stats.array
         is_changed = np.isin(array[REF], np.fromiter(changed_refs, np.int64, len(changed_refs)))
         is_changed[list(cut_rows)] = True
@@ -83,27 +90,43 @@ class TextWriter:
         begins = long_rows.searchsorted(rows).tolist()
         ends = long_rows.searchsorted(rows, side="right").tolist()
         for row, begin, end in zip(rows.tolist(), begins, ends, strict=True):
-            self._write_series(Series(self._stats, row), times[begin:end], ids[begin:end])
+            series = Series(self._stats, row)
+            cleared = self._dropped_end(series) if has_tombstones else series.dropped
+            self._write_series(series, times[begin:end], ids[begin:end], cleared)
         return self._changes
 
-    def _write_series(self, series: Series, times: Times, ids: Bits) -> None:
-        """Update the text records of one series. times, ids: its readings in the head that have long texts."""
-        dropped = series.dropped
-        if dropped:
-            last = _last_reading(series)
-            times = np.append(times, last.times)
-            ids = np.append(ids, last.values)
+    def _dropped_end(self, series: Series) -> tuple[Span, ...]:
+        """Return the time after a series' last reading, if a drop has left that reading in a record with an end."""
+        record = read_texts(self._reader, series.series_ref, series.last_time) if series.dropped else None
+        if record is None or record.last_time == TIME_MAX:
+            return ()
+        return (Span(series.last_time + 1, TIME_MAX),)
+
+    def _write_series(self, series: Series, times: Times, ids: Bits, cleared: tuple[Span, ...]) -> None:
+        """Update the text records of one series, and remove the unused texts in the spans `cleared`.
+
+        times, ids: its readings in the head that have long texts.
+        """
+        last_id = self._stats.last_bits[series.row]
+        texts = _SeriesTexts(self._reader, self._store, view_series(series), series.last_time, last_id)
+        if series.dropped:
+            times = np.append(times, texts.last_reading.times)
+            ids = np.append(ids, texts.last_reading.values)
         changes = {old.last_time: (old, new) for old, new in self._extended(series.series_ref, times, ids)}
-        if dropped:
-            changes |= {old.last_time: (old, old) for old in self._cut(series, dropped, changes.keys())}
+        for old in texts.meeting(cleared):
+            if old.last_time in changes:
+                continue
+            if any(span.covers(Span(old.first_time, old.last_time)) for span in cleared):
+                texts.replace(old, [])
+            else:
+                changes[old.last_time] = old, old
         for old, new in changes.values():
             size_bytes = new.size_bytes
             has_doubled = size_bytes >= SPLIT_BYTES and size_bytes.bit_length() > old.size_bytes.bit_length()
-            records = self._rebuilt(series, new) if dropped or has_doubled else [new]
-            if records and records[-1].last_time >= series.last_time:
-                records[-1] = records[-1]._replace(last_time=TIME_MAX)
-            if records != [old]:
-                self._replace(series, old, records)
+            texts.replace(old, texts.rebuilt(new) if cleared or has_doubled else [new])
+        self._changes.puts += texts.changes.puts
+        self._changes.deletes += texts.changes.deletes
+        self._stats.size_bytes[series.row] = max(series.size_bytes - texts.changes.removed_bytes, 0)
 
     def _extended(self, ref: int, times: Times, ids: Bits) -> Iterator[tuple[TextRecord, TextRecord]]:
         """Yield each text record whose span has some of these readings: as stored, and with their texts added."""
@@ -125,26 +148,81 @@ class TextWriter:
         assert text is not None, "the head has a reading without its text"
         return text
 
-    def _cut(self, series: Series, dropped: tuple[Span, ...], known: Collection[int]) -> Iterator[TextRecord]:
-        """Yield the records that overlap a dropped span in part. Delete those that lie wholly within one.
 
-        known: the last times of records that the caller has already.
+def purge_texts(
+    reader: StoreReader,
+    store: StoredReadings,
+    column: Sequence[int],
+    spans: Sequence[Span],
+    *,
+    spared_bytes_max: float,
+    bytes_max: int,
+) -> Purged:
+    """Return the changes that remove a series' unused texts in these spans, from records of about `bytes_max`.
+
+    column: its stored stats. As with blocks, a record stays until half of it is unused, or `spared_bytes_max`.
+    """
+    view = view_stored(column[REF], (str(column[REF]), "texts"), TEXT_TYPE, column[SEGMENT_COUNT])
+    texts = _SeriesTexts(reader, store, view, column[LAST_TIME], column[LAST_BITS])
+    purged = texts.changes
+    for record in texts.meeting(spans):
+        if bytes_max <= 0:
+            purged.is_complete = False
+            break
+        if texts.has_unused(record, max(min(record.size_bytes / 2, spared_bytes_max), 1)):
+            texts.replace(record, texts.rebuilt(record))
+            bytes_max -= record.size_bytes
+        elif spared_bytes_max:
+            purged.has_spared = True
+    return purged
+
+
+class _SeriesTexts:
+    """The text records of one series, and the changes to them."""
+
+    def __init__(
+        self, reader: StoreReader, store: StoredReadings, view: SeriesView, last_time: int, last_id: int
+    ) -> None:
+        self._reader = reader
+        self._store = store
+        self._view = view
+        self._last_time = last_time
+        self._last_id = last_id
+        self.changes = Purged()
+
+    @property
+    def last_reading(self) -> Columns:
+        """The last reading as the stats have it, or none if its text is short.
+
+        Its text must stay even if the reading is gone, as it is when two deletes have crossed.
         """
-        seen = set(known)
-        for span in dropped:
-            for key, encoded in scan_texts(self._reader, series.series_ref, span.first):
+        count = int(self._last_id < 0)
+        return Columns(np.full(count, self._last_time, np.int64), np.full(count, self._last_id, np.int64))
+
+    def meeting(self, spans: Sequence[Span]) -> Iterator[TextRecord]:
+        """Yield each stored record that overlaps one of the spans once."""
+        seen = set()
+        for span in spans:
+            for key, encoded in scan_texts(self._reader, self._view.series_ref, span.first):
                 record = decode_texts(key, encoded)
                 if record.first_time > span.last:
                     break
-                if record.last_time in seen:
-                    continue
-                seen.add(record.last_time)
-                if any(one.covers(Span(record.first_time, record.last_time)) for one in dropped):
-                    self._replace(series, record, [])
-                else:
+                if key not in seen:
+                    seen.add(key)
                     yield record
 
-    def _rebuilt(self, series: Series, record: TextRecord) -> list[TextRecord]:
+    def has_unused(self, record: TextRecord, bytes_min: float) -> bool:
+        """Return whether so many bytes of a record are texts of no reading. It reads only until that is decided."""
+        unused = record.by_id()
+        unused_bytes = record.size_bytes
+        for piece in self._long_readings(record):
+            used = unused.keys() & np.unique(piece.values).tolist()
+            unused_bytes -= sum(len(unused.pop(one)) + 1 for one in used)
+            if unused_bytes < bytes_min:
+                return False
+        return True
+
+    def rebuilt(self, record: TextRecord) -> list[TextRecord]:
         """Remove the texts that no reading uses from a record.
 
         Return none if it is empty, and several if it is too large.
@@ -152,7 +230,7 @@ class TextWriter:
         by_id = record.by_id()
         unused = set(by_id)
         count = 0
-        for piece in self._long_readings(series, record):
+        for piece in self._long_readings(record):
             unused.difference_update(np.unique(piece.values).tolist())
             count += len(piece.times)
             if not unused and _stays_whole(record, count):
@@ -160,14 +238,14 @@ class TextWriter:
         record = record._replace(texts=[text for one, text in by_id.items() if one not in unused])
         if not record.texts:
             return []
-        return [record] if _stays_whole(record, count) else list(self._parts(series, record, by_id))
+        return [record] if _stays_whole(record, count) else list(self._parts(record, by_id))
 
-    def _parts(self, series: Series, record: TextRecord, by_id: Mapping[int, bytes]) -> Iterator[TextRecord]:
+    def _parts(self, record: TextRecord, by_id: Mapping[int, bytes]) -> Iterator[TextRecord]:
         """Split a record by time into records of about PART_BYTES of texts."""
         first_time = record.first_time
         part: dict[int, bytes] = {}
         size_bytes = 0
-        for piece in self._long_readings(series, record):
+        for piece in self._long_readings(record):
             is_change = np.append(True, piece.values[1:] != piece.values[:-1])
             for time, one in zip(
                 piece.times[is_change].tolist(), piece.values[is_change].tolist(), strict=True
@@ -185,37 +263,29 @@ class TextWriter:
                 size_bytes += len(by_id[one]) + 1
         yield record._replace(first_time=first_time, texts=list(part.values()))
 
-    def _long_readings(self, series: Series, record: TextRecord) -> Iterator[Columns]:
+    def _long_readings(self, record: TextRecord) -> Iterator[Columns]:
         """Yield the readings in the span of a record that have long texts, in order of time."""
-        view = view_series(series)
         for piece in read_ascending(
-            view, self._store, first=record.first_time, last=record.last_time, at_once=_READINGS_AT_ONCE
+            self._view, self._store, first=record.first_time, last=record.last_time, at_once=_READINGS_AT_ONCE
         ):
             is_long = piece.values < 0
             if is_long.any():
                 yield Columns(piece.times[is_long], piece.values[is_long])
-        has_last = record.first_time <= series.last_time <= record.last_time
-        if has_last and (last := _last_reading(series)).times.size:
-            yield last
+        if record.first_time <= self._last_time <= record.last_time and self._last_id < 0:
+            yield self.last_reading
 
-    def _replace(self, series: Series, old: TextRecord, records: list[TextRecord]) -> None:
+    def replace(self, old: TextRecord, records: list[TextRecord]) -> None:
+        """Store records in place of one. That of the last reading gets an open end."""
+        if records and records[-1].last_time >= self._last_time:
+            records[-1] = records[-1]._replace(last_time=TIME_MAX)
+        if records == [old]:
+            return
         puts = list(map(encode_texts, records))
-        self._changes.puts.extend(puts)
+        self.changes.puts += puts
         if old.texts and all(record.last_time != old.last_time for record in records):
-            self._changes.deletes.append(("texts", old.key))
+            self.changes.deletes.append(("texts", old.key))
         old_bytes = len(self._reader.get("texts", old.key) or b"") if old.texts else 0
-        added_bytes = sum(len(value) for _, _, value in puts) - old_bytes
-        self._stats.size_bytes[series.row] = max(series.size_bytes + added_bytes, 0)
-
-
-def _last_reading(series: Series) -> Columns:
-    """Return the last reading as the stats have it, or none if its text is short.
-
-    Its text must stay even if the reading is gone, as it is when two deletes have crossed.
-    """
-    last_id = series.stats.last_bits[series.row]
-    count = int(last_id < 0)
-    return Columns(np.full(count, series.last_time, np.int64), np.full(count, last_id, np.int64))
+        self.changes.removed_bytes += old_bytes - sum(len(value) for _, _, value in puts)
 
 
 def _stays_whole(record: TextRecord, reading_count: int) -> bool:

@@ -22,6 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.storage.store import Record, StoreReader
+from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
 
 LEVEL_COMPACTED: Final = 1
@@ -62,6 +63,15 @@ class Segment(NamedTuple):
     @property
     def is_complete(self) -> bool:
         return self.reached == COMPLETE
+
+    def extended(self, times: Times, size_bytes: int) -> Segment:
+        """Return the segment with more readings, whose row groups have this size."""
+        return self._replace(
+            reading_count=self.reading_count + len(times),
+            size_bytes=self.size_bytes + size_bytes,
+            first_time=min(self.first_time, int(times.min())),
+            last_time=max(self.last_time, int(times.max())),
+        )
 
     def replaces(self, other: Segment) -> bool:
         """Return whether `other` is an input of the compaction that writes this segment."""

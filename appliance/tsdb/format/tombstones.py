@@ -31,12 +31,17 @@ from appliance.tsdb.format.stats import GROUP_BITS
 _COUNT: Final = struct.Struct(">I")
 _COLUMN: Final = struct.Struct(">BI")
 
+UNPURGED: Final = 0
+PURGED: Final = 1
+"""compaction/reclaim.py has removed all that is worth removing while space is ample."""
+PURGED_TIGHTLY: Final = 2
+"""It has also removed what is worth it only while space is short."""
+
 
 class Tombstone(NamedTuple):
     """A drop of one series' readings with first <= time <= last.
 
     checkpoint_index: that of the checkpoint that stored it. next_sequence: that of the series' next block then.
-    is_purged: compaction/reclaim.py has removed all that is worth removing.
     """
 
     ref: int
@@ -44,7 +49,7 @@ class Tombstone(NamedTuple):
     last: int
     checkpoint_index: int
     next_sequence: int
-    is_purged: bool = False
+    purge_state: int = UNPURGED
 
     @property
     def span(self) -> Span:
@@ -91,11 +96,7 @@ class TombstoneGroup:
 
     def __init__(self, columns: NDArray[np.int64]) -> None:
         self._columns = columns
-        self.refs, self.firsts, self.lasts, self.checkpoint_indexes, _, self._are_purged = columns
-
-    @property
-    def is_purged(self) -> bool:
-        return bool(self._are_purged.all())
+        self.refs, self.firsts, self.lasts, self.checkpoint_indexes, _, self.purge_states = columns
 
     def between(self, first_ref: int, last_ref: int) -> list[Tombstone]:
         begin, end = self.refs.searchsorted((first_ref, last_ref + 1)).tolist()

@@ -167,5 +167,7 @@ def test_texts_count_and_are_freed_like_readings(count: int) -> None:
     assert [drop.is_text for drop in chosen.drops] == [False, True]
     node.apply(drop_readings(chosen.drops))
     node.checkpoint()
+    while node.compact_some(bytes_max=10**9):
+        pass
     (info,) = node.state.series("", "", include_text=True)
     assert 0.68 < info.size_bytes / size_bytes < 0.72

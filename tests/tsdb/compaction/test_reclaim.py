@@ -14,7 +14,7 @@ from appliance.state.retention.policies import drop_readings
 from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.compaction.oldest_readings import Drop
-from appliance.tsdb.format.tombstones import Tombstone, decode_tombstones, store_tombstones
+from appliance.tsdb.format.tombstones import PURGED, Tombstone, decode_tombstones, store_tombstones
 from appliance.tsdb.options import SegmentSizes
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
@@ -98,10 +98,13 @@ def test_steps_of_retention_free_the_space_and_write_no_more_than_they_drop(in_b
     assert list(cluster.readings("s7")) == list(range(1_800, 2_000))
 
 
-def test_while_space_is_short_a_small_drop_frees_its_space() -> None:
+@pytest.mark.parametrize("was_ample", [False, True])
+def test_while_space_is_short_a_small_drop_frees_its_space(was_ample: bool) -> None:
     cluster = filled(in_blocks=True)
     size_bytes = cluster.store.size_bytes
     cluster.commit(drop(*SENSORS, before=100))
+    if was_ample:
+        settle(cluster)
     settle(cluster, bytes_max=10**9)
     assert cluster.store.size_bytes < 0.96 * size_bytes
 
@@ -117,6 +120,32 @@ def test_a_delete_in_all_series_is_purged_in_small_transactions_and_leaves_no_to
     assert 0 < max(cluster.store.written) < 4_096 + 1.5 * series_bytes
     assert cluster.store.count("tombstones") == 0
     assert list(cluster.readings("s7")) == [*range(700), *range(711, 2_000)]
+
+
+@pytest.mark.parametrize("rewritten_bytes_max", [0, 20_000])
+def test_batches_for_many_series_take_only_a_bounded_part_of_their_past_along(
+    rewritten_bytes_max: int,
+) -> None:
+    sizes = SegmentSizes(rewritten_bytes_max=rewritten_bytes_max, slice_bytes=4_096, batch_readings_max=3_000)
+    cluster = Cluster(StateOptions(segments=sizes), store=CountingStore())
+    random = np.random.default_rng(1)
+
+    def write_all(begin: int, count: int) -> None:
+        times = list(range(begin, begin + count))
+        cluster.commit(
+            write_readings([columns(times, random.random(count).tolist(), one) for one in SENSORS])
+        )
+
+    for begin in range(0, 1_500, 500):
+        write_all(begin, 500)
+    cluster.checkpoint()
+    past_bytes = cluster.store.size_bytes
+    write_all(1_490, 20)
+    write_all(1_500, 512)
+    cluster.commit(delete("s30", 1_600, 1_700))
+    write_all(1_650, 3)
+    settle(cluster)
+    assert max(cluster.store.written) < past_bytes / 5
 
 
 def test_a_long_series_loses_its_blocks_in_several_transactions() -> None:
@@ -159,6 +188,7 @@ def test_dropped_readings_stay_away_and_those_written_into_their_span_later_stay
     sizes = SegmentSizes(
         own_tail_readings_min=random.choice([20, 60, 500]),
         segments_per_compaction=random.choice([2, 3]),
+        rewritten_bytes_max=random.choice([0, 300, 10**6]),
         batch_readings_max=100,
         slice_bytes=random.choice([1, 2_000]),
         purged_blocks_max=random.choice([1, 50]),
@@ -200,7 +230,7 @@ def test_dropped_readings_stay_away_and_those_written_into_their_span_later_stay
 
 
 def test_tombstones_have_golden_bytes() -> None:
-    tombstone = Tombstone(1_025, TIME_MIN, 99, checkpoint_index=7, next_sequence=3, is_purged=True)
+    tombstone = Tombstone(1_025, TIME_MIN, 99, checkpoint_index=7, next_sequence=3, purge_state=PURGED)
     puts: list[tuple[str, bytes, bytes]] = []
     store_tombstones(1, {1_025: [tombstone]}, puts, [])
     key = bytes.fromhex("0000000000000001")
