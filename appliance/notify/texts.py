@@ -4,17 +4,11 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable
-from typing import Final
 
 from appliance.node.alarms.interfaces import LINES_MAX, Message
 from appliance.state.alarms.node_problems import NODES_ALARM
-from appliance.state.alarms.texts import duration_text, sentence
+from appliance.state.alarms.texts import LATE_FROM_NS, duration_text, sentence
 from appliance.util.terminal_text import without_direction_controls
-
-LATE_FROM_NS: Final = 120 * 1_000_000_000
-"""The age from which an event is marked as late.
-
-A shorter delay may just be the wait for other events to share the request."""
 
 
 def title_of(message: Message) -> str:

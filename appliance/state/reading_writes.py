@@ -192,7 +192,7 @@ class ReadingWrites:
                 present.advance_ends(present.import_ends, rows[is_past], times[is_past])
             evaluated = RowReadings(rows[is_recent], times[is_recent], bits[is_recent], texts=readings.texts)
         if tables.alarms.rules:
-            tables.alarms.write(readings, evaluated, now)
+            tables.alarms.write(readings, evaluated, now, is_import=is_import)
         else:
             append(tables.series, readings)
         self.reading_count += len(readings.rows)
@@ -232,10 +232,11 @@ class ReadingWrites:
 
     def _store_one(self, row: int, time: int, bits: int, now: Now) -> None:
         tables = self.tables
+        before = tables.series.present.time_of(row) if tables.alarms.rules else None
         tables.series.write_one(row, time, bits)
         self.reading_count += 1
         if tables.alarms.rules:
-            tables.alarms.written([names_of(tables.series.stats.keys[row])], now, time)
+            tables.alarms.written([names_of(tables.series.stats.keys[row])], now, time, before)
 
     def once(
         self,

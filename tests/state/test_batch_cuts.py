@@ -48,6 +48,8 @@ RULES = (
     Rule("open", "*", "*", Condition.IS, text="open"),
     Rule("gone", "*", "t", Condition.IS, for_ns=MINUTE, text="unavailable"),
     Rule("not-closed", "*", "*", Condition.IS_NOT, text="closed"),
+    Rule("warm-briefly", "*", "t", Condition.ABOVE, -11.0, -12.0, 3),
+    Rule("not-open-briefly", "*", "*", Condition.IS_NOT, for_ns=3, text="open"),
     Rule("silent", "*", "*", Condition.SILENT, for_ns=MINUTE),
     Rule("silent-t", "b", "t", Condition.SILENT, for_ns=2 * MINUTE),
 )

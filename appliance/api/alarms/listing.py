@@ -251,6 +251,7 @@ class AlarmListing:
             metric=first.metric,
             display_name=wording.subject,
             began_unix_nano=first.time_unix_nano if is_beginning(first) else 0,
+            bad_from_unix_nano=first.changed_time if is_beginning(first) else 0,
             text=sentence(first, wording),
             muted=any(event.muted for event in events),
             quiet=first.quiet,
@@ -259,6 +260,7 @@ class AlarmListing:
         )
         if not last.ringing:
             message.ended_unix_nano = last.time_unix_nano
+            message.good_from_unix_nano = last.changed_time
             message.end_text = WITHDRAWN if last.withdrawal else sentence(last, wording)
         elif self._still_fires(last):
             message.ringing = True

@@ -72,6 +72,8 @@ def _episode_row(episode: alarm_pb2.AlarmEpisode) -> Row:
         "name": episode.display_name,
         "end_text": episode.end_text or None,
         "quiet": episode.quiet,
+        "bad_from": Instant(episode.bad_from_unix_nano) if episode.bad_from_unix_nano else None,
+        "good_from": Instant(episode.good_from_unix_nano) if episode.good_from_unix_nano else None,
     }
 
 

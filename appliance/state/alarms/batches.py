@@ -4,7 +4,7 @@ Invariant: instances and events are the same as if each reading had been written
 the count of a meter is evaluated once, after all its readings.
 
 The minimum and maximum of each series show which instances may change. Only their readings are sorted. Python then
-runs once for each instance that changes, however often it does. Loop thread only.
+runs once for each instance that changes or is pending, however many readings it has. Loop thread only.
 """
 
 from __future__ import annotations
@@ -16,7 +16,17 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.alarms.changes import Mask, Values, by_group, changes_of, compare_times, values_of
+from appliance.state.alarms.changes import (
+    Changes,
+    Intervals,
+    Mask,
+    Values,
+    by_group,
+    changes_of,
+    compare_times,
+    intervals_of,
+    values_of,
+)
 from appliance.state.alarms.firing import AlarmFiring
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, Now
@@ -29,6 +39,7 @@ from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of, text_key
 from appliance.tsdb.encoding.text_ids import text_id
 from appliance.tsdb.head import Rows
+from appliance.tsdb.head_parts import ranges
 from appliance.tsdb.series.batch_writes import RowReadings
 from appliance.tsdb.series.present_readings import PresentColumns, distinct_rows
 from appliance.tsdb.series.stats import KIND
@@ -68,20 +79,25 @@ class _Candidates(NamedTuple):
 
     positions: Rows
     values: Values
+    times: Times
+    intervals: Intervals
+    """The time from the reading before, which may count towards a delay."""
+
     slots: Rows
     begins: Rows
     ends: Rows
 
 
 class _Changed(NamedTuple):
-    """The instances of one rule that change, and whether each is bad in the end."""
+    """The effect of a batch on some instances of one rule. The indexes in `changes` are those of the last columns."""
 
     rule: Rule
     slots: Rows
-    is_bad: Mask
-    causes: list[tuple[int, str, AlarmInstance, int, int]]
-    """The alarms that fire: the position of the reading, the rule's name, the instance, and the value's kind and bits.
-    """
+    instances: list[AlarmInstance]
+    changes: Changes
+    positions: Rows
+    values: Values
+    times: Times
 
 
 class AlarmBatches:
@@ -103,7 +119,7 @@ class AlarmBatches:
         self._ahead = ahead
         self._late = late
 
-    def evaluate(self, readings: RowReadings, now: Now) -> None:
+    def evaluate(self, readings: RowReadings, now: Now, *, is_import: bool) -> None:
         """Update the alarm instances, and fire alarms, for a batch of readings that is about to be appended."""
         links = self._links
         begun = links.look_up(readings.rows, now)
@@ -116,7 +132,7 @@ class AlarmBatches:
         if len(positions):
             watched = self._watched(readings, positions)
             self._renew_silences(watched, now)
-            self._evaluate_values(watched, begun, readings.texts, now)
+            self._evaluate_values(watched, begun, readings.texts, now, is_import=is_import)
             self._note_late(watched, now)
             if self._ahead:
                 self._forget_ahead(watched)
@@ -170,7 +186,7 @@ class AlarmBatches:
     # Values
 
     def _evaluate_values(
-        self, watched: _Watched, begun: dict[int, int], texts: Sequence[bytes], now: Now
+        self, watched: _Watched, begun: dict[int, int], texts: Sequence[bytes], now: Now, *, is_import: bool
     ) -> None:
         """Evaluate all rules except silences. begun: the batch position of each new instance, by slot."""
         sets = self._links.value_sets[watched.rows]
@@ -187,7 +203,11 @@ class AlarmBatches:
             row_indexes, slots = row_indexes[~is_on_text], slots[~is_on_text]
         if len(slots):
             found.append(self._for_numbers(watched, row_indexes, slots))
-        changes = [change for candidates in found if candidates for change in self._changes(candidates)]
+        changes: list[_Changed] = []
+        for candidates in filter(None, found):
+            if is_import or not self._firing.uses_own_times:
+                candidates.intervals.fill(0)
+            changes += self._changes(candidates)
         if changes:
             self._apply(changes, texts, now)
 
@@ -205,6 +225,10 @@ class AlarmBatches:
             if self._instances.count(instance, watched.times[own], watched.values.floats[own], now):
                 self._firing.fire_if_due(instance, now)
 
+    def _are_summing(self, slots: Rows) -> Mask:
+        """Return which instances are pending, so that a reading adds to their time even if it changes nothing else."""
+        return self._bounds.is_bad[slots] & ~self._bounds.is_firing[slots] & self._firing.uses_own_times
+
     def _for_numbers(self, watched: _Watched, row_indexes: Rows, slots: Rows) -> _Candidates | None:
         """Select the readings to evaluate for the threshold instances that this batch may change.
 
@@ -218,13 +242,17 @@ class AlarmBatches:
         _reduce(np.fmin, least, watched.row_indexes, watched.values.floats)
         _reduce(np.fmax, greatest, watched.row_indexes, watched.values.floats)
         may_change = self._bounds.are_exceeded(slots, least[row_indexes], greatest[row_indexes])
+        may_change |= self._are_summing(slots)
         if not may_change.any():
             return None
         row_indexes, slots = row_indexes[may_change], slots[may_change]
         is_wanted = np.zeros(len(watched.rows), np.bool_)
         is_wanted[row_indexes] = True
         order, groups = _sorted(watched, np.where(is_wanted, np.arange(len(is_wanted)), -1))
-        _, is_present, is_first = compare_times(groups, watched.times[order], present.times, present.is_there)
+        times = watched.times[order]
+        _, is_present, is_first = compare_times(groups, times, present.times, present.is_there)
+        intervals = intervals_of(groups, times, present.times)
+        intervals[np.isnan(watched.values.floats[order])] = 0
         # A late reading evaluates the present one again. That matters only after a delete or for a new instance.
         bits = np.where(is_present, watched.values.bits[order], present.bits[groups])
         counts = is_present | is_first
@@ -232,6 +260,8 @@ class AlarmBatches:
         return _Candidates(
             watched.positions[order[counts]],
             values_of(kinds[groups], bits[counts]),
+            np.maximum(times[counts], present.times[groups]),
+            intervals[counts],
             slots,
             groups.searchsorted(row_indexes),
             groups.searchsorted(row_indexes, side="right"),
@@ -254,6 +284,7 @@ class AlarmBatches:
         may_change = self._bounds.may_differ(
             slots, is_text[row_indexes], least[row_indexes], greatest[row_indexes]
         )
+        may_change |= self._are_summing(slots)
         if not may_change.any():
             return None
         text_rows = np.where(is_text, watched.rows, self._links.partners[watched.rows])
@@ -262,7 +293,9 @@ class AlarmBatches:
         row_groups, is_wanted = find(text_rows, wanted)
         order, groups = _sorted(watched, np.where(is_wanted, row_groups, -1))
         values = watched.values.at(order)
-        is_newer, is_present, _ = compare_times(groups, watched.times[order], *self._newest_of_both(wanted))
+        times = watched.times[order]
+        earlier, has_earlier = self._newest_of_both(wanted)
+        is_newer, is_present, _ = compare_times(groups, times, earlier, has_earlier)
         counts = np.flatnonzero(
             np.where(values.kinds == TEXT_KIND, is_present, is_newer & ~np.isnan(values.floats))
         )
@@ -273,7 +306,13 @@ class AlarmBatches:
         keys = groups[counts] << 32 | positions
         begins = keys.searchsorted(slot_groups << 32 | begun_at)
         return _Candidates(
-            positions, values.at(counts), slots, begins, keys.searchsorted(slot_groups + 1 << 32)
+            positions,
+            values.at(counts),
+            times[counts],
+            intervals_of(groups, times, earlier)[counts],
+            slots,
+            begins,
+            keys.searchsorted(slot_groups + 1 << 32),
         )
 
     def _newest_of_both(self, text_rows: Rows) -> tuple[Times, Mask]:
@@ -288,43 +327,74 @@ class AlarmBatches:
     def _changes(self, candidates: _Candidates) -> Iterator[_Changed]:
         bounds = self._bounds
         rule_ids = bounds.rule_ids[candidates.slots]
-        for rule_id in np.unique(rule_ids):
-            own = np.flatnonzero(rule_ids == rule_id)
+        counts = candidates.ends - candidates.begins
+        for rule_id in np.unique(rule_ids[counts > 0]):
+            own = np.flatnonzero((rule_ids == rule_id) & (counts > 0))
             slots = candidates.slots[own]
-            rule = bounds.instances_at(slots[:1])[0].rule
+            instances = bounds.instances_at(slots)
+            rule = instances[0].rule
+            indexes = ranges(candidates.begins[own], counts[own])
+            values = candidates.values.at(indexes)
+            bad_for_ns = np.array([one.bad_for_ns for one in instances])
             changes = changes_of(
-                rule, candidates.values, candidates.begins[own], candidates.ends[own], bounds.is_bad[slots]
+                rule, values, candidates.intervals[indexes], counts[own], bounds.is_bad[slots], bad_for_ns
             )
-            causes = []
-            if self._firing.fires_at_once(rule):
-                got_bad = changes.first_bad >= 0
-                firsts = changes.first_bad[got_bad]
-                columns = (
-                    candidates.positions[firsts],
-                    candidates.values.kinds[firsts],
-                    candidates.values.bits[firsts],
-                )
-                causes = [
-                    (position, rule.name, instance, kind, bits)
-                    for instance, position, kind, bits in zip(
-                        bounds.instances_at(slots[got_bad]),
-                        *(column.tolist() for column in columns),
-                        strict=True,
-                    )
-                    if not instance.is_firing
-                ]
-            yield _Changed(rule, slots[changes.is_changed], changes.is_bad[changes.is_changed], causes)
+            yield _Changed(
+                rule,
+                slots,
+                instances,
+                changes,
+                candidates.positions[indexes],
+                values,
+                candidates.times[indexes],
+            )
 
-    def _apply(self, changes: list[_Changed], texts: Sequence[bytes], now: Now) -> None:
-        if causes := sorted(cause for changed in changes for cause in changed.causes):
-            has_text = any(changed.causes and changed.rule.is_on_text for changed in changes)
-            by_id = {text_id(text): text for text in texts} if has_text else {}
-            self._firing.fire_all(
-                [(instance, _value(kind, bits, by_id)) for _, _, instance, kind, bits in causes], now
-            )
-        for rule, slots, is_bad, _ in changes:
-            self._instances.set_all_bad(rule, slots[is_bad], True, now)
-            self._instances.set_all_bad(rule, slots[~is_bad], False, now)
+    def _apply(self, changed: list[_Changed], texts: Sequence[bytes], now: Now) -> None:
+        self._fire(changed, texts, now)
+        for one in changed:
+            is_changed, is_bad = one.changes.last_change >= 0, one.changes.is_bad
+            self._instances.set_all_bad(one.rule, one.slots[is_changed & is_bad], True, now)
+            self._instances.set_all_bad(one.rule, one.slots[is_changed & ~is_bad], False, now)
+            if self._firing.uses_own_times:
+                self._keep_own_times(one)
+
+    def _fire(self, changed: list[_Changed], texts: Sequence[bytes], now: Now) -> None:
+        """Fire the alarms whose delay has passed with a reading, in the order of those readings and then by name."""
+        causes = []
+        for rule, slots, instances, changes, positions, values, times in changed:
+            if not (rule.for_ns or self._firing.fires_at_once(rule)):
+                continue
+            for index in np.flatnonzero((changes.cause >= 0) & ~self._bounds.is_firing[slots]).tolist():
+                instance, cause, change = instances[index], changes.cause[index], changes.cause_change[index]
+                if change >= 0 and self._firing.uses_own_times:
+                    self._instances.change(instance)
+                    instance.changed_time = times.item(change)
+                causes.append(
+                    (
+                        positions.item(cause),
+                        rule.name,
+                        instance,
+                        values.kinds.item(cause),
+                        values.bits.item(cause),
+                    )
+                )
+        has_text = any(kind == TEXT_KIND for *_, kind, _ in causes)
+        by_id = {text_id(text): text for text in texts} if has_text else {}
+        self._firing.fire_all(
+            [(instance, _value(kind, bits, by_id)) for _, _, instance, kind, bits in sorted(causes)], now
+        )
+
+    def _keep_own_times(self, changed: _Changed) -> None:
+        """Give the instances the time of their last change, and the pending ones their sum of intervals."""
+        last_change = changed.changes.last_change
+        sums = np.where(self._bounds.is_firing[changed.slots], 0, changed.changes.bad_for_ns)
+        columns = (last_change >= 0).tolist(), changed.times[last_change].tolist(), sums.tolist()
+        for instance, is_changed, time, bad_for_ns in zip(changed.instances, *columns, strict=True):
+            if is_changed:
+                instance.changed_time = time
+            elif instance.bad_for_ns != bad_for_ns:
+                self._instances.change(instance)
+            instance.bad_for_ns = bad_for_ns
 
     # The hints about clocks
 

@@ -22,6 +22,7 @@ _SLOTS_MIN: Final = 64
 """The first size of the columns, which double when they are full."""
 _COLUMNS: Final = (
     "_low", "_high", "_text_ids", "_holds_text", "is_bad", "is_on_text", "is_on_count", "rule_ids", "is_renewable",
+    "is_firing",
 )  # fmt: skip
 
 
@@ -42,6 +43,7 @@ class AlarmBounds:
         self.is_bad: Mask = np.zeros(_SLOTS_MIN, bool)
         """Whether each instance of a rule on values is bad."""
 
+        self.is_firing: Mask = np.zeros(_SLOTS_MIN, bool)
         self.is_on_text: Mask = np.zeros(_SLOTS_MIN, bool)
         self.is_on_count: Mask = np.zeros(_SLOTS_MIN, bool)
         self.rule_ids: NDArray[np.uint64] = np.zeros(_SLOTS_MIN, np.uint64)
@@ -67,6 +69,7 @@ class AlarmBounds:
         self._share_time(instance)
         rule = instance.rule
         self.is_renewable[instance.slot] = False
+        self.is_firing[instance.slot] = instance.is_firing
         self.is_on_text[instance.slot] = rule.is_on_text
         self.is_on_count[instance.slot] = rule.is_on_count
         self.rule_ids[instance.slot] = id(rule)

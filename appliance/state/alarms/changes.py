@@ -15,12 +15,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.state.alarms.rules import Condition, Rule
+from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
 from appliance.tsdb.head import Bits, Rows
 
 Mask = NDArray[np.bool_]
 Floats = NDArray[np.float64]
+Intervals = NDArray[np.uint64]
+"""Differences of times, which need all 64 bits."""
 
 EXACT_MAX: Final = 1 << 53
 """Larger integers may be rounded when they become floats, and then equal a limit that they passed."""
@@ -38,14 +41,16 @@ class Values(NamedTuple):
 
 
 class Changes(NamedTuple):
-    """The effect of readings on instances. is_bad is valid where is_changed is set.
+    """The effect of readings on instances. An index is that of a reading, or -1 if there is none."""
 
-    first_bad: the index of the first reading that made the instance bad, or -1.
-    """
-
-    is_changed: Mask
     is_bad: Mask
-    first_bad: Rows
+    last_change: Rows
+    bad_for_ns: Times
+    cause: Rows
+    """The first reading with which the rule's delay has passed."""
+
+    cause_change: Rows
+    """The reading that began the bad run of `cause`."""
 
 
 def values_of(kinds: NDArray[np.int64], bits: Bits) -> Values:
@@ -66,13 +71,24 @@ def compare_times(groups: Rows, times: Times, earlier: Times, has_earlier: Mask)
     earlier: by group, the newest time before these readings, or the least time. Return whether each reading is
     newer, whether it is at least as new, and whether it is the first of its group.
     """
+    before, is_first = _newest_before(groups, times, earlier)
+    return (times > before) | (is_first & ~has_earlier[groups]), times >= before, is_first
+
+
+def intervals_of(groups: Rows, times: Times, earlier: Times) -> Intervals:
+    """Return by how much each reading advances the newest time of its group. earlier: as for `compare_times`."""
+    before, _ = _newest_before(groups, times, earlier)
+    return np.where((times > before) & (before != TIME_MIN), times - before, 0).view(np.uint64)
+
+
+def _newest_before(groups: Rows, times: Times, earlier: Times) -> tuple[Times, Mask]:
+    """Return the newest time that each reading's group had before it, and whether it is the first of its group."""
     is_first = np.diff(groups, prepend=-1) != 0
     before = np.empty_like(times)
     is_sorted = ((times[1:] >= times[:-1]) | is_first[1:]).all()
     before[1:] = (times if is_sorted else _running_newest(groups, times))[:-1]
     starts = earlier[groups]
-    before = np.where(is_first, starts, np.maximum(before, starts))
-    return (times > before) | (is_first & ~has_earlier[groups]), times >= before, is_first
+    return np.where(is_first, starts, np.maximum(before, starts)), is_first
 
 
 def _running_newest(groups: Rows, times: Times) -> Times:
@@ -87,27 +103,43 @@ def _running_newest(groups: Rows, times: Times) -> Times:
     return distinct[_running_newest(groups, ranks)]
 
 
-def changes_of(rule: Rule, values: Values, begins: Rows, ends: Rows, was_bad: Mask) -> Changes:
-    """Evaluate a rule for many instances, each on `values[begin:end]` and starting from `was_bad`.
+def changes_of(
+    rule: Rule, values: Values, intervals: Intervals, counts: Rows, was_bad: Mask, bad_for_ns: Times
+) -> Changes:
+    """Evaluate a rule for many instances, each on its next `count` values, which are at least one.
 
-    Return for each whether it changed at all, its final state, and the first value that made it bad.
+    was_bad, bad_for_ns: the state of each instance before them.
     """
-    offset = int(begins.min())
-    is_bad, is_good = _verdicts(rule, values.at(slice(offset, int(ends.max()))))
-    bad = _indexes(is_bad, offset)
-    good = _indexes(is_good, offset)
-    first_good = good[good.searchsorted(begins)]
-    first_bad = bad[bad.searchsorted(np.where(was_bad, first_good, begins))]
-    return Changes(
-        is_changed=np.where(was_bad, first_good, first_bad) < ends,
-        is_bad=bad[bad.searchsorted(ends) - 1] > good[good.searchsorted(ends) - 1],
-        first_bad=np.where(first_bad < ends, first_bad, -1),
-    )
+    lasts = counts.cumsum() - 1
+    firsts = lasts - counts + 1
+    makes_bad, makes_good = _verdicts(rule, values)
+    makes_bad[firsts] |= was_bad & ~makes_good[firsts]
+    is_bad = makes_bad[_latest(makes_bad | makes_good, firsts)]
+    follows_bad = np.roll(is_bad, 1)
+    follows_bad[firsts] = was_bad
+    is_change = is_bad != follows_bad
+    run_begins = _latest(is_change, firsts)
+
+    stays_bad = is_bad & follows_bad
+    added = np.minimum(intervals, rule.interval_ns_max).astype(np.int64)
+    added[firsts] += bad_for_ns
+    added[~stays_bad] = 0
+    totals = added.cumsum()
+    sums = totals - (totals - added)[run_begins]
+
+    is_cause = sums >= rule.for_ns if rule.for_ns else is_bad & is_change
+    causes = np.append(np.flatnonzero(is_cause), len(is_cause))
+    cause = causes[causes.searchsorted(firsts)]
+    cause[cause > lasts] = -1
+    changes = np.where(is_change[run_begins], run_begins, -1)
+    return Changes(is_bad[lasts], changes[lasts], sums[lasts], cause, changes[cause])
 
 
-def _indexes(mask: Mask, offset: int) -> Rows:
-    """Return the true positions of a mask plus `offset`, with a sentinel at each end for binary searches."""
-    return np.concatenate(([-1], np.flatnonzero(mask) + offset, [offset + len(mask)]))
+def _latest(mask: Mask, firsts: Rows) -> Rows:
+    """Return for each index the latest one up to it that is true in the mask, or is among `firsts`."""
+    indexes = np.where(mask, np.arange(len(mask)), 0)
+    indexes[firsts] = firsts
+    return np.maximum.accumulate(indexes)
 
 
 def _verdicts(rule: Rule, values: Values) -> tuple[Mask, Mask]:

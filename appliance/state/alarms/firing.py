@@ -135,6 +135,11 @@ class AlarmFiring:
             event.notices.add(target=name)
         self._events.add(event)
 
+    @property
+    def uses_own_times(self) -> bool:
+        """Whether instances keep the own times of their readings, by which a delay can pass too."""
+        return self.feature_level >= features.V0_6
+
     def fires_at_once(self, rule: Rule) -> bool:
         """Return whether a rule fires in `apply` with the bad reading itself.
 
@@ -161,6 +166,7 @@ class AlarmFiring:
         dropped_count = max(len(causes) - limits.ALARM_EVENTS_MAX, 0)
         for instance, _ in causes:
             self._begin(instance, now)
+            self._instances.schedule.changed(instance)
         self._events.skip(dropped_count)
         for instance, value in causes[dropped_count:]:
             self.record(instance, now, value)
@@ -170,7 +176,9 @@ class AlarmFiring:
         is_quiet = self._rules.is_quiet(instance.rule.quiet, now.unix_ns)
         self._instances.change(instance)
         self._instances.bounds.is_renewable[instance.slot] = False
+        self._instances.bounds.is_firing[instance.slot] = True
         instance.is_firing = True
+        instance.bad_for_ns = 0
         instance.is_bad = True
         instance.is_notified = muted_until_ns <= now.elapsed_ns and not is_quiet
         instance.muted_until_ns = 0 if instance.is_notified else max(muted_until_ns, now.elapsed_ns, 1)
@@ -179,6 +187,7 @@ class AlarmFiring:
     def _end(self, instance: AlarmInstance, now: Now, taker: int) -> None:
         self._instances.change(instance)
         self.record(instance, now, present_value(self._series, instance, now.elapsed_ns), taker=taker)
+        self._instances.bounds.is_firing[instance.slot] = False
         instance.is_firing = False
         instance.is_notified = False
         instance.muted_until_ns = 0
@@ -201,6 +210,7 @@ class AlarmFiring:
         _, sensor, metric = instance.key
         event = _event_of(instance, now)
         event.ringing = instance.is_bad
+        event.changed_time = instance.changed_time
         event.reminder = is_reminder
         event.delayed = is_delayed
         event.deleted = is_deleted

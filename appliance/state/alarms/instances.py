@@ -1,6 +1,6 @@
 """One series or sensor that an alarm rule watches, with the state of its alarm.
 
-All times are the state's elapsed time. Loop thread only.
+Times that end in `_ns` are the state's elapsed time. Loop thread only.
 """
 
 from __future__ import annotations
@@ -63,6 +63,8 @@ class AlarmInstance:
     """
 
     __slots__ = (
+        "bad_for_ns",
+        "changed_time",
         "is_bad",
         "is_firing",
         "is_notified",
@@ -77,6 +79,7 @@ class AlarmInstance:
         "silent_before_ns",
         "since",
         "slot",
+        "upload_interval_ns",
     )  # fmt: skip
 
     def __init__(self, rule: Rule, sensor: str, metric: str, now: Now, part: str = "") -> None:
@@ -85,6 +88,12 @@ class AlarmInstance:
         self.is_bad = False
         self.since: NDArray[np.int64] = np.array(now, np.int64)
         """The two times of a Now. While the instance has a slot, this is a view of its row in AlarmBounds."""
+
+        self.changed_time = 0
+        """The own time of the reading that changed `is_bad` last. It is 0 if something else did, such as an edit."""
+
+        self.bad_for_ns = 0
+        """While the alarm is pending, how long its readings have been bad by their own times."""
 
         self.is_firing = False
         self.is_notified = False
@@ -98,11 +107,15 @@ class AlarmInstance:
         self.silence_told: tuple[str, ...] = ()
         """The targets that know that this series of a rule on values is silent, sorted."""
 
+        self.upload_interval_ns = 0
+        """The time between the batches of a sender that buffers. The leader brings it into the log."""
+
         self.named_by = metric
         self.slot = -1
 
     def set_bad(self, is_bad: bool, now: Now) -> None:
         self.is_bad = is_bad
+        self.changed_time = self.bad_for_ns = 0
         self.since[0] = now.elapsed_ns
         self.since[1] = now.unix_ns
 
@@ -212,6 +225,9 @@ def instance_record(instance: AlarmInstance) -> bytes:
         meter=instance.meter.record() if instance.meter else None,
         known_kind="" if instance.known_kind is MeterKind.METER else instance.known_kind,
         silence_told=instance.silence_told,
+        changed_time=instance.changed_time,
+        bad_for_nano=instance.bad_for_ns,
+        upload_interval_nano=instance.upload_interval_ns,
     ).SerializeToString(deterministic=True)
 
 
@@ -224,6 +240,9 @@ def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
         record.metric,
     )
     instance.is_bad = record.bad
+    instance.changed_time = record.changed_time
+    instance.bad_for_ns = min(record.bad_for_nano, rule.for_ns)
+    instance.upload_interval_ns = record.upload_interval_nano
     instance.silence_told = tuple(record.silence_told)
     instance.is_firing = record.ringing
     instance.is_notified = record.told

@@ -66,6 +66,14 @@ def note_silences_told(keys: Iterable[InstanceKey], target: str, *, is_silent: b
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(silences_told=told))
 
 
+def set_upload_intervals(intervals: Iterable[tuple[InstanceKey, int]]) -> command_pb2.Operation:
+    """Return the operation that records how far apart the batches of watched series come. It needs features.V0_6."""
+    operation = command_pb2.Operation(turn_alarms={})
+    for (alarm, sensor, metric), nano in intervals:
+        operation.turn_alarms.upload_intervals.add(alarm=alarm, sensor=sensor, metric=metric, nano=nano)
+    return operation
+
+
 def end_silences(revived: Iterable[AlarmInstance], taker: int) -> command_pb2.Operation:
     """Return an operation that ends silences whose device sends again. It needs features.V0_3."""
     operation = turn_alarms(revived, taker)

@@ -103,6 +103,11 @@ class Rule(Struct, frozen=True):
             return value > self.limit or (was_bad and not value <= self.until)
         return value < self.limit or (was_bad and not value >= self.until)
 
+    @property
+    def interval_ns_max(self) -> int:
+        """The most that one interval between readings adds to the delay, so that a step of a clock fires nothing."""
+        return (self.for_ns + 3) // 4
+
     def steady_range(self, *, was_bad: bool) -> tuple[float, float]:
         """Return the closed range of numbers that leave an instance in the state `was_bad`."""
         if self.condition is Condition.ABOVE:

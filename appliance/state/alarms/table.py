@@ -2,7 +2,8 @@
 
 Invariant: every node evaluates a reading when it applies it, so all nodes have the same instances at the same index.
 An alarm fires and ends by the operation `turn_alarms`, which the leader proposes when `schedule` says that it is due.
-From features.V0_2 on, an alarm without a delay fires with the bad reading itself. Loop thread only.
+From features.V0_2 on, an alarm without a delay fires with the bad reading itself. From features.V0_6 on, so
+does one whose delay has passed by its readings' own times. Loop thread only.
 """
 
 from __future__ import annotations
@@ -241,21 +242,23 @@ class AlarmTable:
 
     # Readings
 
-    def written(self, names: Iterable[Names], now: Now, time: int | None = None) -> None:
-        """Evaluate the alarms of these numeric series, which were just written. time: that of a single reading."""
-        self._readings.written(names, now, time)
+    def written(
+        self, names: Iterable[Names], now: Now, time: int | None = None, before: int | None = None
+    ) -> None:
+        """Evaluate the alarms of these numeric series, which were just written. See AlarmReadings.written."""
+        self._readings.written(names, now, time, before)
 
     def rolled_up(self, names: Iterable[Names], now: Now) -> None:
         """Evaluate the alarms of these roll-ups, unless their newest window is one of imported history."""
         self.written([name for name in names if not self.is_history(self._series.find(*name))], now)
 
-    def write(self, readings: RowReadings, evaluated: RowReadings, now: Now) -> None:
+    def write(self, readings: RowReadings, evaluated: RowReadings, now: Now, *, is_import: bool) -> None:
         """Evaluate alarms on `evaluated`, and append `readings` to their series.
 
         Both differ only by imported history.
         """
         if len(evaluated.rows):
-            self._batches.evaluate(evaluated, now)
+            self._batches.evaluate(evaluated, now, is_import=is_import)
         append(self._series, readings)
         self._present.end_operation()
 
@@ -292,7 +295,15 @@ class AlarmTable:
                 self._instances.change(instance)
                 others = (self.targets.keys() & instance.silence_told) - {told.target}
                 instance.silence_told = tuple(sorted(others | {told.target} if told.silent else others))
+        if self._firing.feature_level >= features.V0_6:
+            self._set_upload_intervals(operation)
         self._firing.turn(operation, now)
+
+    def _set_upload_intervals(self, operation: command_pb2.Operation) -> None:
+        for interval in operation.turn_alarms.upload_intervals:
+            if instance := self.instances.get((interval.alarm, interval.sensor, interval.metric)):
+                self._instances.change(instance)
+                instance.upload_interval_ns = interval.nano
 
     def follow_meter_kinds(self, now: Now) -> None:
         """Restart the sliding window of each watched meter whose kind the owner has changed."""
@@ -414,6 +425,7 @@ class AlarmTable:
         is_notified = False
         if earlier is not None:
             instance.silence_told = earlier.silence_told
+            instance.upload_interval_ns = earlier.upload_interval_ns
             if earlier.rule.within_ns == rule.within_ns:
                 instance.meter, instance.known_kind = earlier.meter, earlier.known_kind
             due_ns = earlier.since_ns - earlier.silent_before_ns + rule.for_ns

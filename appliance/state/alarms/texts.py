@@ -7,7 +7,11 @@ import math
 import struct
 from typing import Final, NamedTuple
 
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
+from appliance.state.alarms.rules import END_AFTER_MIN_NS
 from appliance.state.descriptions.layer import NumberWords, words_by_number
+from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.text import format_time
 from appliance.util.probe_errors import PROBES
 from appliance.util.quoting import quoted
 from raftberry.internal.v1 import command_pb2
@@ -21,6 +25,9 @@ _PROBE_HINT: Final = (
     ". That value is what a probe sends when it fails. If this is a DS18B20, check its cable, "
     "and hide such values with a range correction"
 )
+
+LATE_FROM_NS: Final = 120 * SECOND_NS
+"""The delay from which a message says when its event happened. A shorter one may be the wait for a shared request."""
 
 WITHDRAWN: Final = "The alarm was deleted or set anew"
 
@@ -128,7 +135,19 @@ def sentence(event: Event, wording: Wording | None = None) -> str:
     if event.rule.condition == Rule.SILENT:
         return f"{subject} {_silence(event)}"
     say = _text if event.rule.condition in (Rule.IS, Rule.IS_NOT) else _value
-    return f"{subject} {say(event, wording)}"
+    return f"{subject} {say(event, wording)}{_when(event)}"
+
+
+def _when(event: Event) -> str:
+    """Return a sentence with the readings' own time, if they came too late for the event's time to tell it."""
+    if event.reminder or event.changed_time < CLOCK_EARLIEST_UNIX_NANO:
+        return ""
+    age_ns = event.time_unix_nano - event.changed_time
+    delay_ns = event.rule.for_nano if event.ringing else max(event.rule.for_nano, END_AFTER_MIN_NS)
+    if event.delayed or age_ns - delay_ns < LATE_FROM_NS:
+        return ""
+    time = format_time(event.changed_time // SECOND_NS * SECOND_NS, separator=" ", suffix=" UTC")
+    return f". It {'began' if event.ringing else 'ended'} {duration_text(age_ns)} earlier, at {time}"
 
 
 def is_probe_error(event: Event, wording: Wording | None = None) -> bool:

@@ -79,6 +79,9 @@ class AlarmReference:
         self._told_ns: dict[str, int] = {}
         """When each alarm last began or reminded."""
 
+        self._hot_for_ns = 0
+        """How long the readings have been too hot by their own times."""
+
         self.is_held = False
         """Whether SIESTA rings, and began in its quiet hours without a message since."""
 
@@ -183,14 +186,28 @@ class AlarmReference:
             quiet.since_ns, quiet.is_bad = self.elapsed_ns, False
         if newest > max(before, other.time_within(horizon)):
             self._judge(GONE, own.value, is_bad=False)
+        if is_counted and before and self._level >= features.V0_6:
+            self._add_hot_time(max(newest - before, 0), own.value)
         for rule in (HOT, NAG, SIESTA, SPIKE):
             self._judge(rule, own.value, is_bad=own.value > rule.limit)
+
+    def _add_hot_time(self, interval_ns: int, value: float) -> None:
+        hot = self.watched.get(HOT.name)
+        if hot is None or hot.is_firing or not hot.is_bad or value <= HOT.limit:
+            return
+        self._hot_for_ns += min(interval_ns, HOT.for_ns // 4)
+        if self._hot_for_ns >= HOT.for_ns:
+            hot.is_firing = True
+            self.counts["hot_by_own_times"] += 1
+            self._events.append(Event(HOT.name, True, value))
 
     def _judge(self, rule: Rule, value: Value, *, is_bad: bool) -> None:
         watched = self.watched.get(rule.name)
         if watched is None or watched.is_bad is is_bad:
             return
         watched.since_ns, watched.is_bad = self.elapsed_ns, is_bad
+        if rule is HOT:
+            self._hot_for_ns = 0
         if is_bad and not watched.is_firing and not rule.for_ns and self._level >= features.V0_2:
             watched.is_firing = True
             self._note_turn(rule, is_firing=True)
