@@ -449,12 +449,12 @@ class Node:
             with self._core.store.snapshot() as reader, self._workers.reporting_damage():
                 yield reader
 
-    async def _read_stored(self, work: Callable[[StoredReadings], float]) -> float:
+    async def _read_stored(self, work: Callable[[StoredReadings], object]) -> object:
         """Run a short read in the pool, on the store as it is in this event-loop iteration."""
         self.check_in_service()
         reader = self._core.store.snapshot()
 
-        def read() -> float:
+        def read() -> object:
             with reader:
                 return work(StoredReadings(reader))
 

@@ -191,10 +191,13 @@ class ReadingWrites:
                 is_past = times <= present.horizon
                 present.advance_ends(present.import_ends, rows[is_past], times[is_past])
             evaluated = RowReadings(rows[is_recent], times[is_recent], bits[is_recent], texts=readings.texts)
+        late = None if is_import else tables.late_arrivals.before(readings.rows, readings.times, now.unix_ns)
         if tables.alarms.rules:
             tables.alarms.write(readings, evaluated, now, is_import=is_import)
         else:
             append(tables.series, readings)
+        if late:
+            tables.late_arrivals.after(late, now.unix_ns)
         self.reading_count += len(readings.rows)
 
     def _bits(self, batch: Batch, rows: Rows) -> Bits:
@@ -233,7 +236,10 @@ class ReadingWrites:
     def _store_one(self, row: int, time: int, bits: int, now: Now) -> None:
         tables = self.tables
         before = tables.series.present.time_of(row) if tables.alarms.rules else None
+        late = tables.late_arrivals.before_one(row, time, now.unix_ns)
         tables.series.write_one(row, time, bits)
+        if late:
+            tables.late_arrivals.after(late, now.unix_ns)
         self.reading_count += 1
         if tables.alarms.rules:
             tables.alarms.written([names_of(tables.series.stats.keys[row])], now, time, before)

@@ -19,6 +19,7 @@ from appliance.state.descriptions.owner import OwnerLayer
 from appliance.state.descriptions.table import DescriptionTable
 from appliance.state.kept_spellings import keeps_spelling
 from appliance.state.keys import KeySlices
+from appliance.state.late_arrivals import LateArrivals
 from appliance.state.log_times import LogTimes
 from appliance.state.results import KeyRecord, OperationResult, SeriesInfo, SeriesLatest
 from appliance.state.retention.policies import Retention
@@ -82,6 +83,10 @@ class StateReads:
     def alarms(self) -> AlarmTable:
         """The alarms. Callers only read them."""
         return self._tables.alarms
+
+    @property
+    def late_arrivals(self) -> LateArrivals:
+        return self._tables.late_arrivals
 
     @property
     def series_count(self) -> int:

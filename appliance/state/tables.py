@@ -14,6 +14,7 @@ from appliance.state.corrections import CorrectionTable
 from appliance.state.descriptions.table import DescriptionTable
 from appliance.state.effects import OutcomeTable
 from appliance.state.keys import KeyTable
+from appliance.state.late_arrivals import LateArrivals
 from appliance.state.log_times import LogTimes
 from appliance.state.producers import ProducerTable
 from appliance.state.results import StateOptions
@@ -49,6 +50,7 @@ class Tables:
         self.retention = Retention(self.series, lambda series: self.alarms.needed_from(series))  # noqa: PLW0108
         self.alarms: AlarmTable = AlarmTable(self.series, self.retention.policies.zones, self.descriptions)
         self.corrections = CorrectionTable(self.series, self.retention.policies, self.alarms)
+        self.late_arrivals = LateArrivals(self.series)
         self.tag_index = TagIndex(self.series.stats, self.corrections.continued_rows)
         self.feature_level = features.FIRST
 

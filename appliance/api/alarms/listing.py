@@ -50,6 +50,8 @@ class ListedAlarm(NamedTuple):
     muted_ns: int
     """The remaining time for which the whole alarm is muted."""
     warning: str
+    is_silent: bool
+    """Whether the sensor of one of its series has died."""
     ringing: list[AlarmInstance]
     """The firing instances, sorted by name. Messages and pages call a firing alarm *ringing*."""
 
@@ -117,17 +119,19 @@ class AlarmListing:
         async for name, found in yielding(instances.items()):
             rule = states[name].rule
             if found or self._is_readable(rule.sensor, rule.metric):
+                silent = await self._silent(found) if self._silent else ""
                 yield ListedAlarm(
                     rule,
                     await self._common_wording(rule, found),
-                    warning=warnings.get(name) or await self._warning(rule, found),
+                    warning=warnings.get(name) or await self._warning(rule, found, silent),
+                    is_silent=bool(silent),
                     watched_count=len(found),
                     pending_count=sum(one.is_bad and not one.is_firing for one in found),
                     muted_ns=max(0, states[name].muted_until_ns - self._elapsed_ns),
                     ringing=sorted((one for one in found if one.is_firing), key=lambda one: one.key),
                 )
 
-    async def _warning(self, rule: Rule, instances: list[AlarmInstance]) -> str:
+    async def _warning(self, rule: Rule, instances: list[AlarmInstance], silent: str) -> str:
         """Return a warning that says why the alarm may never fire, or an empty string."""
         if not instances:
             kind = "text" if rule.is_on_text else "numbers"
@@ -144,11 +148,7 @@ class AlarmListing:
                     f"alarm {rule.name} ignores the readings of {'/'.join(names)} that are dated ahead, "
                     "also when their time comes"
                 )
-        blind = (
-            f"alarm {rule.name} {spots.warning}"
-            if spots.warning
-            else self._silent and await self._silent(instances)
-        )
+        blind = f"alarm {rule.name} {spots.warning}" if spots.warning else silent
         return "; ".join(filter(None, (ahead, blind)))
 
     async def _common_wording(self, rule: Rule, instances: list[AlarmInstance]) -> Wording:

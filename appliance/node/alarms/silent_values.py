@@ -7,7 +7,6 @@ a message is repeated only if its sender dies in between. Nothing is written whi
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -31,9 +30,8 @@ from appliance.node.reads.liveness import SILENT_NS_MIN, Liveness, Silence
 from appliance.node.status.status import Problem
 from appliance.node.writes.responses import settle
 from appliance.node.yielding import yielding
-from appliance.problems import TELL_AFTER_NS
 from appliance.state.alarms.instances import AlarmInstance, InstanceKey
-from appliance.state.alarms.operations import note_silences_told
+from appliance.state.alarms.operations import note_silences_told, set_upload_intervals
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import duration_text
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MIN
@@ -44,10 +42,6 @@ STEP_S: Final = 20
 STEP_SERIES: Final = 250
 """The watched series that one step examines. That bounds the CPU, and 10,000 take a quarter of an hour."""
 
-DEAD_PER_PASS: Final = 5
-TURNS_MAX: Final = 30
-"""Dead series without a new reading take turns: DEAD_PER_PASS are examined again, but each within so many passes."""
-
 MQTT_OUTAGES: Final = frozenset(("source_not_reached", "source_not_on_leader", "broker_not_storing"))
 """The outages during which readings still arrive in other ways."""
 
@@ -57,8 +51,8 @@ LISTED_SERIES_MAX: Final = 20
 OUTAGE_NS: Final = 90 * SECOND_NS
 """The time without a step in service that counts as an outage of the cluster. An election is none."""
 
-ASLEEP_SHARE: Final = 0.3
-"""The share of its limit for which a regular device may be offline. One in deep sleep is, between any two readings."""
+HINT: Final = "To choose the time yourself, add an alarm with --silent."
+_WORDS: Final = {"offline": "been offline", "invalid": "sent no valid reading", "overdue": "been silent"}
 
 
 class SilentValues:
@@ -80,10 +74,6 @@ class SilentValues:
             0 if core.boot_count == 1 and not core.state.series_count else self._served_ns
         )
         self._mqtt_failed_ns = 0
-        self._pass_count = 0
-        self._dead: dict[InstanceKey, Silence] = {}
-        """The silences of the last pass that were found, or are the end of an import."""
-
         self.found: dict[str, dict[InstanceKey, Silence]] = {}
         """The silences of the last pass, by the alarm's name."""
 
@@ -117,78 +107,72 @@ class SilentValues:
     async def _search(self) -> list[InstanceKey]:
         """Renew `found`. Return the instances whose all-clear is due."""
         found: dict[str, dict[InstanceKey, Silence]] = {}
-        back, dead = [], {}
-        self._pass_count += 1
-        turns = min(len(self._dead) // DEAD_PER_PASS + 1, TURNS_MAX)
+        back = []
         watched = [one for one in self._core.state.alarms.instances.values() if not one.rule.is_silence]
         for number, step in enumerate(batched(watched, STEP_SERIES)):
             if number:
                 await self._pause()
-            now_ns = self._served_ns
             renamed = {one.old_device for one in shown_changes(self._core.state, with_done=False)}
-            async for turn, instance in yielding(enumerate(step, self._pass_count)):
-                key = instance.key
-                last, silence = self._liveness.last_of(key[1:]), self._dead.get(key)
-                if silence and last and last.time <= silence.since_ns and turn % turns:
-                    is_found = not silence.is_imported
-                else:
-                    is_recent = (
-                        last
-                        and now_ns - last.time < TELL_AFTER_NS
-                        and not (last.is_text or instance.silence_told)
-                    )
-                    silence = None if is_recent else await self._liveness.silence_of(*key[1:])
-                    is_found = (
-                        silence is not None
-                        and self._is_blinding(instance, silence, now_ns)
-                        and self._is_news(instance, silence, renamed)
-                    )
-                if silence and (is_found or silence.is_imported):
-                    dead[key] = silence
-                silent_ns, wait_ns = self._ends.get(key, (0, 0))
-                if silence and is_found:
-                    found.setdefault(key[0], {})[key] = silence
-                    if not instance.silence_told and key not in self.found.get(key[0], ()):
-                        wait_ns = backed_off_ns(wait_ns)
-                    self._ends[key] = now_ns, wait_ns or END_AFTER_NS
-                elif instance.silence_told and now_ns - silent_ns >= wait_ns and _is_back(silence, now_ns):
-                    back.append(key)
-        self.found, self._dead = found, dead
+            async for instance in yielding(step):
+                silence = await self._blinding_now(instance)
+                if silence and self._is_news(instance, silence, renamed):
+                    found.setdefault(instance.key[0], {})[instance.key] = silence
+                    self._note_silent(instance)
+                elif instance.silence_told and await self._is_back(instance):
+                    back.append(instance.key)
+            await self._log_upload_intervals(step)
+        self.found = found
         self._ends = {key: end for key, end in self._ends.items() if self._served_ns - end[0] < DAY_NS}
         return back
 
-    def _is_blinding(self, instance: AlarmInstance, silence: Silence, now_ns: int) -> bool:
-        """Return whether a silence is certain, and is not what the alarm fires for."""
-        if silence.cause not in ("offline", "overdue") or silence.is_imported:
+    def _is_known(self, instance: AlarmInstance) -> bool:
+        return bool(instance.silence_told) or instance.key in self.found.get(instance.key[0], ())
+
+    def _note_silent(self, instance: AlarmInstance) -> None:
+        """Put off the all-clear of a series, and for longer with each new silence."""
+        _, wait_ns = self._ends.get(instance.key, (0, 0))
+        if not self._is_known(instance):
+            wait_ns = backed_off_ns(wait_ns)
+        self._ends[instance.key] = self._served_ns, wait_ns or END_AFTER_NS
+
+    async def _is_back(self, instance: AlarmInstance) -> bool:
+        """Return whether an all-clear is due. It takes a sign of life: an older version may have judged the silence."""
+        silent_ns, wait_ns = self._ends.setdefault(instance.key, (self._served_ns, 0))
+        if self._served_ns - silent_ns < wait_ns:
             return False
-        state, limit_ns = self._core.state, _finite(silence.limit_ns)
-        names = instance.key[1], rolled_from(instance.key[2])[0]
-        is_early = silence.cause == "offline" and (
-            now_ns - silence.since_ns < TELL_AFTER_NS or now_ns - silence.seen_ns < ASLEEP_SHARE * limit_ns
-        )
-        description = Descriptions(state).describe(*names)
+        return await self._liveness.is_back(*instance.key[1:], silent_ns - SILENT_NS_MIN)
+
+    async def _log_upload_intervals(self, instances: Iterable[AlarmInstance]) -> None:
+        """Commit the upload intervals that have doubled or halved, so that a restart causes no false message."""
+        if self._core.state.feature_level < features.V0_6 or not self._core.engine.has_committed_in_term:
+            return
+        changed = []
+        async for instance in yielding(instances):
+            interval_ns = self._liveness.upload_interval_ns(*instance.key[1:])
+            if not interval_ns / 2 <= instance.upload_interval_ns <= interval_ns * 2:
+                changed.append((instance.key, interval_ns))
+        if changed:
+            await self._write(set_upload_intervals(changed))
+
+    async def _blinding_now(self, instance: AlarmInstance) -> Silence | None:
+        """Return the outage of an instance's sensor, unless that is what the alarm fires for."""
+        _, sensor, metric = instance.key
+        if (silence := await self._liveness.outage_of(sensor, metric)) is None:
+            return None
+        description = Descriptions(self._core.state).describe(sensor, rolled_from(metric)[0])
         fires_for_it = instance.is_bad and (
             instance.rule.is_on_text or description.device_class == "connectivity"
         )
         is_retired = description.device_hidden and is_pattern(instance.rule.sensor)
-        return not (is_early or fires_for_it or is_retired)
-
-    async def _blinding_now(self, instance: AlarmInstance) -> Silence | None:
-        silence = await self._liveness.silence_of(*instance.key[1:])
-        return (
-            silence
-            if silence and self._is_blinding(instance, silence, self._core.cluster_clock.wall_ns())
-            else None
-        )
+        return None if fires_for_it or is_retired else silence
 
     def _is_news(self, instance: AlarmInstance, silence: Silence, renamed: set[str]) -> bool:
         """Return whether neither a rename nor an outage of the cluster explains a silence."""
         if renamed and Descriptions(self._core.state).describe(*instance.key[1:]).device in renamed:
             return False
-        grace_ns = max(_finite(silence.limit_ns) / 2, SILENT_NS_MIN)
+        grace_ns = max(silence.limit_ns / 2, SILENT_NS_MIN)
         since_ns = max(self._serving_since_ns, self._mqtt_failed_ns if self._may_need_mqtt(instance) else 0)
-        is_known = instance.silence_told or instance.key in self.found.get(instance.key[0], ())
-        return bool(is_known) or self._served_ns - since_ns >= grace_ns
+        return self._is_known(instance) or self._served_ns - since_ns >= grace_ns
 
     def _may_need_mqtt(self, instance: AlarmInstance) -> bool:
         """Return whether MQTT may feed a series. For an old or imported one, its creation does not tell."""
@@ -204,7 +188,7 @@ class SilentValues:
         """Return whether a target is to hear of a silence: it is the alarm's, and no alarm on silence tells it."""
         alarms, (name, sensor, metric) = self._core.state.alarms, instance.key
         silence = self.found[name][instance.key]
-        is_whole = silence.seen_ns <= silence.since_ns + silence.limit_ns / 2
+        is_whole = silence.cause == "offline" or silence.seen_ns <= silence.since_ns + silence.limit_ns / 2
         is_covered = any(
             target.name in (one.rule.to or alarms.targets) and (is_whole or one.rule.metric == metric)
             for other in alarms.rules
@@ -239,6 +223,8 @@ class SilentValues:
             for key in due[:LINES_MAX]
         ]
         lines += [f"and {len(due) - LINES_MAX} more"] * (len(due) > LINES_MAX)
+        if is_silent:
+            lines.append(HINT)
         sent: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
         queue.begin(target)
         core.notifications.send_note(
@@ -255,13 +241,13 @@ class SilentValues:
         title = Descriptions(self._core.state).describe(*key[1:]).title
         if silence is None:
             return f"{key[0]} can ring again: {title} is back"
-        word = "offline" if silence.cause == "offline" else "silent"
         minutes = max((self._core.cluster_clock.wall_ns() - silence.since_ns) // (60 * SECOND_NS), 1)
-        return f"{key[0]} cannot ring: {title} has been {word} for {duration_text(minutes * 60 * SECOND_NS)}"
+        length = duration_text(minutes * 60 * SECOND_NS)
+        return f"{key[0]} cannot ring: {title} has {_WORDS[silence.cause]} for {length}"
 
     async def warning(self, instances: list[AlarmInstance]) -> str:
         """Return a warning that names an alarm's silent series. It needs no pass, so a restart keeps it."""
-        known = [one for one in instances if one.silence_told or one.key in self.found.get(one.key[0], ())]
+        known = list(filter(self._is_known, instances))
         candidates = chain(
             *(nsmallest(LISTED_SERIES_MAX, each, attrgetter("key")) for each in (instances, known))
         )
@@ -286,12 +272,3 @@ class SilentValues:
                 yield Problem(
                     "alarm_sensor_silent", f"alarm {self._text(key, own[key])}{others}", subject=name
                 )
-
-
-def _finite(limit_ns: float) -> float:
-    return limit_ns if math.isfinite(limit_ns) else 0
-
-
-def _is_back(silence: Silence | None, now_ns: int) -> bool:
-    """Return whether a device gives signs of life. A door that is online again need not have a new reading."""
-    return silence is None or (silence.cause == "old" and now_ns - silence.seen_ns < DAY_NS)

@@ -1,7 +1,7 @@
 """Derives from a sensor's reporting intervals how long a silence must be to count as an outage.
 
-A value holds through the sensor's usual pauses, and not through an outage. That decides where a chart's line is cut,
-and when a sensor has missed its regular interval. No total depends on it: see silences.py.
+A value holds through the sensor's usual pauses, and not through an outage. That decides where a chart's line is cut.
+No total depends on it (silences.py), and no message (pauses.py).
 
 A plug reports every few seconds while something runs, and once an hour at rest. So a series has two limits, one for
 *idle* values and one for the others. Each follows from the intervals between the readings of the days around.
@@ -17,7 +17,6 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.encoding.columns import Columns, Times
@@ -54,16 +53,6 @@ BUSY_PAUSE_NS: Final = 300 * SECOND_NS
 FAST_DISTANCE_NS: Final = SECOND_NS // 4
 """A week of readings so close together is too much to read for each query, so each day uses only its own."""
 
-TIMER_INTERVALS_MIN: Final = 5
-TIMER_SHARE: Final = 0.9
-"""A sensor sends by a timer if this share of its intervals is near their median. Radio messages get lost."""
-
-RISES_PER_FALL: Final = 10
-"""A meter falls only when it restarts or is misread."""
-
-PAUSES_SEEN_MIN: Final = 20
-"""The least span of readings without a timer, in multiples of their longest pause. One quiet night is too few."""
-
 
 class SilenceLimits(NamedTuple):
     """The longest silence through which a value holds: `idle_ns` for magnitudes up to `idle_max`, else `busy_ns`."""
@@ -84,12 +73,10 @@ class ReportingIntervals:
         self._days_after = 0 if self._is_fast else DAYS_AFTER
         self._days = range(0)
         self._latest: tuple[int, SilenceLimits] | None = None
-        # One item for each sampled interval: the day of its start, its length, the magnitude of its value, and
-        # whether the next reading repeats that value.
+        # One item for each sampled interval: the day of its start, its length, and the magnitude of its value.
         self._begins: Times = np.empty(0, np.int64)
         self._lengths: Floats = np.empty(0)
         self._magnitudes: Floats = np.empty(0)
-        self._repeats = np.empty(0, np.bool_)
 
     def outages_among(self, edges: Times, values: Floats) -> Indexes:
         """Return the indexes of the intervals that are outages.
@@ -117,47 +104,10 @@ class ReportingIntervals:
         self._latest = day, _limits_of(self._lengths[near], self._magnitudes[near])
         return self._latest[1]
 
-    def overdue_after_ns(self, value: float, *, is_state: bool, may_rest: bool, rests_at_zero: bool) -> float:
-        """Return the silence after the last reading, `value`, that proves an outage. Infinite if none does.
-
-        A sensor that reports only changes looks regular while something goes on. So where its value may stand still,
-        it must have shown that it sends then too. may_rest: it may do so at any value, as a meter does.
-        """
-        idle_max = self.on(self._last_day).idle_max
-        lengths, repeats = self._lengths, self._repeats
-        is_state = is_state or bool(np.isin(self._magnitudes, (0, 1)).all())
-        # A value that hardly ever falls is a meter, even if nothing says so.
-        steps = np.diff(self._magnitudes)
-        may_rest = may_rest or (
-            rests_at_zero and bool((steps > 0).sum() > RISES_PER_FALL * (steps < 0).sum())
-        )
-        is_idle = rests_at_zero and abs(value) <= idle_max
-        if is_idle:
-            is_alike = self._magnitudes <= idle_max
-            lengths, repeats = lengths[is_alike], repeats[is_alike]
-        if len(lengths) < TIMER_INTERVALS_MIN:
-            return np.inf
-        # A shorter sample stands for its whole minute.
-        filled = np.maximum(lengths, TICK_NS)
-        median = np.median(lengths)
-        is_timed = np.abs(lengths - median) <= median / 4 + SECOND_NS
-        has_heartbeat = filled[repeats].sum() > filled.sum() / 4
-        if is_state and not has_heartbeat:
-            return np.inf
-        needs_proof = is_state or may_rest or (is_idle and not has_heartbeat)
-        # Where the value may stand still, a long pause may have been a rest, and does speak against a timer.
-        if is_timed.mean() >= TIMER_SHARE or (not needs_proof and _is_interrupted_timer(lengths, is_timed)):
-            is_tireless = filled[is_timed].sum() >= max(DAY_NS, TIMER_SHARE * filled.sum())
-            return _silence_max_ns(lengths) if is_tireless or not needs_proof else np.inf
-        # The longest pause may have been an outage, or else a weekend at rest.
-        pauses = np.sort(filled)[: None if may_rest else -1]
-        is_known = pauses.sum() >= max(DAY_NS, PAUSES_SEEN_MIN * pauses[-1])
-        return 4 * pauses.item(-1) if is_known and (has_heartbeat or not (may_rest or is_idle)) else np.inf
-
     def _sample(self, days: range) -> None:
         """Read these days and those around them, and keep the intervals that cross the start of a minute."""
         self._days = days
-        found = [(self._begins[:0], self._lengths[:0], self._magnitudes[:0], self._repeats[:0])]
+        found = [(self._begins[:0], self._lengths[:0], self._magnitudes[:0])]
         end = (days.stop + self._days_after) * DAY_NS
         pieces = chain(
             self._around_ticks((days.start - self._days_before) * DAY_NS, end - 1),
@@ -168,11 +118,8 @@ class ReportingIntervals:
             indexes = (ticks[1:] != ticks[:-1]).nonzero()[0]
             indexes = indexes[np.isfinite(values[indexes])]
             lengths = (times[indexes + 1] - times[indexes]).view(np.uint64).astype(np.float64)
-            repeats = values[indexes] == values[indexes + 1]
-            found.append((times[indexes] // DAY_NS, lengths, np.abs(values[indexes]), repeats))
-        self._begins, self._lengths, self._magnitudes, self._repeats = map(
-            np.concatenate, zip(*found, strict=True)
-        )
+            found.append((times[indexes] // DAY_NS, lengths, np.abs(values[indexes])))
+        self._begins, self._lengths, self._magnitudes = map(np.concatenate, zip(*found, strict=True))
 
     def _around_ticks(self, first: int, last: int) -> Iterator[Columns]:
         """Return readings with first <= time <= last, among them the first and the last of each minute."""
@@ -181,19 +128,6 @@ class ReportingIntervals:
             return self._readings.between(first, last)
         use = stand_ins.in_one_window(WindowGrid(TICK_NS), first)
         return map(stand_ins.ends, self._readings.summarized(first, last, use))
-
-
-def _is_interrupted_timer(lengths: Floats, is_timed: NDArray[np.bool_]) -> bool:
-    """Return whether a sensor had shown a timer before an outage, and keeps it between its outages.
-
-    A dying battery causes many outages with few readings between them. is_timed: the intervals near the median.
-    """
-    if not is_timed.any():
-        return False
-    counts = np.arange(1, len(lengths) + 1)
-    shows_timer = (counts >= TIMER_INTERVALS_MIN) & (is_timed.cumsum() / counts >= TIMER_SHARE)
-    is_outage = np.logical_or.accumulate(shows_timer) & (lengths > _silence_max_ns(lengths[is_timed]))
-    return bool(is_timed[~is_outage].mean() >= TIMER_SHARE)
 
 
 def _limits_of(lengths: Floats, magnitudes: Floats) -> SilenceLimits:

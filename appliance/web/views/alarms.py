@@ -80,6 +80,7 @@ class ShownAlarm(Struct):
     pending_count: int
     muted_ms: float
     warning: str
+    is_silent: bool
     ringing_count: int
     ringing: list[RingingSeries]
     """The first SHOWN_MAX, by name."""
@@ -195,6 +196,7 @@ async def _shown(node: AnyNode, listing: AlarmListing, listed: ListedAlarm) -> S
         pending_count=listed.pending_count,
         muted_ms=listed.muted_ns / MILLISECOND_NS,
         warning=listed.warning,
+        is_silent=listed.is_silent,
         ringing_count=len(listed.ringing),
         ringing=[await _ringing(node, one) async for one in listing.still_firing(listed.ringing[:SHOWN_MAX])],
     )

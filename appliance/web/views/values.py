@@ -73,8 +73,9 @@ class SeriesRow(DescribedSeries, kw_only=True):
         now_ms = node.cluster_clock.wall_ns() / MILLISECOND_NS
         with suppress(NotApplied):
             found = await node.silence_of(self.sensor, self.metric)
-            if found and found.cause == "offline":
-                self.silence, self.silence_since_ms = "offline", found.since_ns / MILLISECOND_NS
+            if found and found.cause in ("offline", "invalid"):
+                self.silence = "offline" if found.cause == "offline" else "silent"
+                self.silence_since_ms = found.since_ns / MILLISECOND_NS
                 return
             age_ms = now_ms - (self.time_ms or now_ms)
             if self.silent_ms and self.text is UNSET:
@@ -84,7 +85,7 @@ class SeriesRow(DescribedSeries, kw_only=True):
                 seen_ms = max(found.seen_ns / MILLISECOND_NS, heard_ms or 0)
                 is_silent = self.text is UNSET and now_ms - seen_ms > DAY_NS / MILLISECOND_NS
             else:
-                is_silent = found is not None and found.cause != "ahead"
+                is_silent = found is not None
             if is_silent:
                 since_ms = found.since_ns / MILLISECOND_NS if found else 0
                 self.silence, self.silence_since_ms = (
@@ -144,9 +145,9 @@ class SeriesRow(DescribedSeries, kw_only=True):
 
 
 async def certain_silence(node: AnyNode, sensor: str, metric: str) -> Silence | None:
-    """Return the silence of a series whose device is offline, or has missed its regular interval."""
+    """Return the silence of a series whose device is offline, sends only NaN, or has missed its regular interval."""
     with suppress(NotApplied):
-        if (found := await node.silence_of(sensor, metric)) and found.cause in ("offline", "overdue"):
+        if (found := await node.silence_of(sensor, metric)) and found.cause != "old":
             return found
     return None
 

@@ -13,14 +13,14 @@ import pytest
 from appliance import features
 from appliance.node.alarms import silent_values
 from appliance.node.reads import liveness
-from appliance.node.reads.liveness import Liveness
 from appliance.node.status.status import Problem
-from appliance.state.alarms.operations import set_alarm, set_alarm_target
+from appliance.state.alarms.operations import note_silences_told, set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, memory_node
 from tests.node.alarms.test_keeper import PHONE
+from tests.node.alarms.test_senders import replay
 from tests.virtual_loop import in_virtual_time
 
 pytestmark = pytest.mark.slow
@@ -48,7 +48,11 @@ def blind_alarms(node: MemoryNode) -> list[str]:
 
 async def notes(nodes: Sequence[MemoryNode]) -> list[str]:
     await asyncio.sleep(6 * silent_values.STEP_S)
-    return [message.note for node in nodes for message in node.outbox.messages]
+    return [
+        message.note.removesuffix(f"\n{silent_values.HINT}")
+        for node in nodes
+        for message in node.outbox.messages
+    ]
 
 
 @in_virtual_time
@@ -117,13 +121,13 @@ async def pass_minutes(node: MemoryNode, count: int) -> None:
 
 
 @in_virtual_time
-async def test_dead_series_are_examined_in_turns_but_a_reading_counts_at_once() -> None:
+async def test_dead_series_are_not_read_again_and_a_reading_counts_at_once() -> None:
     async with memory_node() as node:
-        await watch_dead(node, *map(str, range(60)))
+        await watch_dead(node, *map(str, range(10)))
         await notes([node])
-        with patch.object(Liveness, "silence_of", autospec=True, side_effect=Liveness.silence_of) as asked:
+        with patch.object(liveness, "SeriesReader") as read:
             await notes([node])
-        assert 0 < asked.call_count <= 60
+        assert not read.called
         await node.store("7", "t", {NOW_NS: -18.0})
         await pass_minutes(node, 1)
         assert (await notes([node]))[1:] == ["Alarm thaw can ring again: 7 T is back"]
@@ -144,20 +148,23 @@ async def test_siblings_are_searched_once_and_not_for_a_series_that_reports_in_t
             assert searched.call_count == 1
 
 
-async def overdue_gaps(metric: str, times: list[int], values: list[float]) -> list[int]:
-    """Replay readings, and return the minutes of each gap at whose end the node is certain of a silence."""
-    gaps = np.diff(times)
-    found, begin = [], 0
+@in_virtual_time
+async def test_a_silence_that_an_older_version_announced_ends_only_with_a_reading() -> None:
     async with memory_node() as node:
-        shifted = [time - times[0] + NOW_NS for time in times]
-        for end in (np.flatnonzero(gaps > max(1.5 * np.median(gaps), 5 * MINUTE_NS)) + 1).tolist():
-            await node.wait(shifted[end] - node.wall_ns())
-            await node.store("sensor", metric, dict(zip(shifted[begin:end], values[begin:end], strict=True)))
-            begin = end
-            silence = await node.silence_of("sensor", metric)
-            if silence and silence.cause == "overdue":
-                found.append(int(gaps[end - 1]) // MINUTE_NS)
-    return found
+        await watch_dead(node)
+        await node.store("freezer", "t", {NOW_NS - HOUR_NS: -18.0})
+        await node.commit(note_silences_told([("thaw", "freezer", "t")], PHONE.name, is_silent=True))
+        assert await notes([node]) == []
+        await node.store("freezer", "t", {NOW_NS: -18.0})
+        assert await notes([node]) == ["Alarm thaw can ring again: freezer T is back"]
+
+
+async def overdue_gaps(metric: str, times: list[int], values: list[float], batch_ns: int = 0) -> list[int]:
+    """Replay readings, and return the minutes of each gap during which the node is certain of a silence."""
+    shifted = np.array(times) - times[0] + NOW_NS
+    async with memory_node() as node:
+        reported = await replay(node, metric, shifted, np.array(values), batch_ns)
+    return [(times[index] - times[index - 1]) // MINUTE_NS for index in reported]
 
 
 @pytest.mark.parametrize(
@@ -191,6 +198,8 @@ async def test_recorded_sensors_are_overdue_only_in_their_outages(name: str, out
     times, values = np.loadtxt(RECORDED / f"{name}.csv", str, delimiter=",", skiprows=1, unpack=True)
     times_ns = times.astype("datetime64[ns]").astype(np.int64)
     assert await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist()) == outages
+    in_batches = await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist(), 3 * HOUR_NS)
+    assert in_batches == outages
 
 
 @pytest.mark.parametrize(("reading_count", "is_overdue"), [(5, False), (6, True)])
@@ -199,6 +208,6 @@ async def test_a_series_is_read_only_if_it_has_enough_readings_to_show_an_interv
     async with memory_node() as node:
         ages = range(60, 60 + reading_count)
         await node.store("freezer", "t", {NOW_NS - age * MINUTE_NS: -18.0 for age in ages})
-        with patch.object(liveness, "ReportingIntervals", wraps=liveness.ReportingIntervals) as read:
+        with patch.object(liveness, "read_pauses", wraps=liveness.read_pauses) as read:
             silence = await node.silence_of("freezer", "t")
         assert (silence is not None, read.called) == (is_overdue, is_overdue)

@@ -61,6 +61,7 @@ function firstValues(alarm, series) {
     ...(series && !name ? condition.likeliest(series) : condition.reworded(when, series)),
     ...timeValues("repeat", alarm.repeat_nano),
     ...quietValues(alarm),
+    also_silent: false,
     all_targets: !to.length,
     ...Object.fromEntries(to.map((target) => [`to_${target}`, true])),
   };
@@ -115,6 +116,10 @@ function AlarmForm({ alarm, first, listed, found }) {
     if (alarm && JSON.stringify(wanted) === JSON.stringify(alarmOf(first, offered))) return;
     await call("AlarmService/SetAlarm", { alarm: wanted });
     if (alarm && name !== alarm.name) await call("AlarmService/DeleteAlarm", { name: alarm.name });
+    if (values.also_silent && condition.offersSilence(values, alarm)) {
+      const silent = { ...values, condition: "silent_nano", name: freeName(title, [...taken, name], "silent") };
+      await call("AlarmService/SetAlarm", { alarm: alarmOf(silent, offered) });
+    }
     toast(`Saved “${name}”.`);
   }
 

@@ -1,7 +1,7 @@
 // The fields of an alarm's form that say when it rings, and their way from an alarm and back to it.
 
 import * as format from "../format.js";
-import { Field, Row, Select } from "../ui/forms.js";
+import { Checkbox, Field, Row, Select } from "../ui/forms.js";
 import { html } from "../ui/preact.js";
 import { NumberField, TimeField, timeOf, timeValues } from "./fields.js";
 import { isSet, limitOf, numberText, parseNumber } from "./numbers.js";
@@ -59,6 +59,12 @@ export function conditionValues(alarm) {
     ...timeValues("wait", alarm.for_nano),
   };
 }
+
+/**
+ * Return whether the form offers a second alarm, on silence. Such an alarm does not watch text.
+ * @param {Values} values @param {Proto.Alarm} [edited]
+ */
+export const offersSilence = (values, edited) => !edited && values.condition !== "silent_nano" && !hasText(values);
 
 const SILENCES_S = [300, 900, 3600, 6 * 3600, 86400, 2 * 86400];
 
@@ -150,6 +156,8 @@ export function ConditionFields({ values, series, alarm }) {
     usual_s=${[900, 3600, 6 * 3600, 86400]} />`;
   const wait = html`<${TimeField} name="wait" label="Only if it lasts" least_s=${10} none="Fire at once"
     usual_s=${[60, 300, 600, 1800, 3600]} />`;
+  const alsoSilent = html`<${Checkbox} name="also_silent" label="Also fire when it sends nothing"
+    hint="Adds a second alarm. Without it, a dead sensor is reported only if it used to send regularly." />`;
   return html`<${Row}>
       <${Select} name="condition" label="Fires when" choices=${[...states, ...Object.entries(CONDITIONS)]}
         hint=${isTotal && "This compares the meter's total, not what it counted lately."} />
@@ -158,7 +166,8 @@ export function ConditionFields({ values, series, alarm }) {
       ${isSilence && silence}
     <//>
     ${isCount && within}
-    ${!isSilence && wait}`;
+    ${!isSilence && wait}
+    ${offersSilence(values, alarm) && [alsoSilent, values.also_silent && silence]}`;
 }
 
 /** Return how a limit is understood, unless that is as it was typed. @param {string} typed */

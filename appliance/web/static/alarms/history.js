@@ -29,40 +29,60 @@ export function History({ episodes }) {
 /** @param {Proto.AlarmEpisode} episode */
 function line(episode) {
   const { alarm, ringing, text, end_text: ending, reminder_count: reminders, notices } = episode;
-  const [begin, end] = [episode.began_unix_nano, episode.ended_unix_nano].map(millisecondsOf);
-  const chart = linkTo(episode) + (episode.metric && begin && end ? spanAround(begin, end) : "");
+  const { begin, end, isOfReadings } = timesOf(episode);
+  const until = ringing ? live.now() : end;
+  const chart = linkTo(episode) + (episode.metric && begin && until ? spanAround(begin, until, isOfReadings) : "");
+  const hasChart = alarm !== NODES && Boolean(episode.metric);
   const told = notices.map((each) => html`<span class=${each.failure ? "error" : null}>${noticeText(each)} </span>`);
   return html`<li key=${[alarm, episode.sensor, episode.metric, begin].join("\n")} class=${ringing ? "bad" : null}>
     <div>
       ${alarm === NODES ? html`<a href="#/cluster">Nodes</a>` : html`<a href=${chart}>${alarm}</a>`}
-      <span class="muted">${episodeTime(begin, end, ringing)}</span>
+      <span class="muted">${episodeTime({ begin, end, isOfReadings }, ringing)}</span>
     </div>
-    <p>${unbroken(text)}</p>
+    <p>${hasChart && begin ? "When it fired: " : ""}${unbroken(text)}</p>
     ${ending && ending !== text && html`<p class="muted">${unbroken(ending)}</p>`}
     <p class="hint">
       ${told.length ? told : "Nobody was notified. "}
       ${reminders > 0 && `${format.counted(reminders, "reminder")}. `}
       ${episode.quiet && "Began in quiet hours. "}
-      ${episode.muted && "Muted."}
+      ${episode.muted && "Muted. "}
+      ${hasChart && html`<a href=${chart}>Show in the chart</a>`}
     </p>
   </li>`;
 }
 
-/** Return the parameters of a chart that shows the time around an episode. @param {number} begin @param {number} end */
-function spanAround(begin, end) {
-  const margin = Math.max(end - begin, MARGIN_MS_MIN);
+/**
+ * Return when an episode began and ended: by its readings' own times, or else by those of the alarm, which fires after
+ * its delay and lasts for a minute at least.
+ * @param {Proto.AlarmEpisode} episode
+ */
+function timesOf(episode) {
+  const [bad, good] = [episode.bad_from_unix_nano, episode.good_from_unix_nano].map(millisecondsOf);
+  if (bad && (good || episode.ringing)) return { begin: bad, end: good, isOfReadings: true };
+  const [begin, end] = [episode.began_unix_nano, episode.ended_unix_nano].map(millisecondsOf);
+  return { begin, end, isOfReadings: false };
+}
+
+/**
+ * Return the parameters of a chart that shows the time around an episode.
+ * @param {number} begin @param {number} end @param {boolean} isExact
+ */
+function spanAround(begin, end, isExact) {
+  const margin = Math.max(end - begin, isExact ? 1000 : MARGIN_MS_MIN);
   return `&span=${Math.round(end - begin + 2 * margin)}&end=${Math.round(end + margin)}`;
 }
 
 /**
- * Return when an episode rang, and for how long.
- * @param {number} begin @param {number} end @param {boolean} isRinging
+ * Return when an episode began, and for how long its readings were bad, or else its alarm fired.
+ * @param {ReturnType<typeof timesOf>} times @param {boolean} isRinging
  */
-function episodeTime(begin, end, isRinging) {
-  const now = live.now();
-  if (!begin) return end ? `Ended ${format.since(end, now)}` : "Earlier";
-  if (isRinging) return `Since ${format.since(begin, now)}`;
-  return format.since(begin, now) + (end ? `, for ${format.duration(Math.max(end - begin, 0) / 1000)}` : "");
+function episodeTime({ begin, end, isOfReadings }, isRinging) {
+  if (!begin) return end ? `Ended ${format.when(end)}` : "Earlier";
+  if (isRinging) return `Since ${format.when(begin)}`;
+  if (!end) return format.when(begin);
+  const length_ms = Math.round(Math.max(end - begin, 0));
+  const length = length_ms < 1000 ? `${length_ms} ms` : format.duration(Math.round(length_ms / 1000));
+  return `${format.when(begin)}, ${isOfReadings ? "over after" : "fired for"} ${length}`;
 }
 
 /** @param {Proto.AlarmNotice} notice */

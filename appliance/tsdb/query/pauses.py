@@ -1,0 +1,195 @@
+"""Learns from a week of a series which pauses are usual for its sender, and so which silence proves an outage.
+
+Invariant: the result depends on the readings' own times, and not on their rate. One interval is sampled in each
+minute, and summaries stand in for readings without a longer one. Any thread, one at a time.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
+from appliance.tsdb.encoding.columns import Columns, Times, Values
+from appliance.tsdb.format.summaries import Floats, Mask, Summaries
+from appliance.tsdb.query.iterator import overlapping
+from appliance.tsdb.query.reporting_intervals import IDLE_SHARE, TICK_NS
+from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries.reading import Use
+
+LEARNED_NS: Final = 7 * DAY_NS + DAY_NS // 2
+"""The span that shows what is usual. Its first day lies around the same time a week ago."""
+
+RECURRENCES: Final = 3
+"""A pause that came so often is usual. One or two may have been outages."""
+
+INTERVALS: Final = 5
+"""So many equal intervals in a row show a timer, and so many missed ones an outage."""
+
+MOST: Final = 0.9
+"""The share of its intervals in which a regular sender must be so. Radio messages get lost."""
+
+PAUSES_SEEN_MIN: Final = 20
+"""The least span of readings without a timer, in multiples of their usual pause. One quiet night is too few."""
+
+
+class Pauses(NamedTuple):
+    """What a series shows of its sender."""
+
+    interval_ns: float = 0
+    """The median interval."""
+
+    limit_ns: float = math.inf
+    """The silence that proves an outage while the value keeps changing. Infinite if the sender is not regular."""
+
+    looks_at_rest: bool = False
+    """The value may stand still, as a state, a counter or a value near 0 does."""
+
+    sends_at_rest: bool = False
+    """For a day, the sender has not waited for a change."""
+
+
+class Spell(NamedTuple):
+    """A run of readings that say `offline` or are NaN: when it began, and the length up to which it is in turn."""
+
+    begin: int
+    limit_ns: float
+
+
+def limit_after(pause_ns: float) -> float:
+    """Return the silence that proves an outage of a sender whose pauses have this length."""
+    return min(INTERVALS * pause_ns, 2 * pause_ns + 2 * HOUR_NS)
+
+
+def read_pauses(readings: SeriesReader, last: int, value: float, *, rests_at_zero: bool) -> Pauses:
+    """Learn from the readings up to the one with this time and value."""
+    begins, lengths, values, repeats = _sampled(readings, last)
+    if len(lengths) < INTERVALS:
+        return Pauses()
+    usual_ns, limit_ns = _usual_and_limit(begins, lengths, last)
+    span_ns = last - begins.item(0)
+    is_regular = _keeps_timer(lengths) or span_ns >= max(DAY_NS, PAUSES_SEEN_MIN * usual_ns)
+
+    magnitudes = np.abs(values)
+    idle_max = IDLE_SHARE * np.fmax.reduce(magnitudes)
+    is_idle = rests_at_zero and abs(value) <= idle_max
+    rises, falls = np.count_nonzero(values[1:] > values[:-1]), np.count_nonzero(values[1:] < values[:-1])
+    is_counter = rests_at_zero and rises > MOST * (rises + falls)
+    is_switch = ((values == 0) | (values == 1)).all()
+    # A plug reports every few seconds while something runs. Only its idle times show whether it does so always.
+    alike = magnitudes <= (idle_max if is_idle else math.inf)
+    return Pauses(
+        _median(lengths),
+        limit_ns if is_regular else math.inf,
+        bool(is_idle or is_counter or is_switch),
+        _sends_at_rest(lengths[alike], repeats[alike]),
+    )
+
+
+def _usual_and_limit(begins: Times, lengths: Floats, now: int) -> tuple[float, float]:
+    """Return the longest of these pauses that recurs, and the silence that is an outage beside it."""
+    recurring_ns = np.sort(np.append(lengths, np.zeros(RECURRENCES))).item(-RECURRENCES)
+    # A weekend comes only once in a week.
+    weekly_ns = lengths[begins < now - LEARNED_NS + DAY_NS].max(initial=0)
+    usual_ns = float(max(recurring_ns, weekly_ns))
+    # Nights are alike. Pauses that come by chance are not, and the next may be far longer.
+    is_scheduled = _are_near(np.array(_median(lengths[lengths > usual_ns / INTERVALS])), usual_ns)
+    return usual_ns, limit_after(usual_ns) if is_scheduled else INTERVALS * usual_ns
+
+
+def _keeps_timer(lengths: Floats) -> bool:
+    """Return whether the intervals are equal, apart from long pauses such as nights and outages."""
+    median_ns = _median(lengths)
+    is_timed = _are_near(lengths, median_ns)
+    has_run = np.convolve(is_timed, np.ones(INTERVALS)).max() == INTERVALS
+    return bool(has_run and is_timed[lengths <= limit_after(median_ns)].mean() >= MOST)
+
+
+def _sends_at_rest(lengths: Floats, repeats: Mask) -> bool:
+    """Return whether a sender has kept its timer nearly all the time, or has a heartbeat of unchanged values."""
+    # A shorter sample stands for its whole minute.
+    filled = np.maximum(lengths, TICK_NS)
+    total_ns = filled.sum()
+    is_short = filled <= total_ns / PAUSES_SEEN_MIN
+    is_steady = _are_near(lengths, _median(lengths))
+    if filled[repeats & is_short].sum() > total_ns / 4:
+        is_steady |= is_short
+    return bool(is_steady.sum() >= INTERVALS and filled[is_steady].sum() >= max(DAY_NS, MOST * total_ns))
+
+
+def _median(lengths: Floats) -> float:
+    return float(np.sort(lengths)[len(lengths) // 2]) if len(lengths) else 0
+
+
+def _are_near(lengths: Floats, length_ns: float) -> Mask:
+    """Return which lengths equal another, within the jitter of a timer whose times are whole seconds."""
+    return np.abs(lengths - length_ns) <= length_ns / 4 + SECOND_NS
+
+
+def _sampled(readings: SeriesReader, last: int) -> tuple[Times, Floats, Floats, Mask]:
+    """Return the intervals that cross the start of a minute: begin, length, value, and whether the next repeats it."""
+    long_rows: list[tuple[Times, Floats]] = []
+
+    def pieces() -> Iterator[Columns]:
+        for piece in readings.summarized(
+            last - LEARNED_NS, last, Use(lambda rows: rows.longest_ns <= TICK_NS)
+        ):
+            if rows := piece.rows:
+                rows = rows.part(rows.begin // TICK_NS < rows.end // TICK_NS)
+                long_rows.append((rows.begin, rows.lengths_ns / (rows.valid_count + rows.nan_count - 1)))
+            yield stand_ins.ends(piece)
+
+    found = [(np.empty(0, np.int64), np.empty(0), np.empty(0), np.empty(0, np.bool_))]
+    for times, values in overlapping(pieces()):
+        at = np.flatnonzero(np.diff(times // TICK_NS))
+        found.append((times[at], times[at + 1] - times[at], values[at], values[at] == values[at + 1]))
+    begins, lengths, values, repeats = map(np.concatenate, zip(*found, strict=True))
+    # A summary is no pause. Each of its minutes gets its mean interval.
+    counts = np.ones(len(begins), np.intp)
+    for row_begins, means in long_rows:
+        at = begins.searchsorted(row_begins)
+        counts[at] = (row_begins % TICK_NS + lengths[at]) // TICK_NS
+        lengths[at] = means
+    return begins.repeat(counts), lengths.repeat(counts), values.repeat(counts), repeats.repeat(counts)
+
+
+def read_spell(readings: SeriesReader, last: int, words: tuple[float, ...]) -> Spell:
+    """Find the run of `words`, or without any that of NaN, which lasts until the reading at `last`."""
+    first = last - LEARNED_NS
+    edges = spell_edges(readings, first, last, words)
+    if np.array_equal(edges, readings.first_from(first, 1).times):
+        # It may be older than a week.
+        edges = spell_edges(readings, readings.view.first_time, last, words)[-1:]
+    if len(edges) % 2 == 0:
+        return Spell(last, math.inf)
+    begin, begins = edges.item(-1), edges[:-1:2]
+    lengths = (edges[1::2] - begins).astype(np.float64)
+    # An inverter is offline in turn at dusk, also at a cloudy day's early one, but not at noon.
+    margin_ns = 3 * HOUR_NS
+    is_in_turn = (begin - begins + margin_ns) % DAY_NS <= lengths + 2 * margin_ns
+    return Spell(begin, _usual_and_limit(begins[is_in_turn], lengths[is_in_turn], begin)[1])
+
+
+def spell_edges(readings: SeriesReader, first: int, last: int, words: tuple[float, ...]) -> Times:
+    """Return the times at which runs of `words`, or without any those of NaN, begin and end, in turn."""
+
+    def are_in_spell(values: Values) -> Mask:
+        return np.isin(values, words) if words else np.isnan(values)
+
+    use = stand_ins.OF_ONE_VALUE if words else Use(_hide_no_spell_of_nan)
+    edges, was_in_spell = [np.empty(0, np.int64)], False
+    for piece in map(stand_ins.ends, readings.summarized(first, last, use)):
+        is_in_spell = are_in_spell(piece.values)
+        edges.append(piece.times[np.diff(is_in_spell, prepend=was_in_spell)])
+        was_in_spell = is_in_spell.item(-1)
+    return np.concatenate(edges)
+
+
+def _hide_no_spell_of_nan(rows: Summaries) -> Mask:
+    has_valid_ends = (rows.first_time == rows.begin) & (rows.last_time == rows.end)
+    hides_none: Mask = (rows.valid_count == 0) | (has_valid_ends & (rows.nan_ns <= TICK_NS))
+    return hides_none

@@ -1,0 +1,186 @@
+"""The table of senders: none is reported while it lives, and those that are regular are when they die."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import NamedTuple
+
+import numpy as np
+import pytest
+
+from appliance.state.operations import delete_series
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
+from appliance.tsdb.encoding.batch import Batch, name_id
+from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.encoding.kinds import FLOAT_KIND
+from appliance.tsdb.encoding.series_keys import key_of
+from appliance.tsdb.format.summaries import Floats
+from tests.memory_node import NOW_NS, MemoryNode, memory_node
+
+pytestmark = pytest.mark.slow
+
+MINUTE_NS = 60 * SECOND_NS
+NEVER = None
+
+VALUES: dict[str, Callable[[Times], Floats]] = {
+    "pressure": lambda numbers: np.random.default_rng(1).uniform(5, 6, len(numbers)).round(2),
+    "running": lambda numbers: numbers % 2 * 1.0,
+    "strokes": lambda numbers: numbers + 100.0,
+}
+
+
+def timer(step_s: float, hours: float) -> Times:
+    return np.arange(0, int(hours * HOUR_NS), int(step_s * SECOND_NS))
+
+
+def by_chance(mean_s: float, count: int) -> Times:
+    return (np.random.default_rng(1).exponential(mean_s, count).cumsum() * SECOND_NS).astype(np.int64)
+
+
+def each(begins: Times, burst: Times) -> Times:
+    return np.unique(np.add.outer(begins, burst))
+
+
+class Sender(NamedTuple):
+    times: Callable[[], Times]
+    value_h: float | None
+    """The hours after its death within which a changing value is reported."""
+
+    resting_h: float | None
+    """The same for a state and a counter."""
+
+    learning_count: int = 0
+    """Its first pauses, which nothing tells from an outage."""
+
+    batch_ns: int = 0
+    behind_ns: int = 0
+
+
+DAYS = timer(86_400, 9 * 24)
+WORKING_DAYS = each(timer(7 * 86_400, 3 * 7 * 24), DAYS[:5])
+SENDERS = {
+    "timer, hourly": Sender(lambda: timer(3_600, 30), 4.1, 4.1),
+    "timer, each minute": Sender(lambda: timer(60, 26), 0.1, 0.1),
+    "timer, 1 Hz": Sender(lambda: timer(1, 26), 0.1, 0.1),
+    "timer, 100 Hz for minutes": Sender(lambda: timer(0.01, 0.12), 0.1, NEVER),
+    "changes only, seldom": Sender(lambda: by_chance(30_000, 25), NEVER, NEVER),
+    "changes only, often": Sender(lambda: by_chance(1_800, 160), 15, NEVER),
+    "bursts of 100 Hz, hourly": Sender(lambda: each(timer(3_600, 30), timer(0.01, 0.001)), 4.1, 4.1),
+    "bursts by chance": Sender(lambda: each(by_chance(30_000, 25), timer(0.1, 0.002)), NEVER, NEVER),
+    "batches, hourly": Sender(lambda: timer(10, 26), 4.1, 4.1, 1, batch_ns=HOUR_NS),
+    "batches, daily": Sender(lambda: timer(3_600, 6 * 24), 51, 51, 1, batch_ns=DAY_NS),
+    "asleep at night": Sender(lambda: each(DAYS, timer(10, 10)), 31, NEVER, 3),
+    "asleep at night, hourly": Sender(lambda: each(DAYS, timer(3_600, 10)), 33, NEVER, 3),
+    "off at weekends": Sender(lambda: each(WORKING_DAYS, timer(60, 24)), 99, NEVER, 1),
+    "clock a year behind": Sender(lambda: timer(3_600, 30), 4.1, 4.1, behind_ns=365 * DAY_NS),
+    "clock behind, 10 Hz": Sender(lambda: timer(0.1, 0.2), 0.1, NEVER, 0, MINUTE_NS // 2, HOUR_NS),
+    "clock a little ahead": Sender(lambda: timer(60, 26), 0.2, 0.2, behind_ns=-4 * MINUTE_NS),
+}
+LARGE_SENDERS = {"timer, 100 Hz": Sender(lambda: timer(0.01, 25), 0.1, 0.1)}
+
+
+async def store(node: MemoryNode, metric: str, times: Times, values: Floats) -> None:
+    for begin in range(0, len(times), 30_000):
+        some = slice(begin, begin + 30_000)
+        series = np.full(len(times[some]), name_id(0, FLOAT_KIND))
+        batch = Batch(series, times[some], values[some].view(np.int64), [key_of("sensor", metric)], [], [])
+        await node.commit(node.state.write_operation(batch))
+
+
+async def cause(node: MemoryNode, metric: str) -> str | None:
+    outage = await node._liveness.outage_of("sensor", metric)
+    return outage and outage.cause
+
+
+async def replay(
+    node: MemoryNode, metric: str, times: Times, values: Floats, batch_ns: int = 0, behind_ns: int = 0
+) -> list[int]:
+    """Send readings, and return the index of each one before whose arrival the sensor counts as dead.
+
+    Readings that come in time are written a run at once, which the node is kept from taking for a batch.
+    """
+    arrivals = times - (times - times[0]) % batch_ns + batch_ns if batch_ns else times
+    is_live = not batch_ns and behind_ns <= 0
+    gaps = np.diff(arrivals)
+    ends = np.flatnonzero(gaps > (max(1.5 * np.median(gaps), 5 * MINUTE_NS) if is_live else 0)) + 1
+    reported = []
+    with pytest.MonkeyPatch.context() as patch:
+        if is_live:
+            patch.setattr(node.state.late_arrivals, "before", lambda *_: None)
+        for begin, end in zip([0, *ends], [*ends, len(times)], strict=True):
+            await node.wait(max(arrivals.item(begin) - node.wall_ns(), 0))
+            if await cause(node, metric):
+                reported.append(int(begin))
+            await node.wait(max(arrivals.item(end - 1) - node.wall_ns(), 0))
+            await store(node, metric, times[begin:end] - behind_ns, values[begin:end])
+    return reported
+
+
+@pytest.mark.parametrize("metric", VALUES)
+@pytest.mark.parametrize(
+    "name", [*SENDERS, *(pytest.param(one, marks=pytest.mark.long) for one in LARGE_SENDERS)]
+)
+async def test_a_sender_is_reported_only_while_it_is_dead(name: str, metric: str) -> None:
+    sender = (SENDERS | LARGE_SENDERS)[name]
+    times = NOW_NS + sender.times()
+    values = VALUES[metric](np.arange(len(times)))
+    within_h = sender.value_h if metric == "pressure" else sender.resting_h
+    async with memory_node() as node:
+        reported = await replay(node, metric, times, values, sender.batch_ns, sender.behind_ns)
+        assert len(reported) <= sender.learning_count
+        await node.checkpoint()
+        assert await cause(node, metric) is None
+        await node.wait(int((within_h or 1_000) * HOUR_NS))
+        assert await cause(node, metric) == (within_h and "overdue")
+        await store(node, metric, np.array([node.wall_ns() - sender.behind_ns]), values[-1:])
+        assert await cause(node, metric) is None
+
+
+@pytest.mark.parametrize("offset_ns", [0, -SECOND_NS, DAY_NS], ids=["repeated", "older", "future"])
+async def test_neither_one_upload_nor_readings_that_are_not_new_prove_life(offset_ns: int) -> None:
+    times = NOW_NS - 3 * HOUR_NS + timer(10, 2)
+    async with memory_node() as node:
+        for some in np.split(times, [300, 600, len(times) - 1]):
+            await store(node, "pressure", some, np.full(len(some), 5.0))
+            await node.wait(SECOND_NS)
+        for _ in range(3):
+            assert await cause(node, "pressure") == "overdue"
+            await node.wait(2 * MINUTE_NS)
+            await store(node, "pressure", times[-1:] + offset_ns, np.array([5.0]))
+
+
+async def test_arrivals_follow_their_series_when_the_table_is_packed() -> None:
+    times = NOW_NS + timer(60, 0.2)
+    async with memory_node() as node:
+        names = [key_of("passing", str(number)) for number in range(1_100)]
+        series = np.array([name_id(number, FLOAT_KIND) for number in range(len(names))])
+        await node.commit(node.state.write_operation(Batch(series, series, series, names, [], [])))
+        await replay(node, "pressure", times, np.full(len(times), 5.0), behind_ns=HOUR_NS)
+        await node.commit(delete_series("passing", "*"))
+        await node.checkpoint()
+        await node.trim_log()
+        node.state.free_deleted_series()
+        assert node.state.find_series("sensor", "pressure").row == 0
+        assert await cause(node, "pressure") is None
+
+
+@pytest.mark.parametrize(
+    ("metric", "word", "said"), [("online", 0.0, "offline"), ("pressure", math.nan, "invalid")]
+)
+@pytest.mark.parametrize(
+    ("from_h", "for_h", "is_reported"),
+    [(10, 14, False), (8, 16, False), (10, 31, True), (5, 0.2, True), (5, 200, True)],
+    ids=["a night", "an early dusk", "no morning", "at noon", "for over a week"],
+)
+async def test_offline_and_nan_are_reported_only_out_of_turn(
+    metric: str, word: float, said: str, from_h: float, for_h: float, is_reported: bool
+) -> None:
+    since = timer(10, 5 * 24 + from_h + for_h)
+    is_on = (since % DAY_NS < 10 * HOUR_NS) & (since < (5 * 24 + from_h) * HOUR_NS)
+    times = since - since[-1] + NOW_NS
+    async with memory_node() as node:
+        await store(node, metric, times, np.where(is_on, 1.0, word))
+        await store(node, "pressure", times[is_on], np.full(is_on.sum(), 5.0))
+        await node.checkpoint()
+        assert await cause(node, "pressure") == (said if is_reported else None)
