@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from itertools import accumulate, chain, product
 from typing import Final, NamedTuple
 
-from appliance.devices.description import Description
 from appliance.devices.descriptions import Descriptions
 from appliance.names.relayed import RELAYED
 from appliance.state import StateMachine
@@ -15,7 +14,7 @@ from appliance.tsdb.encoding.text_ids import text_id
 from appliance.tsdb.query.series_reader import OfflineSign
 from appliance.tsdb.series.view import view_series
 
-_TEXT_IDS: Final = tuple(
+OFFLINE_TEXTS: Final = tuple(
     text_id(spell(word).encode())
     for word in ("offline", "unavailable", "disconnected", "lost")
     for spell in (str.lower, str.title, str.upper)
@@ -56,20 +55,23 @@ class OfflineSource(NamedTuple):
     is_gateway: bool = False
 
 
-def offline_sources(
-    state: StateMachine,
-    sensor: str,
-    metric: str,
-    declared: Iterable[Names] = (),
-    own: Description | None = None,
-) -> list[OfflineSource]:
-    """Return the texts of a series, such as `unavailable`, and the connection states of its device or its bridge.
+def offline_sources(state: StateMachine, sensor: str, metric: str) -> list[OfflineSource]:
+    """Return the texts of a series, such as `unavailable`, and the connection states of its device or its bridge."""
+    found = connections(
+        state, sensor, Descriptions(state).describe(sensor, metric, without_owner=True).device
+    )
+    if state.find_series(sensor, metric, is_text=True):
+        found.insert(0, OfflineSource((sensor, metric), True, OFFLINE_TEXTS))
+    return found
 
-    declared: connections beyond the usual names. own: the series' description without the owner's edits, if known.
-    """
+
+def connections(
+    state: StateMachine, sensor: str, device: str, declared: Iterable[Names] = ()
+) -> list[OfflineSource]:
+    """Return the connection states of a sensor's device or its bridge. declared: those beyond the usual names."""
     describe = Descriptions(state).describe
-    device = (own or describe(sensor, metric, without_owner=True)).device.partition(f"/{RELAYED}.")[0]
-    found = [OfflineSource((sensor, metric), True, _TEXT_IDS)]
+    device = device.partition(f"/{RELAYED}.")[0]
+    found = []
     topics = dict.fromkeys([*accumulate(sensor.rsplit("/", _DEPTH_MAX), "{}/{}".format), device])
     gateways = {(topic + rest, name) for topic, (rest, name) in product(topics, _GATEWAYS)}
     sleeps = any(state.find_series(device + rest, name) for rest, name in _SLEEPERS)
@@ -83,7 +85,7 @@ def offline_sources(
                 number = Descriptions(state).number_of(*names, "offline", usual=0)
                 found += [
                     OfflineSource(names, False, (number,), not is_own),
-                    OfflineSource(names, True, _TEXT_IDS, not is_own),
+                    OfflineSource(names, True, OFFLINE_TEXTS, not is_own),
                 ]
     return [one for one in found if state.find_series(*one.names, is_text=one.is_text)]
 

@@ -170,8 +170,13 @@ def test_chart_draws_each_kind_of_series_and_sets_an_alarm(tour):
         expect(page.locator(".tip")).to_contain_text("°C")
         press(page, "Alarm on this: Freezer Temperature")
         field(page, "Limit").fill("-10")
+        page.get_by_label("Also fire when it sends nothing").check()
         submit(page)
         expect(page.locator(".chart-note")).to_contain_text("fires above -10")
+        listed = page.evaluate("fetch('/api/v1/alarms').then((answer) => answer.json())")["alarms"]
+        assert [one["alarm"]["name"] for one in listed if "silent_nano" in one["alarm"]] == [
+            "Freezer Temperature silent"
+        ]
         open_menu(page, "Freezer")
         press(page, "Remove from the chart: Freezer Temperature")
         expect(page.locator(".u-over")).to_have_count(2)

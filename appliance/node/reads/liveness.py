@@ -14,9 +14,11 @@ from itertools import islice
 from operator import attrgetter
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
+from msgspec import Struct
+
 from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
-from appliance.devices.offline import OfflineSource, offline_sources
+from appliance.devices.offline import OFFLINE_TEXTS, OfflineSource, connections
 from appliance.errors import NotFound
 from appliance.limits import MIB
 from appliance.names.relayed import relayed_part
@@ -94,16 +96,14 @@ class _Offline(NamedTuple):
     words: tuple[float, ...]
 
 
-class _Device(NamedTuple):
+class _Device(Struct):
+    """What the series of one sensor and device share. sources: where it says that it is offline."""
+
     version: int
     id: str
-    sources: tuple[OfflineSource, ...]
-    siblings: tuple[Names, ...] | None = None
+    sources: list[OfflineSource]
+    series: list[Names] | None = None
     """None until they are needed. The search is costly, and most series report in time."""
-
-    @property
-    def size_bytes(self) -> int:
-        return _ENTRY_BYTES * (1 + len(self.sources)) + sum(map(sys.getsizeof, self.siblings or ()))
 
 
 class Liveness:
@@ -114,7 +114,7 @@ class Liveness:
         self._node = node
         self._read_stored = read
         self._started_ns = node.cluster_clock.wall_ns()
-        self._devices: BoundedCache[Names, _Device] = BoundedCache(CACHE_BYTES_MAX)
+        self._devices: BoundedCache[tuple[str, ...], _Device] = BoundedCache(CACHE_BYTES_MAX)
         self._pauses: BoundedCache[SeriesKey, tuple[int, int, Pauses]] = BoundedCache(CACHE_BYTES_MAX)
         self._spells: BoundedCache[SeriesKey, tuple[int, Spell]] = BoundedCache(CACHE_BYTES_MAX)
 
@@ -277,6 +277,8 @@ class Liveness:
 
     def _connection(self, last: _Last) -> tuple[_Offline | None, int]:
         """Return where a series, its gateway or all its connections say `offline`, and their last `online`."""
+        if last.is_text and last.value in OFFLINE_TEXTS:
+            return _Offline(last, OFFLINE_TEXTS), TIME_MIN
         # A gateway that is online says nothing about one of its devices, so the two are kept apart.
         offline: dict[bool, _Offline] = {}
         online: dict[bool, int] = {}
@@ -294,41 +296,36 @@ class Liveness:
         agreed = [offline[group] for group in offline.keys() - online.keys()]
         return max(agreed, default=None), max(online.values(), default=TIME_MIN)
 
-    async def _siblings(self, last: _Last) -> list[_Last]:
-        """Return the newest numbers of the other series of a device."""
-        return [
-            one for one in map(self._last_of, await self._siblings_of(last.names)) if one and not one.is_text
-        ]
-
     def _device_of(self, names: Names) -> _Device:
         """Find the device of a series, and where it says that it is offline."""
         state = self._node.state
         version = hash((id(state), state.descriptions.version, state.series_version))
         if (kept := self._devices.get(names)) and kept.version == version:
             return kept
-        description = Descriptions(state).describe(*names, without_owner=True)
-        _, connections = self._discovered_series(description.device)
-        device = _Device(
-            version, description.device, tuple(offline_sources(state, *names, connections, description))
-        )
-        self._devices.put(names, device, device.size_bytes)
+        device_id = Descriptions(state).describe(*names, without_owner=True).device
+        shared = names[0], relayed_part(names[1]), device_id
+        device = self._devices.get(shared)
+        if device is None or device.version != version:
+            _, declared = self._discovered_series(device_id)
+            device = _Device(version, device_id, connections(state, names[0], device_id, declared))
+            self._devices.put(shared, device, _ENTRY_BYTES * (1 + len(device.sources)))
+        self._devices.put(names, device, _ENTRY_BYTES)
         return device
 
-    async def _siblings_of(self, names: Names) -> tuple[Names, ...]:
-        """Find where else the device of a series shows its life: in its sensor, and in what discovery gives it."""
-        device = self._device_of(names)
-        if device.siblings is not None:
-            return device.siblings
-        discovered, connections = self._discovered_series(device.id)
-        sensor, part = names[0], relayed_part(names[1])
-        found = self._node.state.begin_names(sensor, f"{part}.*" if part else "*")
-        await capture(found)
-        own = ((sensor, sys.intern(metric)) for _, metric in islice(found.results(), SIBLINGS_MAX))
-        others = {*own, *discovered} - {names, *connections}
-        siblings = tuple(one for one in others if not (is_roll_up(one[1]) or has_availability_name(*one)))
-        device = device._replace(siblings=siblings)
-        self._devices.put(names, device, device.size_bytes)
-        return siblings
+    async def _siblings(self, last: _Last) -> list[_Last]:
+        """Return the newest numbers of a device's other series: in the same sensor, and in what discovery gives it."""
+        device = self._device_of(last.names)
+        if device.series is None:
+            discovered, declared = self._discovered_series(device.id)
+            sensor, part = last.names[0], relayed_part(last.names[1])
+            found = self._node.state.begin_names(sensor, f"{part}.*" if part else "*")
+            await capture(found)
+            own = ((sensor, sys.intern(metric)) for _, metric in islice(found.results(), SIBLINGS_MAX))
+            others = {*own, *discovered} - {*declared}
+            device.series = [one for one in others if not (is_roll_up(one[1]) or has_availability_name(*one))]
+            self._devices.put(last.names, device, _ENTRY_BYTES + sum(map(sys.getsizeof, device.series)))
+        readings = filter(None, map(self._last_of, device.series))
+        return [one for one in readings if not one.is_text and one.names != last.names]
 
     def _discovered_series(self, device_id: str) -> tuple[list[Names], list[Names]]:
         """Return up to SIBLINGS_MAX discovered series of a device, and its connectivity series."""
@@ -337,8 +334,8 @@ class Liveness:
         layers = dict(
             item for one in topics for item in islice(discovery.of_topic(one).items(), SIBLINGS_MAX)
         )
-        connections = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
-        return list(islice(layers, SIBLINGS_MAX)), connections
+        declared = [one for one, layer in layers.items() if layer.device_class == "connectivity"]
+        return list(islice(layers, SIBLINGS_MAX)), declared
 
     async def _pauses_of(self, last: _Last) -> Pauses:
         state, series = self._node.state, self._series(last)
