@@ -30,7 +30,9 @@ from appliance.state.alarms.availability import has_availability_name
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MIN
 from appliance.tsdb.encoding.columns import without_nan
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey
-from appliance.tsdb.query.pauses import (
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.summaries.pauses import (
     INTERVALS,
     Pauses,
     Spell,
@@ -39,8 +41,6 @@ from appliance.tsdb.query.pauses import (
     read_spell,
     spell_edges,
 )
-from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.series.row import Series
 from appliance.util.bounded_cache import BoundedCache
 
