@@ -166,7 +166,7 @@ class StandbyNode:
     async def state_hash(self) -> tuple[Position, bytes]:
         self.refuse()
 
-    async def silence_of(self, sensor: str, metric: str) -> NoReturn:
+    async def silence_of(self, sensor: str, metric: str, *, is_age_enough: bool = False) -> NoReturn:
         self.refuse()
 
     async def silence_warning(self, instances: object) -> str:

@@ -30,6 +30,7 @@ from appliance.state.alarms.availability import has_availability_name
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MIN
 from appliance.tsdb.encoding.columns import without_nan
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey
+from appliance.tsdb.query.iterator import mean_distance
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.summaries.pauses import (
@@ -42,6 +43,7 @@ from appliance.tsdb.query.summaries.pauses import (
     spell_edges,
 )
 from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.view import SeriesView
 from appliance.util.bounded_cache import BoundedCache
 
 SILENT_NS_MIN: Final = 300 * SECOND_NS
@@ -106,6 +108,11 @@ class _Device(Struct):
     """None until they are needed. The search is costly, and most series report in time."""
 
 
+def has_stopped(view: SeriesView, now_ns: int) -> bool:
+    """Return whether a series is so old that a page can show its age and no curve, without a read of its pauses."""
+    return view.reading_count > 0 and now_ns - view.last_time > max(DAY_NS, INTERVALS * mean_distance(view))
+
+
 class Liveness:
     def __init__(
         self, node: NodeParts, read: Callable[[Callable[[StoredReadings], Any]], Awaitable[Any]]
@@ -118,8 +125,11 @@ class Liveness:
         self._pauses: BoundedCache[SeriesKey, tuple[int, int, Pauses]] = BoundedCache(CACHE_BYTES_MAX)
         self._spells: BoundedCache[SeriesKey, tuple[int, Spell]] = BoundedCache(CACHE_BYTES_MAX)
 
-    async def silence_of(self, sensor: str, metric: str) -> Silence | None:
-        """Return why and since when a series is silent, or None if it is not. Raises NotApplied."""
+    async def silence_of(self, sensor: str, metric: str, *, is_age_enough: bool = False) -> Silence | None:
+        """Return why and since when a series is silent, or None if it is not. Raises NotApplied.
+
+        is_age_enough: the caller treats `old` like `overdue`, which spares the read of a series that has stopped.
+        """
         names = sensor, rolled_from(metric)[0]
         if (last := self._last_of(names)) is None:
             # All its readings may have been written ahead, and have run out.
@@ -128,6 +138,10 @@ class Liveness:
             return Silence("old", series.last_time, TIME_MIN) if series and has_ended else None
         if offline := await self._offline(last):
             return Silence("offline", offline.reading.seen_ns, last.seen_ns)
+        if is_age_enough and self._age_ns(last.seen_ns) > DAY_NS:
+            view = self._node.state.corrections.view_of(self._series(last))
+            if has_stopped(view, self._node.cluster_clock.wall_ns()) and not self.upload_interval_ns(*names):
+                return Silence("old", last.seen_ns, last.seen_ns)
         return await self._without_readings(last)
 
     async def outage_of(self, sensor: str, metric: str) -> Silence | None:

@@ -19,6 +19,7 @@ from starlette.requests import Request
 
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
+from appliance.node.reads.liveness import has_stopped
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.corrections import Corrections
@@ -194,9 +195,27 @@ class Curves:
         )
         return low if low == high else None
 
+    def _has_stopped(self, name: Name) -> bool:
+        state, now_ns = self._node.state, self._node.cluster_clock.wall_ns()
+        series = state.find_series(*name)
+        return series is not None and has_stopped(state.corrections.view_of(series), now_ns)
+
     async def _read(self, name: Name, begin_ms: int, day_ms: int | None) -> Curve:
         corrections = self._node.state.corrections.present
-        is_meter = Descriptions(self._node.state).describe(*name).kind is Kind.METER
+        kind = Descriptions(self._node.state).describe(*name).kind
+        if kind is Kind.MEASUREMENT and self._has_stopped(name):
+            return Curve(
+                begin_ms=begin_ms,
+                means=array("d", [math.nan] * WINDOW_COUNT),
+                rises=None,
+                silence_max=None,
+                is_switch=False,
+                constant=None,
+                today=None,
+                read_s=time.monotonic(),
+                corrections=corrections,
+            )
+        is_meter = kind is Kind.METER
         columns = {
             Aggregation.MEAN: [math.nan] * WINDOW_COUNT,
             Aggregation.COUNT: [0.0] * WINDOW_COUNT,

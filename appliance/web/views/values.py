@@ -72,7 +72,8 @@ class SeriesRow(DescribedSeries, kw_only=True):
         """Mark the row if its series is silent. heard_ms: the last reading on its tile, if it has one."""
         now_ms = node.cluster_clock.wall_ns() / MILLISECOND_NS
         with suppress(NotApplied):
-            found = await node.silence_of(self.sensor, self.metric)
+            is_state = self.kind is Kind.STATE or self.text is not UNSET
+            found = await node.silence_of(self.sensor, self.metric, is_age_enough=not is_state)
             if found and found.cause in ("offline", "invalid"):
                 self.silence = "offline" if found.cause == "offline" else "silent"
                 self.silence_since_ms = found.since_ns / MILLISECOND_NS
@@ -80,7 +81,7 @@ class SeriesRow(DescribedSeries, kw_only=True):
             age_ms = now_ms - (self.time_ms or now_ms)
             if self.silent_ms and self.text is UNSET:
                 is_silent = age_ms > self.silent_ms
-            elif found and found.cause == "old" and (self.kind is Kind.STATE or self.text is not UNSET):
+            elif found and found.cause == "old" and is_state:
                 # States and texts are often sent only when they change.
                 seen_ms = max(found.seen_ns / MILLISECOND_NS, heard_ms or 0)
                 is_silent = self.text is UNSET and now_ms - seen_ms > DAY_NS / MILLISECOND_NS

@@ -159,6 +159,15 @@ async def test_a_silence_that_an_older_version_announced_ends_only_with_a_readin
         assert await notes([node]) == ["Alarm thaw can ring again: freezer T is back"]
 
 
+@pytest.mark.parametrize(("step_h", "is_read"), [(1, False), (24, True)])
+async def test_a_page_marks_a_series_that_has_stopped_without_reading_it(step_h: int, is_read: bool) -> None:
+    async with memory_node() as node:
+        await node.store("room", "t", {NOW_NS - (30 + age * step_h) * HOUR_NS: 20.0 for age in range(9)})
+        with patch.object(liveness, "read_pauses", wraps=liveness.read_pauses) as read:
+            silence = await node.silence_of("room", "t", is_age_enough=True)
+        assert (read.called, silence is None) == (is_read, is_read)
+
+
 async def overdue_gaps(metric: str, times: list[int], values: list[float], batch_ns: int = 0) -> list[int]:
     """Replay readings, and return the minutes of each gap during which the node is certain of a silence."""
     shifted = np.array(times) - times[0] + NOW_NS

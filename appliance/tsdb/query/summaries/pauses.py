@@ -143,7 +143,9 @@ def _sampled(readings: SeriesReader, last: int) -> tuple[Times, Floats, Floats, 
                 long_rows.append((rows.begin, rows.lengths_ns / (rows.valid_count + rows.nan_count - 1)))
             yield stand_ins.ends(piece)
 
-    found = [(np.empty(0, np.int64), np.empty(0), np.empty(0), np.empty(0, np.bool_))]
+    found: list[tuple[Times, Values, Values, Mask]] = [
+        (np.empty(0, np.int64), np.empty(0), np.empty(0), np.empty(0, np.bool_))
+    ]
     for times, values in overlapping(pieces()):
         at = np.flatnonzero(np.diff(times // TICK_NS))
         found.append((times[at], times[at + 1] - times[at], values[at], values[at] == values[at + 1]))
