@@ -60,6 +60,39 @@
         enabled: true
         state: "{{ 'restarted' if (secret is changed or configuration is changed) and package is not changed else 'started' }}"
 
+- name: Join the hosts that are no members
+  hosts: raftberry
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  vars:
+    own: "{{ status.stdout | from_json | selectattr('name', 'eq', inventory_hostname) | first }}"
+    serving: "{{ ansible_play_hosts | map('extract', hostvars) | selectattr('cluster') | map(attribute='inventory_hostname') | list }}"
+  tasks:
+    - name: Ask each node, once its election is over
+      ansible.builtin.command: raftberry status -o json
+      register: status
+      changed_when: false
+      failed_when: false
+      check_mode: false
+      retries: 10
+      delay: 3
+      until: status.rc == 0 or status.stdout is search('"(founding|joining|removed|quarantined)"')
+    - name: Note its cluster, if that has a majority and this secret
+      ansible.builtin.set_fact:
+        cluster: "{{ 'id ' + own.cluster_id if status.rc == 0 and not own.alarms | select('match', 'secret:') | list else '' }}"
+    - name: Refuse to choose between two clusters
+      ansible.builtin.fail: { msg: "The hosts are in different clusters: see `sudo raftberry status` on them." }
+      when: serving | map('extract', hostvars, 'cluster') | unique | length > 1
+    # Without --discard-data, this fails on a node that has data or was removed. One in quarantine is rebuilt by itself.
+    - name: Join
+      ansible.builtin.command: raftberry join {{ serving[0] | quote }}
+      when: serving | length > 0 and not cluster and own.role != 'quarantined'
+      register: join
+      # A node does not answer for a moment when it enters its cluster.
+      until: join.rc != 3
+      changed_when: "'nothing was changed' not in join.stderr"
+
 - name: Upgrade, one node at a time
   hosts: raftberry
   become: true
@@ -100,3 +133,6 @@
     - name: Report a refused token
       ansible.builtin.fail: { msg: "{{ item }}" }
       loop: "{{ token.results | default([]) | selectattr('rc') | map(attribute='stderr') | list }}"
+    - name: Show the warnings, as of a token that has expired
+      ansible.builtin.debug: { msg: "{{ item }}" }
+      loop: "{{ token.results | default([]) | map(attribute='stderr') | select | list }}"

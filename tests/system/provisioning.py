@@ -9,6 +9,8 @@ import sys
 from itertools import pairwise
 from pathlib import Path
 
+import pytest
+
 from appliance.security.cluster_secret import load_authority
 from tests.process.support.nodes import ROOT, raftberry
 from tests.system.commands import enter, run
@@ -65,7 +67,6 @@ def with_ansible(house: House, package: str, newer: str) -> None:
         "ansible_ssh_args": f"-F none -i {folder}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null",
     }
     hosts = {name: {"ansible_host": house.network.addresses[name]} for name in PIS}
-    (folder / "hosts.json").write_text(json.dumps({"raftberry": {"hosts": hosts, "vars": variables}}))
 
     def boot(*names: str) -> None:
         for pi in house.boot(*names):
@@ -73,6 +74,7 @@ def with_ansible(house: House, package: str, newer: str) -> None:
             pi.write("/home/pi/.ssh/authorized_keys", (folder / "key.pub").read_text())
 
     def play(what: str) -> list[int]:
+        (folder / "hosts.json").write_text(json.dumps({"raftberry": {"hosts": hosts, "vars": variables}}))
         words = ("ansible-playbook", "-i", folder / "hosts.json", folder / "playbook.yml")
         output = run(*enter("pc", "env", "LC_ALL=C.UTF-8", f"ANSIBLE_HOME={folder}/ansible", *words))
         changes = [int(count) for count in re.findall(r"changed=(\d+)", output)]
@@ -94,6 +96,13 @@ def with_ansible(house: House, package: str, newer: str) -> None:
     boot("pi-2")
     assert [bool(count) for count in play("a wiped machine")] == [False, True, False]
     check_replaced(house, before)
+    hosts["pi-4"] = {"ansible_host": house.network.addresses["pi-4"]}
+    boot("pi-4")
+    assert all(play("a further machine"))
+    house.pis[0].sh("raftberry", "members", "remove", "pi-4")
+    with pytest.raises(AssertionError, match="--discard-data"):
+        play("a removed machine")
+    assert len(voters(house.pis[0])) == 3
     assert not any("rbt1_" in pi.journal() or "rbs1_" in pi.journal() for pi in house.pis)
 
 
@@ -138,7 +147,7 @@ def from_an_image(house: House, package: str) -> None:
 def main(package: str, newer: str) -> None:
     with House("provisioning/image", [*PIS, "pc", "image"]) as house:
         from_an_image(house, package)
-    with House("provisioning/ansible", [*PIS, "pc"]) as house:
+    with House("provisioning/ansible", [*PIS, "pc", "pi-4"]) as house:
         with_ansible(house, package, newer)
 
 
