@@ -379,10 +379,12 @@ class Liveness:
     async def _spell(self, last: _Last, words: tuple[float, ...]) -> Spell:
         """Return the run of `words` or NaN that a series ends with. While that goes on, only new readings are read."""
         key = self._series(last).key
-        time, spell = self._spells.get(key) or (last.time, None)
-        if time != last.time:
-            edges = await self._read(last, partial(spell_edges, first=time, last=last.time, words=words))
-            spell = spell if len(edges) == 1 else None
-        spell = spell or await self._read(last, partial(read_spell, last=last.time, words=words))
+        if kept := self._spells.get(key):
+            time, spell = kept
+            find_edges = partial(spell_edges, first=time, last=last.time, words=words)
+            if time == last.time or len(await self._read(last, find_edges)) == 1:
+                self._spells.put(key, (last.time, spell), _ENTRY_BYTES)
+                return spell
+        spell = await self._read(last, partial(read_spell, last=last.time, words=words))
         self._spells.put(key, (last.time, spell), _ENTRY_BYTES)
         return spell

@@ -184,3 +184,7 @@ async def test_offline_and_nan_are_reported_only_out_of_turn(
         await store(node, "pressure", times[is_on], np.full(is_on.sum(), 5.0))
         await node.checkpoint()
         assert await cause(node, "pressure") == (said if is_reported else None)
+        for values, goes_on in (([word], is_reported), ([1.0, word], False)):
+            await node.wait(MINUTE_NS)
+            await store(node, metric, node.wall_ns() + np.arange(len(values)), np.array(values))
+            assert await cause(node, "pressure") == (said if goes_on else None)

@@ -207,6 +207,7 @@ async def test_recorded_sensors_are_overdue_only_in_their_outages(name: str, out
     times, values = np.loadtxt(RECORDED / f"{name}.csv", str, delimiter=",", skiprows=1, unpack=True)
     times_ns = times.astype("datetime64[ns]").astype(np.int64)
     assert await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist()) == outages
+    # A first upload with five equal intervals would look like a timer that stops, so the batches are shorter.
     in_batches = await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist(), 3 * HOUR_NS)
     assert in_batches == outages
 
