@@ -95,7 +95,7 @@ def advise(
     found = search.solutions(refusal.remedies)
     solutions = [one for one in found if not one[1].loses_readings]
     lossy = [one for one in found if one[1].loses_readings]
-    lines = []
+    lines: list[str] = []
     is_doubtful = all(any(step.is_last_resort for step in steps) for steps, _ in solutions)
     if lossy and is_doubtful:
         lines += _describe_loss(*min(lossy, key=lambda one: one[1].lost_count))

@@ -153,7 +153,7 @@ def channels_beside(
         for index, stats in enumerate(table.columns)
         if may_be_epoch(stats, now_unix_nano=table.now_unix_nano) or _fits_format(stats, options)
     ]
-    return find_channels(layout, table, own, written + others, options)
+    return find_channels(layout, table, own, [*written, *others], options)
 
 
 def _fits_format(stats: ColumnStats, options: ImportOptions) -> bool:
