@@ -13,8 +13,8 @@ import numpy as np
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.head import Rows
+from appliance.tsdb.query.gaps.pauses import INTERVALS, LEARNED_NS, RECURRENCES
 from appliance.tsdb.query.reporting_intervals import TICK_NS
-from appliance.tsdb.query.summaries.pauses import INTERVALS, LEARNED_NS, RECURRENCES
 from appliance.tsdb.series.present_readings import distinct_rows
 from appliance.tsdb.series.stats import REF
 from appliance.tsdb.series.table import SeriesTable

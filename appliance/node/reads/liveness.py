@@ -30,10 +30,7 @@ from appliance.state.alarms.availability import has_availability_name
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MIN
 from appliance.tsdb.encoding.columns import without_nan
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey
-from appliance.tsdb.query.iterator import mean_distance
-from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.summaries.pauses import (
+from appliance.tsdb.query.gaps.pauses import (
     INTERVALS,
     Pauses,
     Spell,
@@ -42,6 +39,9 @@ from appliance.tsdb.query.summaries.pauses import (
     read_spell,
     spell_edges,
 )
+from appliance.tsdb.query.iterator import mean_distance
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.view import SeriesView
 from appliance.util.bounded_cache import BoundedCache

@@ -28,6 +28,7 @@ from appliance.tsdb.query.aggregate import (
     too_many_for_percentile,
 )
 from appliance.tsdb.query.caveats import DETAIL_SHARE, Caveats, Reason
+from appliance.tsdb.query.gaps.outages import state_outages
 from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX, held_windows
 from appliance.tsdb.query.history import History, Sources, statistic_as_readings
 from appliance.tsdb.query.iterator import backwards, mean_distance, read_descending, rechunk
@@ -47,7 +48,6 @@ from appliance.tsdb.query.spec import (
 )
 from appliance.tsdb.query.steps import Spreader
 from appliance.tsdb.query.summaries import stand_ins
-from appliance.tsdb.query.summaries.outages import state_outages
 from appliance.tsdb.query.totals import Totals
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 

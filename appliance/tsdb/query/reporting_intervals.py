@@ -20,7 +20,7 @@ import numpy as np
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.encoding.columns import Columns, Times
-from appliance.tsdb.query.held import Floats
+from appliance.tsdb.format.summaries import Floats
 from appliance.tsdb.query.iterator import mean_distance, overlapping
 from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite

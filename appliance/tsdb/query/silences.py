@@ -9,7 +9,7 @@ The rule for power: a value holds until the next reading, or until its device sa
 A value of 0 counts nothing anyway, so it holds for a day: an inverter at night leaves no gap and has its weight in a
 mean. That of a plug which reports only changes holds for a month.
 
-A state holds however long, unless its sensor repeats it by a timer (summaries/outages.py).
+A state holds however long, unless its sensor repeats it by a timer (gaps/outages.py).
 
 The lines of other series have no total to get wrong, and many are read once a day. So their silences follow from
 their reporting interval (reporting_intervals.py).
@@ -32,6 +32,7 @@ from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX, TI
 from appliance.tsdb.encoding.columns import Columns, Times, without_nan
 from appliance.tsdb.format.summaries import Mask, Summaries
 from appliance.tsdb.query.caveats import Caveats, Doubts, Reason
+from appliance.tsdb.query.gaps.outages import HELD_NS, Outage, state_outages
 from appliance.tsdb.query.held import Floats
 from appliance.tsdb.query.history import History, Part
 from appliance.tsdb.query.iterator import overlapping, rechunk
@@ -39,7 +40,6 @@ from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.reporting_intervals import TICK_NS, ReportingIntervals
 from appliance.tsdb.query.series_reader import SeriesReader, Usable, all_of
 from appliance.tsdb.query.summaries import stand_ins
-from appliance.tsdb.query.summaries.outages import HELD_NS, Outage, state_outages
 from appliance.tsdb.query.summaries.reading import Use
 from appliance.tsdb.query.windows import WindowGrid
 

@@ -17,9 +17,9 @@ from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections
 from appliance.tsdb.encoding.columns import Times, Values
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.caveats import Caveats
+from appliance.tsdb.query.gaps.outages import Outage
 from appliance.tsdb.query.reporting_intervals import SilenceLimits
 from appliance.tsdb.query.series_reader import OfflineSign
-from appliance.tsdb.query.summaries.outages import Outage
 
 QUERY_CHUNK_READINGS: Final = 8_192
 """The most readings of one chunk of a result: 128 KiB."""

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.query.gaps.outages import HELD_NS, RARE_PAUSES, SAMPLE_READINGS, longest_pause_ns
 from appliance.tsdb.query.silences import BUSY_NS
 from appliance.tsdb.query.spec import QuerySpec
-from appliance.tsdb.query.summaries.outages import HELD_NS, RARE_PAUSES, SAMPLE_READINGS, longest_pause_ns
 from appliance.web.views.store_reads import read_chunks
 
 

@@ -23,8 +23,8 @@ from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.query.gaps.outages import Outage
 from appliance.tsdb.query.spec import QuerySpec
-from appliance.tsdb.query.summaries.outages import Outage
 from appliance.web.views.names import Name
 from appliance.web.views.store_reads import as_previewed, in_milliseconds, read_chunks, read_reported
 from appliance.web.views.values import as_json_number

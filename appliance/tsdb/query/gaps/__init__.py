@@ -1,0 +1,1 @@
+"""Tells the usual pauses of a sender from its outages."""
