@@ -98,7 +98,7 @@ class AccessService(Service):
             token=_token(record), changed=result["changed"], warning=self._warning(record)
         )
 
-    def _warning(self, record: CreateToken) -> str:
+    def _warning(self, record: command_pb2.CreateToken) -> str:
         clock = self._node.cluster_clock
         if expired := expired_text([record], clock.wall_ns()):
             return expired
