@@ -175,7 +175,10 @@ def _read_file(
             on_progress=show,
         )
     return SourceSummary(
-        report.row_count, tuple(describe_file(source_name(file), report)), report.plans, (report.bad,)
+        report.row_count,
+        tuple(describe_file(source_name(file), report)),
+        report.plans,
+        (report.bad, *report.bad_channel_times),
     )
 
 
@@ -224,7 +227,10 @@ def _read_workbook(
     rows = sum(table.row_count for table in report.tables.values())
     plans = tuple(plan for table in report.tables.values() for plan in table.plans)
     return SourceSummary(
-        rows, tuple(describe_workbook(name, report)), plans, tuple(one.bad for one in report.tables.values())
+        rows,
+        tuple(describe_workbook(name, report)),
+        plans,
+        tuple(bad for one in report.tables.values() for bad in (one.bad, *one.bad_channel_times)),
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 from appliance.times.text import format_time
@@ -25,9 +26,12 @@ ROW_CHARACTERS_MAX: Final = 100
 class Conflicting(FileRefused):
     """Rows have different values for one series and time. A dry run with `trace` finds those of the first conflict."""
 
-    def __init__(self, text: str, *remedies: Remedy, conflicts: Conflicts, names: tuple[str, str]) -> None:
+    def __init__(
+        self, text: str, *remedies: Remedy, conflicts: Conflicts, names: tuple[str, str], has_channels: bool
+    ) -> None:
         super().__init__(text, *remedies)
         self.trace = Trace(names, int(conflicts.earlier.times[0]))
+        self._has_channels = has_channels
         self._is_one_time = len(set(conflicts.earlier.times.tolist())) == 1
 
     def explanation(self) -> list[str]:
@@ -50,6 +54,8 @@ class Conflicting(FileRefused):
                 "they count parts of a day, or the times are rounded, put exact times in their place"
             )
         shown = (f"  {one.source}, line {one.line}: {one.text[:ROW_CHARACTERS_MAX]!r}" for one in rows[:3])
+        if self._has_channels:
+            cause += ". If a further column of times is only a note, give it to --leave-out"
         return [*shown, cause]
 
 
@@ -71,6 +77,7 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
             *conflict_remedies(collected, tables),
             conflicts=conflicts,
             names=collected.series[conflicts.earlier.series[0]].key[:2],
+            has_channels=any(one.layout is other.layout for one, other in pairwise(tables)),
         )
     lines = [
         f"  warning: {counted(conflicts.total, 'reading is', 'readings are')} left out, because a later one "

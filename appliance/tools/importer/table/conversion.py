@@ -181,9 +181,10 @@ class ChannelConverter:
         self.plan = plan
         self.row_count = 0
         # Releases imported such files whatever the further columns of times held, so these refuse none.
+        self.bad_times = BadCells(skips=True)
         self._untimed = BadCells(skips=True)
         self._converters = [
-            Converter(one, options, file_sensor, collected, bad, origins, self._untimed if number else bad)
+            Converter(one, options, file_sensor, collected, bad, origins, self.bad_times if number else bad)
             for number, one in enumerate(plan.channels)
             if one.columns.values
         ]
@@ -209,10 +210,10 @@ class ChannelConverter:
     def finish(self) -> Iterator[str]:
         for converter in self._converters:
             yield from converter.finish()
-        if self._untimed.count:
+        if count := self.bad_times.count + self._untimed.count:
             yield (
-                f"warning: {self._untimed.count} rows of channels have no time that can be read, and are left out, "
-                f"such as {self._untimed.listed[0]}"
+                f"warning: {count} rows of channels have no time that can be read, and are left out, "
+                f"such as {(self.bad_times.listed or self._untimed.listed)[0]}"
             )
 
 

@@ -75,6 +75,9 @@ class TableReport(Struct, frozen=True):
 
     zero_count: int
     bad: BadCells
+    bad_channel_times: tuple[BadCells, ...]
+    """The unreadable times of further channels, which are left out without --skip-bad too."""
+
     notes: tuple[str, ...]
     """Further things that the user should know."""
 
@@ -243,6 +246,7 @@ class _TableReader:
             first.rows_above + sum(survey.rows_left_out for survey in self._surveys.values()),
             self._zero_count,
             conversion.bad,
+            tuple(one.bad_times for one in converters if isinstance(one, ChannelConverter)),
             tuple(filter(None, notes)),
         )
 
