@@ -22,6 +22,7 @@ from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.founding.by_secret import SecretJoiner, cluster_at
 from appliance.daemon.founding.preparing import list_problems
+from appliance.daemon.founding.unused import shows_use
 from appliance.daemon.joining import (
     Intent,
     Joiner,
@@ -396,13 +397,15 @@ class Lifecycle:
             return ""
         self._check_expendable(is_discarding=is_discarding)
         own_host = advertised_host or await self._find_host()
+        # A playbook joins by the secret, and nobody reads there which settings end.
+        keeps_settings = not invite and self.parts is not None and shows_use(self.parts.core.state)
         intent = replace(
             new_intent(self.rng, self.config.new_name, own_host),
             host=name,
             port=port,
             invite=invite,
             carries_wired=not is_discarding,
-            keeps_data=is_discarding and self._may_hold_data(),
+            keeps_data=keeps_settings or (is_discarding and self._may_hold_data()),
             displaced=None if present is None else asdict(present),
         )
         write_intent(self.config.data, intent)
@@ -410,9 +413,15 @@ class Lifecycle:
         self._may_have_sent_join = False
         log.info("joining host=%s port=%d", name, port)
         self.restart()
+        return self._join_remark(intent, is_discarding=is_discarding)
+
+    def _join_remark(self, intent: Intent, *, is_discarding: bool) -> str:
+        remarks = []
+        if not is_discarding and self.parts is not None:
+            remarks.append(_lost_settings_text(self.parts.core.state))
         if intent.keeps_data:
-            return _set_aside_text(self.config.data / discarded_name(MemberId(intent.member_id)))
-        return "" if is_discarding or self.parts is None else _lost_settings_text(self.parts.core.state)
+            remarks.append(_set_aside_text(self.config.data / discarded_name(MemberId(intent.member_id))))
+        return "; ".join(filter(None, remarks))
 
     def _is_member_of(self, cluster: FounderResponse) -> bool:
         """Return whether this node takes part in that cluster, or is blank and about to."""

@@ -81,6 +81,25 @@ def test_a_used_device_becomes_the_first_member(cluster: Cluster, tmp_path: Path
     assert not re.search("secret|initial_members", first.problems())
 
 
+@pytest.mark.long
+def test_a_join_by_the_secret_deletes_no_settings(cluster: Cluster) -> None:
+    first, second, _ = cluster
+    with Node(second.name, second.data, secured=True) as alone:
+        alone.serve()
+        alone.command("alarm", "set", "thaw", "freezer/t", "--above", "0")
+    listed, first.initial_members = first.initial_members, f"n1={first.peer_address}"
+    first.serve()
+    first.command("write", "hall", "bar", "1")
+    first.kill()
+    first.initial_members = listed
+    first.serve()
+    second.serve()
+    said = second.command("join", "n1", *PATIENT).stderr
+    (folder,) = second.data.glob("discarded.*")
+    assert "own alarms end with the join" in said
+    assert str(folder) in second.problems()
+
+
 def test_only_a_listed_device_with_the_secret_gets_in(cluster: Cluster, tmp_path: Path) -> None:
     first, second, third = cluster
     listed = first.initial_members

@@ -46,7 +46,7 @@ def is_unused(directory: DataDirectory) -> bool:
         _, plan = recover(directory.journal, directory.store)
         with directory.store.snapshot() as checkpoint:
             state = state_with_log(checkpoint, directory.journal, directory.store.page_bytes())
-        return not (_shows_use(state) or _has_logged_use(directory, plan.anchor.index + 1))
+        return not (shows_use(state) or _has_logged_use(directory, plan.anchor.index + 1))
     except (CorruptData, DataDirectoryRefused):
         return False
 
@@ -63,7 +63,7 @@ def start_anew(directory: DataDirectory) -> None:
     )
 
 
-def _shows_use(state: StateMachine) -> bool:
+def shows_use(state: StateMachine) -> bool:
     access = state.access
     return bool(
         state.configuration.last_number > 1
