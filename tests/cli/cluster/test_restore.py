@@ -15,7 +15,7 @@ from appliance.cli.cluster import backup
 from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId
 from appliance.node.recovery.backup_file import BackupReader
-from appliance.node.recovery.own_member import record_location
+from appliance.node.recovery.own_member import own_member, record_location
 from appliance.node.recovery.restoring import give, opened_for_its_owner
 from appliance.security.kept import restore_advice
 from appliance.security.keyring import Keyring
@@ -203,6 +203,21 @@ def test_only_a_restore_over_the_own_member_with_its_ca_supersedes(restore_over,
     if case == "own":
         assert restore_over("--keep-ca").status == 0
         assert stored_identity(data).member_id_in(old.cluster_id) == old.member_id
+
+
+def test_a_started_copy_is_no_own_member_while_its_original_exists(restore_over, tmp_path):
+    def is_own_after_start(data: Path) -> bool:
+        with DataDirectory.open_as_found(data) as directory:
+            directory.bind(machine_id())
+            record_location(directory)
+        return own_member(data, machine_id()) is not None
+
+    original = (tmp_path / "data").rename(tmp_path / "Küche 1:a")
+    assert is_own_after_start(original)
+    copy = shutil.copytree(original, tmp_path / "copy", symlinks=True)
+    assert not is_own_after_start(copy)
+    shutil.rmtree(original)
+    assert is_own_after_start(copy)
 
 
 @pytest.mark.parametrize("has_new_ca", [False, True])
