@@ -10,8 +10,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.times.nanoseconds import TIME_MIN
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.format.summaries import Floats
 from appliance.tsdb.head import Rows
 from appliance.tsdb.query.gaps.pauses import INTERVALS, LEARNED_NS, RECURRENCES
 from appliance.tsdb.query.reporting_intervals import TICK_NS
@@ -22,8 +23,17 @@ from appliance.tsdb.series.table import SeriesTable
 UPLOAD_SPEED: Final = 60
 """Requests whose readings advance this much faster than the clock are one upload, unless they go on for a minute."""
 
-_ARRIVAL: Final = np.dtype([("at", np.int64), ("newest", np.int64), ("seen", np.int64), ("due", np.int64)])
-"""A series' last separate arrival and its newest reading then, the last that was not its first, and its next check."""
+_ARRIVAL: Final = np.dtype(
+    [
+        ("ref", np.int64),
+        ("at", np.int64),  # The last separate arrival, or 0.
+        ("newest", np.int64),  # The time of the newest reading then.
+        ("seen", np.int64),  # The last arrival that was a sign of life.
+        ("due", np.int64),  # Until then, arrivals are not looked at.
+        ("waits", np.float64, 1 + RECURRENCES),  # For batches: the latest, then the longest of the week.
+        ("wait_ends", np.int64, 1 + RECURRENCES),
+    ]
+)
 
 
 class LateWrite(NamedTuple):
@@ -39,8 +49,8 @@ class LateArrivals:
         self._series = series
         self._keys = series.stats.keys
         self._by_row = np.zeros(0, _ARRIVAL)
-        self._waits: dict[int, list[tuple[int, int]]] = {}
-        """By row, the length and the end of waits for a batch: the latest, and then the longest of the week."""
+        self.since_ns = TIME_MAX
+        """When the first write came. What arrived before a restart or a snapshot is not known."""
 
     def seen_ns(self, row: int) -> int:
         """Return when the last arrival came that proved a series' sender alive, or TIME_MIN."""
@@ -50,15 +60,19 @@ class LateArrivals:
     def upload_interval_ns(self, row: int, seen_ns: int) -> int:
         """Return the wait for a batch that is usual for a sender which was last seen then, or 0."""
         self._fit_table()
-        waits = self._waits.get(row, [(0, 0)])
-        latest_ns, ended_ns = waits[0]
-        lengths = sorted([0] * RECURRENCES + [length for length, end in waits if seen_ns - end < LEARNED_NS])
+        waits, ends = self._by_row["waits"][row].tolist(), self._by_row["wait_ends"][row].tolist()
+        latest_ns, ended_ns = waits[0], ends[0]
+        lengths = sorted(
+            length if seen_ns - end < LEARNED_NS else 0 for length, end in zip(waits, ends, strict=True)
+        )
         # A sender that goes on after its backlog had an outage, and no habit.
         has_gone_on = seen_ns - ended_ns > latest_ns // INTERVALS
-        return max(lengths[-RECURRENCES], 0 if has_gone_on else latest_ns)
+        return int(max(lengths[-RECURRENCES], 0 if has_gone_on else latest_ns))
 
     def before_one(self, row: int, time: int, now_ns: int) -> LateWrite | None:
         """Do as `before`, for one reading."""
+        if self.since_ns == TIME_MAX:
+            self.since_ns = now_ns
         if time >= now_ns - TICK_NS:
             return None
         self._fit_table()
@@ -68,6 +82,8 @@ class LateArrivals:
 
     def before(self, rows: Rows, times: Times, now_ns: int) -> LateWrite | None:
         """Return what `after` needs once these readings are written, or None if they tell nothing new."""
+        if self.since_ns == TIME_MAX:
+            self.since_ns = now_ns
         if times.min(initial=now_ns) >= now_ns - TICK_NS:
             return None
         self._fit_table()
@@ -94,6 +110,7 @@ class LateArrivals:
         has_advanced = newest > before
         is_separate = has_advanced & (np.abs(now_ns - last["at"]) >= needed)
         is_alive = is_separate & (before > self._import_ends(rows))
+        self._by_row["ref"][rows] = self._series.stats.array[REF][rows]
         self._by_row["at"][rows[is_separate]] = now_ns
         self._by_row["newest"][rows[is_separate]] = newest[is_separate]
         self._by_row["seen"][rows[is_alive]] = now_ns
@@ -106,9 +123,17 @@ class LateArrivals:
         first_new = np.maximum(oldest, before).astype(np.float64)
         waits = np.minimum(gaps - (first_new - before), np.where(is_known, gaps, newest - first_new))
         has_waited = is_alive & (waits > TICK_NS)
-        for row, wait_ns in zip(rows[has_waited].tolist(), waits[has_waited].tolist(), strict=True):
-            earlier = sorted(one for one in self._waits.get(row, ()) if now_ns - one[1] < LEARNED_NS)
-            self._waits[row] = [(int(wait_ns), now_ns), *earlier[-RECURRENCES:]]
+        if has_waited.any():
+            self._add_waits(rows[has_waited], waits[has_waited], now_ns)
+
+    def _add_waits(self, rows: Rows, latest: Floats, now_ns: int) -> None:
+        """Give each series its latest wait, in place of the shortest or of one that is too old."""
+        ends = self._by_row["wait_ends"][rows]
+        waits = np.where(now_ns - ends < LEARNED_NS, self._by_row["waits"][rows], 0)
+        shortest = np.lexsort((ends, waits))[:, 0]
+        for column, new in ((self._by_row["waits"], latest), (self._by_row["wait_ends"], now_ns)):
+            column[rows, shortest] = column[rows, 0]
+            column[rows, 0] = new
 
     def _import_ends(self, rows: Rows) -> Times | int:
         """Return the newest imported time of each series, or TIME_MIN, which a series without readings has too."""
@@ -119,15 +144,12 @@ class LateArrivals:
     def _fit_table(self) -> None:
         """Follow the table of series when it has grown, or was packed."""
         stats = self._series.stats
-        if self._keys is not stats.keys:
-            earlier, waits = self._by_row, self._waits
-            self._by_row, self._waits = np.zeros(stats.count, _ARRIVAL), {}
-            for old in np.flatnonzero(earlier["at"]).tolist():
-                if (row := self._series.rows.get(self._keys[old])) is not None:
-                    self._by_row[row] = earlier[old]
-                    self._waits[row] = waits.get(old, [(0, 0)])
-            self._keys = stats.keys
-        if len(self._by_row) < stats.count:
-            self._by_row = np.append(
-                self._by_row, np.zeros(stats.array.shape[1] - len(self._by_row), _ARRIVAL)
-            )
+        if self._keys is stats.keys and len(self._by_row) >= stats.count:
+            return
+        refs = stats.array[REF, : stats.count]
+        known = self._by_row[self._by_row["at"] != 0]
+        known = known[np.isin(known["ref"], refs)]
+        self._keys = stats.keys
+        # Pages of zeros take no memory until a late series writes to them.
+        self._by_row = np.zeros(stats.array.shape[1], _ARRIVAL)
+        self._by_row[refs.searchsorted(known["ref"])] = known

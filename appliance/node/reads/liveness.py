@@ -120,7 +120,6 @@ class Liveness:
         """Begin with empty caches. read: runs a function in the pool, on a snapshot that it takes at once."""
         self._node = node
         self._read_stored = read
-        self._started_ns = node.cluster_clock.wall_ns()
         self._devices: BoundedCache[tuple[str, ...], _Device] = BoundedCache(CACHE_BYTES_MAX)
         self._pauses: BoundedCache[SeriesKey, tuple[int, int, Pauses]] = BoundedCache(CACHE_BYTES_MAX)
         self._spells: BoundedCache[SeriesKey, tuple[int, Spell]] = BoundedCache(CACHE_BYTES_MAX)
@@ -177,10 +176,10 @@ class Liveness:
             return 0
         instances = (state.alarms.instances.get((name, sensor, metric)) for name in state.alarms.rules)
         logged_ns = max((one.upload_interval_ns for one in filter(None, instances)), default=0)
-        seen_ns = state.late_arrivals.upload_interval_ns(self._series(last).row, last.seen_ns)
-        # The log has what was known before this node started.
-        knows_better = last.seen_ns - self._started_ns > INTERVALS * logged_ns
-        return seen_ns if knows_better else max(seen_ns, logged_ns)
+        observed_ns = state.late_arrivals.upload_interval_ns(self._series(last).row, last.seen_ns)
+        # The log has what was known before a restart or a snapshot.
+        has_observed_enough = last.seen_ns - state.late_arrivals.since_ns > INTERVALS * logged_ns
+        return observed_ns if has_observed_enough else max(observed_ns, logged_ns)
 
     async def _without_readings(self, last: _Last) -> Silence | None:
         """Return the silence of a series whose device does not say that it is offline."""
@@ -238,10 +237,14 @@ class Liveness:
         # A device that never says `online` was so at its last reading. `unavailable` is none.
         since_ns = spell.begin if offline.reading == last else max(spell.begin, last.seen_ns)
         pauses = await self._pauses_of(last)
+        pause_ns = 0.0
+        if since_ns > spell.begin + TOGETHER_NS and math.isfinite(pauses.limit_ns):
+            # Without an `online` no spell ever ends, so only the readings show the nights.
+            pause_ns = pauses.usual_ns
+        elif math.isfinite(await self._limit_ns(last, may_rest=False)):
+            pause_ns = pauses.interval_ns
         # One in deep sleep is offline between any two readings, so it must have missed one.
-        sleep_ns = (
-            1.5 * pauses.interval_ns if math.isfinite(await self._limit_ns(last, may_rest=False)) else 0
-        )
+        sleep_ns = 1.5 * pause_ns
         if (
             self._age_ns(since_ns) < max(spell.limit_ns, TELL_AFTER_NS)
             or self._age_ns(last.seen_ns) < sleep_ns
@@ -358,10 +361,8 @@ class Liveness:
             time, kept_count, pauses = kept
             # What was learned before the last reading may excuse a silence, but must not prove one.
             is_in_time = self._age_ns(last.seen_ns) <= max(pauses.interval_ns * 2, SILENT_NS_MIN)
-            if (is_in_time and abs(last.time - time) < LIMIT_KEPT_NS) or (time, kept_count) == (
-                last.time,
-                count,
-            ):
+            is_unchanged = (time, kept_count) == (last.time, count)
+            if is_unchanged or (is_in_time and abs(last.time - time) < LIMIT_KEPT_NS):
                 return pauses
         if state.corrections.view_of(series).reading_count <= INTERVALS:
             # The count is an upper bound, so the store need not be read.

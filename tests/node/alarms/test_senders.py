@@ -9,6 +9,9 @@ from typing import NamedTuple
 import numpy as np
 import pytest
 
+from appliance.state.alarms.operations import set_alarm, set_upload_intervals
+from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.late_arrivals import LateArrivals
 from appliance.state.operations import delete_series
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.encoding.batch import Batch, name_id
@@ -188,3 +191,33 @@ async def test_offline_and_nan_are_reported_only_out_of_turn(
             await node.wait(MINUTE_NS)
             await store(node, metric, node.wall_ns() + np.arange(len(values)), np.array(values))
             assert await cause(node, "pressure") == (said if goes_on else None)
+
+
+async def test_a_snapshot_leaves_a_batch_sender_its_logged_interval() -> None:
+    times = NOW_NS + timer(60, 7)
+    async with memory_node() as node:
+        await replay(node, "pressure", times, np.full(len(times), 5.0), batch_ns=HOUR_NS)
+        await node.commit(set_alarm(Rule("high", "sensor", "pressure", Condition.ABOVE, 8.0, 8.0)))
+        await node.commit(set_upload_intervals([(("high", "sensor", "pressure"), HOUR_NS)]))
+        # The state of a snapshot knows no arrivals.
+        tables = node.state._tables
+        tables.late_arrivals = LateArrivals(tables.series)
+        await node.wait(50 * MINUTE_NS)
+        assert await cause(node, "pressure") is None
+        # The interval is dropped once the sender has held nothing back for long.
+        for _ in range(7):
+            await store(node, "pressure", np.array([node.wall_ns()]), np.array([5.0]))
+            await node.wait(HOUR_NS)
+        assert node._liveness.upload_interval_ns("sensor", "pressure") == 0
+
+
+async def test_a_device_that_says_offline_at_each_dusk_and_never_online_is_in_turn() -> None:
+    times = each(DAYS, timer(60, 10))
+    begin = NOW_NS - times[-1] - MINUTE_NS
+    async with memory_node() as node:
+        await store(node, "pressure", begin + times, np.full(len(times), 5.0))
+        await store(node, "online", begin + DAYS + 10 * HOUR_NS, np.zeros(len(DAYS)))
+        await node.wait(14 * HOUR_NS)
+        assert await cause(node, "pressure") is None
+        await node.wait(8 * HOUR_NS)
+        assert await cause(node, "pressure") == "offline"

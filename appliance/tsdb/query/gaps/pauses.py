@@ -43,6 +43,9 @@ class Pauses(NamedTuple):
     interval_ns: float = 0
     """The median interval."""
 
+    usual_ns: float = 0
+    """The longest pause that recurs."""
+
     limit_ns: float = math.inf
     """The silence that proves an outage while the value keeps changing. Infinite if the sender is not regular."""
 
@@ -84,6 +87,7 @@ def read_pauses(readings: SeriesReader, last: int, value: float, *, rests_at_zer
     alike = magnitudes <= (idle_max if is_idle else math.inf)
     return Pauses(
         _median(lengths),
+        usual_ns,
         limit_ns if is_regular else math.inf,
         bool(is_idle or is_counter or is_switch),
         _sends_at_rest(lengths[alike], repeats[alike]),
