@@ -73,7 +73,10 @@ class SeriesRow(DescribedSeries, kw_only=True):
         now_ms = node.cluster_clock.wall_ns() / MILLISECOND_NS
         with suppress(NotApplied):
             is_state = self.kind is Kind.STATE or self.text is not UNSET
-            found = await node.silence_of(self.sensor, self.metric, is_age_enough=not is_state)
+            # The heartbeat of a device excuses an old value, such as a set point.
+            is_device_old = heard_ms is not None and now_ms - heard_ms > DAY_NS / MILLISECOND_NS
+            is_age_enough = is_device_old and not is_state
+            found = await node.silence_of(self.sensor, self.metric, is_age_enough=is_age_enough)
             if found and found.cause in ("offline", "invalid"):
                 self.silence = "offline" if found.cause == "offline" else "silent"
                 self.silence_since_ms = found.since_ns / MILLISECOND_NS
