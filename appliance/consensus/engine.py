@@ -200,9 +200,9 @@ class Engine:
             self._deferral.tick()
             self._heartbeat_skipped_followers()
         due_ns = self._next_tick_ns()
-        if is_stalled and not core.is_leader:
+        if is_stalled and not core.is_leader and due_ns <= self._replica.now_ns():
             # A node that cannot store its vote does not campaign. It checks again after a heartbeat period.
-            due_ns = max(due_ns, self._replica.now_ns() + self._replica.options.heartbeat_ns)
+            due_ns = self._replica.now_ns() + self._replica.options.heartbeat_ns
         self._schedule_tick(due_ns)
 
     def _is_cluster_idle(self) -> bool:
