@@ -83,6 +83,9 @@ class Client:
         self._count = 0
         self._revisions: dict[str, int] = {}
         self._waiting: list[_Request] = []
+        self._retry_count = 0
+        """The writes that wait for their next attempt. The history does not have them yet."""
+
         self._level = features.FIRST
         self._repeatable: deque[Write] = deque(maxlen=REPEATED_MAX)
         self.is_stopped = False
@@ -99,7 +102,7 @@ class Client:
 
     @property
     def is_busy(self) -> bool:
-        return bool(self._waiting)
+        return bool(self._waiting or self._retry_count)
 
     # one burst after the other ---------------------------------------------------------------------------
 
@@ -241,6 +244,10 @@ class Client:
 
         self._ask(process, partial(self._submit, process, operation), answered)
 
+    def _retry(self, attempted: Attempted, operation: Sent, key: str, attempts: int) -> None:
+        self._retry_count -= 1
+        self._attempt(attempted, operation, key, attempts)
+
     def _submit(self, process: Process, sent: Sent, deadline_ns: int, request: _Request) -> None:
         operation = sent.operation(process) if isinstance(sent, Write) else sent
         process.core.submit(operation, deadline_ns, partial(self._answer, request))
@@ -266,9 +273,10 @@ class Client:
         is_over = isinstance(answer, ConditionFailed) or self.is_stopped or attempts == 0
         if not is_over and (is_void or operation.sequence):
             self._history.counts["retried"] += 1
+            self._retry_count += 1
             self._schedule.after(
                 self._rng.randint(1, 200) * MILLISECOND_NS,
-                lambda: self._attempt(attempted, operation, key, attempts),
+                partial(self._retry, attempted, operation, key, attempts),
             )
             return
         if attempted.is_in_doubt:
