@@ -112,9 +112,9 @@ def test_a_migrated_influxdb_gives_the_same_answers(start_cluster, influxdb: str
             for line in re.findall(r"^ +sudo raftberry (.+)", section, re.MULTILINE)
         )
         assert re.findall(r"the counts match the server's: (\d+)", said) == ["100", "30", "20"], said
-        assert [one.rpartition("those tags: ")[2] for one in re.findall("warning.*", said)] == [
-            "sensor.hall °C"
-        ]
+        about_policy, about_tags = re.findall("warning.*", said)
+        assert "only requests that name the policy daily will reach it" in about_policy
+        assert about_tags.endswith("those tags: sensor.hall °C")
         compare()
         for server in servers:
             write(server, 19)
