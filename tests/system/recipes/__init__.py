@@ -1,1 +1,1 @@
-"""The recipes of docs/operating.md, typed on systemd machines. Run by script/check recipes."""
+"""The recipes of the manual, typed on systemd machines. Run by script/check recipes."""

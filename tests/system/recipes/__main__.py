@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import time
 
+from tests.system.recipes.from_secret import SECRET_RECIPES, SecretRecipes
 from tests.system.recipes.house import DiskHouse
 from tests.system.recipes.manual import Manual
 from tests.system.recipes.recipes import RECIPES, Recipes
@@ -15,22 +16,30 @@ def main() -> None:
     parser.add_argument("recipes", nargs="*")
     parser.add_argument("--megabytes", type=int, default=500)
     options = parser.parse_intermixed_args()
-    if unknown := set(options.recipes) - set(RECIPES):
-        parser.error(f"there is no recipe {min(unknown)}, only {', '.join(RECIPES)}")
-    with DiskHouse() as house:
-        manual = Manual(house.results / "typed.txt")
-        recipes = Recipes(house, manual, options.megabytes)
-        for name, members in RECIPES.items():
-            if name in (options.recipes or RECIPES):
-                print(name, flush=True)
-                began_s = time.time()
-                recipes.arrange(members)
-                getattr(recipes, name)()
-                print(
-                    f"  all {recipes.check():,} readings are there, after {time.time() - began_s:.0f} s",
-                    flush=True,
-                )
-    assert options.recipes or not manual.untyped, f"never typed: {sorted(manual.untyped)}"
+    known = RECIPES | SECRET_RECIPES
+    if unknown := set(options.recipes) - set(known):
+        parser.error(f"there is no recipe {min(unknown)}, only {', '.join(known)}")
+    for folder, kind, table, passage in (
+        ("invited", Recipes, RECIPES, ("operating.md", "Backups", "A new router")),
+        ("secret", SecretRecipes, SECRET_RECIPES, ("provisioning.md", "The secret", "Why a device waits")),
+    ):
+        chosen = [name for name in table if name in (options.recipes or known)]
+        if not chosen:
+            continue
+        with DiskHouse(f"recipes/{folder}") as house:
+            manual = Manual(house.results / "typed.txt", *passage)
+            recipes = kind(house, manual, options.megabytes)
+            for name in chosen:
+                _run(recipes, name, table[name])
+        assert len(chosen) < len(table) or not manual.untyped, f"never typed: {sorted(manual.untyped)}"
+
+
+def _run(recipes: Recipes, name: str, members: tuple[str, ...]) -> None:
+    print(name, flush=True)
+    began_s = time.time()
+    recipes.arrange(members)
+    getattr(recipes, name)()
+    print(f"  all {recipes.check():,} readings are there, after {time.time() - began_s:.0f} s", flush=True)
 
 
 if __name__ == "__main__":

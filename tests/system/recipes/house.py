@@ -16,13 +16,14 @@ from tests.system.house.machines import Machine, wait_until
 
 DATA: Final = "/var/lib/raftberry"
 NAS: Final = "nas"
+FIVE_PIS: Final = (*PIS, "pi-4", "pi-5")
 
 
 class DiskHouse(House):
     """All machines share pi's home folder, which stands for carrying files between them."""
 
-    def __init__(self) -> None:
-        super().__init__("recipes", [*PIS, NAS, "devices"])
+    def __init__(self, results: str) -> None:
+        super().__init__(results, [*FIVE_PIS, NAS, "devices"])
         self._installed = self.installed_layer(NAS)
         self.home = self.folder / "home"
         self.home.mkdir()

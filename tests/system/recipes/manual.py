@@ -11,22 +11,23 @@ from tests.process.support.nodes import ROOT
 from tests.system.house.machines import Machine
 from tests.system.house.terminal import type_at_terminal
 
-PAGE: Final = ROOT / "docs/operating.md"
 _BLOCK_COMMAND: Final = re.compile(r"^    ((?:sudo|raftberry) .*)", re.MULTILINE)
 _ASKS: Final = re.compile(r"sudo raftberry (restore |import |recover$)")
 
 
 class Manual:
-    def __init__(self, transcript: Path) -> None:
-        page = PAGE.read_text()
-        recipes = page[page.index("\n## Backups\n") : page.index("\n## A new router\n")]
+    def __init__(self, transcript: Path, name: str, first: str, end: str) -> None:
+        """Read a page of the manual from the heading `first` up to the heading `end`."""
+        self._name = name
+        page = (ROOT / "docs" / name).read_text()
+        recipes = page[page.index(f"\n## {first}\n") : page.index(f"\n## {end}\n")]
         self.untyped = set(_BLOCK_COMMAND.findall(recipes))
         self._commands = self.untyped | set(re.findall(r"`(sudo [^`]+)`", recipes))
         self._transcript = transcript
 
     def type(self, pi: Machine, line: str, **placeholders: str) -> str:
         """Type a command of the manual, with words such as FILE filled in, and return its output."""
-        assert line in self._commands, f"{PAGE.name} does not say: {line}"
+        assert line in self._commands, f"{self._name} does not say: {line}"
         self.untyped.discard(line)
         return self.type_any(pi, " ".join(placeholders.get(word, word) for word in line.split()))
 

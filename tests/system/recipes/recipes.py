@@ -38,13 +38,16 @@ class Recipes:
         self._house, self._pis, self._manual, self._type = house, house.machines, manual, manual.type
         pi = house.new_pi("pi-1")
         self._history_count = int(run(*program("pi-1", "history", str(megabytes))))
-        pi.sh("raftberry", "login", "--yes")
+        self._open(pi)
         pi.sh("systemctl", "restart", "raftberry")
         size_mb = house.store_of("pi-1").stat().st_size / 1e6
         print(f"the store has {size_mb:.0f} MB", flush=True)
         assert size_mb >= megabytes
         self._token = pi.token("sensor", "--write", "house/*")
         self._start_sensor("sensor")
+
+    def _open(self, pi: Machine) -> None:
+        pi.sh("raftberry", "login", "--yes")
 
     @property
     def _first(self) -> Machine:
