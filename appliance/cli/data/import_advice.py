@@ -5,12 +5,13 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, redirect_stderr
+from contextlib import ExitStack, closing, contextmanager, redirect_stderr
 from functools import partial
 
 from msgspec import Struct
 
 from appliance.cli.common import note
+from appliance.cli.data.import_channels import Parsed, settling_channels
 from appliance.cli.data.import_source import OpenFile, OpenSource, read_source, source_name
 from appliance.names.buckets import Separated
 from appliance.tools.importer.advice import Outcome, advise, advise_keeping_all
@@ -78,9 +79,12 @@ class Adviser(Struct, frozen=True):
         return refusal.explanation()
 
     def _dry_run(self, sources: Sequence[OpenSource], options: ImportOptions) -> Outcome:
-        with self._collecting() as collected:
-            summaries = [read_source(one, collected, options, self.policy) for one in sources]
-            collected.finish()
+        with self._collecting() as first, ExitStack() as buffers:
+            summaries = [read_source(one, first, options, self.policy) for one in sources]
+            first.finish()
+            collected, summaries, _, _ = buffers.enter_context(
+                settling_channels(Parsed(first, summaries, options), sources, self.policy)
+            )
             tables = [plan for summary in summaries for plan in summary.tables]
             check_conflicts(collected, tables, keeps_last=options.keeps_last)
             series = collected.present()

@@ -17,6 +17,7 @@ import click
 from appliance.cli.common import note
 from appliance.cli.connecting import pass_connection
 from appliance.cli.data.import_advice import Adviser
+from appliance.cli.data.import_channels import Parsed, settling_channels
 from appliance.cli.data.import_options import reading_options
 from appliance.cli.data.import_retention import RollUpCheck, add_zones, find_dropped, zones_of
 from appliance.cli.data.import_source import ImportSource, SourceType, open_source, read_source, source_name
@@ -108,7 +109,7 @@ def import_files(
     f"{sensor}{metric}{prefix}".encode()
     options = ImportOptions(sensor=sensor, metric=metric, **decisions)
     collected = Collected(prefix, start, cache(partial(_separated, connection, dry_run=dry_run)))
-    with closing(collected), ExitStack() as copies:
+    with closing(collected), ExitStack() as copies, ExitStack() as buffers:
         adviser = Adviser(options, prefix, start, policy, collected.separated)
         sources = []
         summaries = []
@@ -126,6 +127,10 @@ def import_files(
                 "the other"
             )
         collected.finish()
+        collected, summaries, options, has_slips = buffers.enter_context(
+            settling_channels(Parsed(collected, summaries, options), sources, policy)
+        )
+        adviser = Adviser(options, prefix, start, policy, collected.separated)
         for summary in summaries:
             for line in summary.lines:
                 click.echo(line, err=not dry_run)
@@ -134,7 +139,7 @@ def import_files(
         tables = [plan for summary in summaries for plan in summary.tables]
         with_tables = [source for source, summary in zip(sources, summaries, strict=True) if summary.tables]
         with adviser.advising(with_tables, is_alone=len(with_tables) == len(files)):
-            warning = check_conflicts(collected, tables, keeps_last=options.keeps_last)
+            warning = check_conflicts(collected, tables, keeps_last=options.keeps_last or has_slips)
         if warning:
             warning += adviser.keeping_all(with_tables, conflict_remedies(collected, tables))
         about_buckets = list(describe_buckets(collected, tables))

@@ -21,6 +21,7 @@ from appliance.tools.importer.numbers import INTEGER_MAX, CellState, Values
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused, Unreadable
 from appliance.tools.importer.sorted_runs import SortedRuns
+from appliance.tools.importer.table.options import ChannelKey
 from appliance.tools.importer.text_spool import TextSpool
 
 SERIES_MAX: Final = 100_000
@@ -55,6 +56,9 @@ class CollectedSeries(Struct):
 
     needs_integers: bool = False
     """Whether the file says so, or a double cannot hold one of the whole numbers exactly."""
+
+    channels: tuple[ChannelKey, ...] = ()
+    """The further channels of tables whose times its readings have."""
 
     prefix: str = ""
     buckets: list[Bucket] = field(default_factory=list)
@@ -186,6 +190,12 @@ class Collected:
             self._numbers[sensor, metric, is_text] = number
             self._counts[series.kind] += 1
         return number
+
+    def note_channel(self, numbers: NDArray[np.uint32], channel: ChannelKey) -> None:
+        """Record that these series get the times of a further channel."""
+        for number in np.unique(numbers).tolist():
+            if channel not in self.series[number].channels:
+                self.series[number].channels += (channel,)
 
     def set_unit(self, number: int, unit: str) -> None:
         """Set the unit of a series. Raise FileRefused if it has another one."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import pairwise
 from typing import Final
 
 from appliance.times.text import format_time
@@ -12,12 +11,12 @@ from appliance.tools.importer.conflicts import EXAMPLES_MAX, Conflicts, Trace
 from appliance.tools.importer.refusal import FileRefused, Remedy, quoted
 from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import TableForm
-from appliance.tools.importer.table.options import PLAIN_FORM
+from appliance.tools.importer.table.options import PLAIN_FORM, ChannelKey
 from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.plural import counted
 
 CORRECTIONS_SHARE_MAX: Final = 0.01
-"""The fraction of readings that later rows may overwrite in a table that has only `timestamp` and `value`."""
+"""The fraction of readings that later rows may overwrite in a further channel, or in a `timestamp,value` table."""
 
 ROW_CHARACTERS_MAX: Final = 100
 """The length at which a message cuts a row off."""
@@ -55,7 +54,7 @@ class Conflicting(FileRefused):
             )
         shown = (f"  {one.source}, line {one.line}: {one.text[:ROW_CHARACTERS_MAX]!r}" for one in rows[:3])
         if self._has_channels:
-            cause += ". If a further column of times is only a note, give it to --leave-out"
+            cause += ". If a further column of times is only a note, give it to --leave-out, and the first to --time"
         return [*shown, cause]
 
 
@@ -77,13 +76,29 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
             *conflict_remedies(collected, tables),
             conflicts=conflicts,
             names=collected.series[conflicts.earlier.series[0]].key[:2],
-            has_channels=any(one.layout is other.layout for one, other in pairwise(tables)),
+            has_channels=any(plan.channel_number for plan in tables),
         )
     lines = [
         f"  warning: {counted(conflicts.total, 'reading is', 'readings are')} left out, because a later one "
         "has the same time and another value:"
     ]
     return lines + [f"    {example}" for example in examples]
+
+
+def repeating_times(collected: Collected) -> frozenset[ChannelKey]:
+    """Return the further channels whose times give a series two values more often than slips would."""
+    return frozenset(
+        channel
+        for number, count in collected.conflicts.by_series.items()
+        if count > CORRECTIONS_SHARE_MAX * collected.series[number].count
+        for channel in collected.series[number].channels
+    )
+
+
+def are_slips_of_channels(collected: Collected) -> bool:
+    """Return whether there are conflicts, and all are in further channels."""
+    numbers = collected.conflicts.by_series
+    return bool(numbers) and all(collected.series[number].channels for number in numbers)
 
 
 def _takes_corrections(plan: TablePlan, *, are_few: bool) -> bool:
@@ -117,4 +132,5 @@ def conflict_remedies(collected: Collected, tables: Sequence[TablePlan]) -> list
                 plan.layout.names[column.column_index]
             ):
                 clocks += plan.clock_remedies(column.column_index)
-    return clocks
+    # Another time of day for the first channel is no cure for a further one.
+    return [] if are_slips_of_channels(collected) else clocks

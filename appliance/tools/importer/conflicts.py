@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -27,11 +28,19 @@ class Conflicts(NamedTuple):
     later: Readings = NO_READINGS
     """The reading that replaced each one of `earlier`."""
 
+    by_series: Mapping[int, int] = {}
+    """Their number for each series index that has any."""
+
     def plus(self, earlier: Readings, later: Readings) -> Conflicts:
         """Return a copy that also counts the pairs of `earlier` and `later`, and keeps the earliest examples."""
         every = join([self.earlier, earlier])
         first = np.lexsort((every.series, every.times))[:EXAMPLES_MAX]
-        return Conflicts(self.total + earlier.size, every.at(first), join([self.later, later]).at(first))
+        numbers, counts = np.unique(earlier.series, return_counts=True)
+        by_series = Counter(self.by_series)
+        by_series.update(dict(zip(numbers.tolist(), counts.tolist(), strict=True)))
+        return Conflicts(
+            self.total + earlier.size, every.at(first), join([self.later, later]).at(first), by_series
+        )
 
 
 class TracedRow(NamedTuple):

@@ -155,10 +155,7 @@ def describe_file(name: str, report: TableReport, *, is_sheet: bool = False) -> 
     decimal = ", decimal comma" if first.columns.decimal == COMMA else ""
     text = f", {encoding_name(report.encoding)}, {separator} between columns{decimal}"
     yield f"{name}: {counted(report.row_count, 'row', 'rows')}{'' if is_sheet else text}"
-    has_channels = len(report.plans) > 1 and first.layout == report.plans[1].layout
-    yield from dict.fromkeys(
-        line for plan in report.plans for line in _describe_plan(plan, is_channel=has_channels)
-    )
+    yield from dict.fromkeys(line for plan in report.plans for line in _describe_plan(plan))
     yield from (f"  {note}" for note in report.notes)
     if report.rows_left_out:
         yield f"  {report.rows_left_out} rows without readings left out: titles, units, comments, totals"
@@ -173,7 +170,7 @@ def _describe_bad(bad: BadCells) -> Iterator[str]:
         yield from (f"    {one}" for one in bad.listed)
 
 
-def _describe_plan(plan: TablePlan, *, is_channel: bool) -> Iterator[str]:
+def _describe_plan(plan: TablePlan) -> Iterator[str]:
     """Yield lines that say how the columns of a table are read."""
     times = plan.times
     columns = plan.columns
@@ -185,6 +182,7 @@ def _describe_plan(plan: TablePlan, *, is_channel: bool) -> Iterator[str]:
     unit = f", as {form}" if form else ""
     zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
     hours = ", in hours since midnight" if times.counts_hours else ""
+    is_channel = plan.channel_number is not None
     whose = f" of {listed(one.name for one in columns.values)}" if is_channel and columns.values else ""
     yield f"  time{whose}: {' + '.join(names(times.columns))}{unit}{hours}{zone}"
     if columns.naming is Naming.INFLUX_1 and (

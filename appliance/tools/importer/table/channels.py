@@ -13,10 +13,11 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from appliance.tools.importer.numbers import GAPS, Kind
+from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.header_rows import words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
-from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.options import ChannelKey, ImportOptions
 from appliance.tools.importer.table.written_times import is_clock, time_shape
 
 _DIGITS: Final = re.compile(r"\d+")
@@ -29,6 +30,15 @@ class Channel(NamedTuple):
 
     times: TimeColumns
     members: frozenset[int]
+
+
+class UnfitTimes(FileRefused):
+    """The times of further channels cannot be read, or in two ways. The table may be readable without them."""
+
+    def __init__(self, refusal: FileRefused, keys: frozenset[ChannelKey]) -> None:
+        super().__init__(str(refusal))
+        self.refusal = refusal
+        self.keys = keys
 
 
 def find_channels(
@@ -66,6 +76,7 @@ def find_channels(
         for times, members in channels
         if times != own
         and members & wanted
+        and (names, times) not in options.noted_times
         and not any(options.leaves_out(names[index], index) for index in times)
         # A bare time of day is often that of a peak, as in `Date,Time,Temp,High,Time,Rain`.
         and (times[0] != own[0] or len(members & readings) == own_count)

@@ -86,6 +86,8 @@ class Converter:
                 self._collected.gap_count += len(good)
                 continue
             series = self._sources.series(sources[good], number)
+            if self.plan.channel_number:
+                self._collected.note_channel(series, (self.plan.layout.names, self.plan.times.columns))
             if self._collected.trace:
                 self._trace(self._collected.trace, block, cells, good, series, times[good])
             if column.holds is Holds.TEXT:

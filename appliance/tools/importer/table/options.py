@@ -12,6 +12,9 @@ from appliance.tools.importer.table.zones import UTC_ZONE, Zone
 PLAIN_FORM: Final = ("timestamp", "value")
 """The columns that an export of one series has."""
 
+ChannelKey = tuple[tuple[str, ...], tuple[int, ...]]
+"""The header of a table, and the time columns of one of its channels."""
+
 
 class ImportOptions(Struct, frozen=True):
     """The options of an import. Where one is empty or False, the file decides."""
@@ -62,9 +65,12 @@ class ImportOptions(Struct, frozen=True):
     keeps_last: bool = False
     """Keep the later of two values for one series and time."""
 
+    noted_times: frozenset[ChannelKey] = frozenset()
+    """Times that an earlier pass has found unfit for a channel. No flag sets this."""
+
     def has_other_than(self, *names: str) -> bool:
-        """Return whether an option is given beside those named and `keeps_last`, which every source takes."""
-        allowed = {name: getattr(self, name) for name in (*names, "keeps_last")}
+        """Return whether an option is given beside those named and those that every source takes."""
+        allowed = {name: getattr(self, name) for name in (*names, "keeps_last", "noted_times")}
         return self != ImportOptions(**allowed)
 
     def leaves_out(self, name: str, index: int) -> bool:

@@ -21,6 +21,7 @@ from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
 from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.blocks import Block, read_blocks
+from appliance.tools.importer.table.channels import UnfitTimes
 from appliance.tools.importer.table.columns import check_named_columns
 from appliance.tools.importer.table.conversion import ChannelConverter, Converter
 from appliance.tools.importer.table.influx_tables import influx_layout, read_tables
@@ -96,7 +97,7 @@ def read_table(
     collected.begin_source()
     source = _TableFile(path, options, file_sensor, now_unix_nano, on_progress, grid)
     try:
-        return _read_whole_lines(source, collected, options.encoding)
+        return _read_channels(source, collected, options.encoding)
     except UnicodeDecodeError as error:
         if options.encoding:
             raise FileRefused(f"it is not {encoding_name(options.encoding)}: {error}") from error
@@ -104,7 +105,7 @@ def read_table(
         raise FileRefused(f"it is not {encoding_name(options.encoding)}: {error}") from error
     collected.undo_source()
     try:
-        report = _read_whole_lines(source, collected, FALLBACK_ENCODING)
+        report = _read_channels(source, collected, FALLBACK_ENCODING)
     except UnicodeDecodeError as error:
         raise FileRefused("it is neither UTF-8 nor Windows-1252: name its --encoding") from error
     names = (name for plan in report.plans for name in plan.layout.names)
@@ -153,6 +154,22 @@ class _TableFile(Struct, frozen=True):
     now_unix_nano: int
     on_progress: Progress
     grid: Grid | None
+
+
+def _read_channels(source: _TableFile, collected: Collected, encoding: str) -> TableReport:
+    """Read a file. If the times of further channels are unfit, read it again with those as notes, as releases did."""
+    try:
+        return _read_whole_lines(source, collected, encoding)
+    except UnfitTimes as unfit:
+        refusal = unfit.refusal
+        options = replace(source.options, noted_times=source.options.noted_times | unfit.keys)
+    collected.undo_source()
+    try:
+        report = _read_whole_lines(replace(source, options=options), collected, encoding)
+    except FileRefused:
+        raise refusal from None
+    advice = " --dates decides that" if any("dates" in one.changes for one in refusal.remedies) else ""
+    return replace(report, notes=(*report.notes, f"{refusal}{advice}"))
 
 
 def _read_whole_lines(source: _TableFile, collected: Collected, encoding: str) -> TableReport:

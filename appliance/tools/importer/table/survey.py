@@ -27,7 +27,7 @@ from appliance.tools.importer.refusal import (
     quoted,
 )
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.channels import Channel
+from appliance.tools.importer.table.channels import Channel, UnfitTimes
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import (
     ColumnPlan,
@@ -39,7 +39,7 @@ from appliance.tools.importer.table.columns import (
 from appliance.tools.importer.table.date_order import DateEvidence
 from appliance.tools.importer.table.header_rows import names_time, units_in, words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
-from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.options import ChannelKey, ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import (
     END_TIMES,
@@ -80,6 +80,9 @@ class TablePlan(Struct, frozen=True):
 
     channels: tuple[TablePlan, ...] = ()
     """If groups of columns have their own times: a plan for each, which takes the place of this one."""
+
+    channel_number: int | None = None
+    """The position of this plan among the channels of its table, if that has any."""
 
     untimed: tuple[int, int] | None = None
     """The first line and the number of the rows that have numbers and no time."""
@@ -249,6 +252,11 @@ class Survey:
             columns = replace(columns, values=tuple(self._with_unit(one, columns) for one in columns.values))
         doubt, remedies = self._check_side_by_side(columns)
         notes = [note, doubt, zone_note(self._layout, times, self._options)]
+        if noted := sorted(indexes[-1] for header, indexes in self._options.noted_times if header == names):
+            notes.append(
+                f"warning: the times in {listed(quoted(option_name(names, one)) for one in noted)} repeat or are "
+                "doubtful, so no reading gets them"
+            )
         if self._remark:
             notes.append(
                 f"text beyond the named columns is left out, such as {quoted(self._remark[1])} "
@@ -308,13 +316,20 @@ class Survey:
         number_of = {index: number for number, one in enumerate(beside, 1) for index in one.members}
         time_indexes = {index for one in beside for index in one.times}
         first, *others = split_columns(whole.columns, number_of, time_indexes)
-        yield replace(whole, columns=first)
-        for channel, columns in zip(beside, others, strict=True):
-            order, note = self._order_of(channel, whole.times.order)
-            times = plan_channel_times(
-                self._layout, self._stats, channel.times, whole.times, order, self._options
-            )
-            yield TablePlan(self._layout, times, columns, note, self._first_row)
+        yield replace(whole, columns=first, channel_number=0)
+        unfit: dict[ChannelKey, FileRefused] = {}
+        for number, (channel, columns) in enumerate(zip(beside, others, strict=True), 1):
+            try:
+                order, note = self._order_of(channel, whole.times.order)
+                times = plan_channel_times(
+                    self._layout, self._stats, channel.times, whole.times, order, self._options
+                )
+            except FileRefused as refusal:
+                unfit[self._layout.names, channel.times] = refusal
+                continue
+            yield TablePlan(self._layout, times, columns, note, self._first_row, channel_number=number)
+        if unfit:
+            raise UnfitTimes(next(iter(unfit.values())), frozenset(unfit))
 
     def _order_of(self, channel: Channel, first_order: str) -> tuple[str, str]:
         """Return the order in a channel's dates, and a note. If they leave a doubt, the first channel's holds."""
