@@ -23,6 +23,7 @@ from appliance.tools.forward.log_tail import LogTail
 from appliance.tools.forward.node_outages import is_outage, wait_for_cluster
 from appliance.tools.forward.position import PositionStore, claim_name
 from appliance.tools.forward.receiver import Receiver, ReceiverConnection, parse_receiver
+from appliance.tools.forward.untagged import settle_untagged
 from appliance.tools.forward.written_lines import WrittenLineFormat
 from appliance.tools.forward.written_origins import WrittenOrigins
 from raftberry_grpc.connection import Connection
@@ -114,12 +115,16 @@ def forward(
         if while_leading:
             duty.wait()
         try:
-            line_format = LineFormat(tags, find_dialect)
             if as_written:
                 require_text(connection, "--as-written", say=note)
-                origins = WrittenOrigins(connection, sensor, metric)
-                line_format = WrittenLineFormat(tags, find_dialect, origins.of, say=note, sensors=sensor)
             position_name = claim_name(connection, name, destination, say=note)
+            line_format = LineFormat(tags, find_dialect)
+            if as_written:
+                untagged = settle_untagged(connection, position_name, sensor, metric)
+                origins = WrittenOrigins(connection, sensor, metric)
+                line_format = WrittenLineFormat(
+                    tags, find_dialect, origins.of, say=note, sensors=sensor, untagged=untagged
+                )
             forwarding = Forwarding(
                 connection,
                 lambda request: LogTail(connection.clone(), request, say=note),

@@ -175,16 +175,16 @@ def claim_name(connection: Connection, name: str, destination: str, *, say: Call
     `forward/NAME/destination` records. Any other gets a hash as a suffix.
     """
     key = f"{PREFIX}{name}/destination"
-    owner = _value(connection, key)
+    owner = stored_value(connection, key)
     if owner is None:
         try:
             request = key_value_pb2.PutRequest(key=key, value=destination.encode(), if_mod_revision=0)
             connection.call(PUT, request)
         except errors.ConditionFailed:
-            owner = _value(connection, key)
+            owner = stored_value(connection, key)
         else:
             owner = destination.encode()
-            if _value(connection, f"{PREFIX}{name}") is not None:
+            if stored_value(connection, f"{PREFIX}{name}") is not None:
                 say(
                     f"the stored position {name} names no database: going on from it. If it was for another "
                     "database or other readings, run once with --from 1970-01-01"
@@ -194,7 +194,7 @@ def claim_name(connection: Connection, name: str, destination: str, *, say: Call
     return f"{name}~{blake2b(destination.encode(), digest_size=6).hexdigest()}"
 
 
-def _value(connection: Connection, key: str) -> bytes | None:
+def stored_value(connection: Connection, key: str) -> bytes | None:
     try:
         return connection.call(GET, key_value_pb2.GetRequest(key=key)).key_value.value
     except errors.NotFound:

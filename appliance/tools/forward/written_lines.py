@@ -41,13 +41,15 @@ class WrittenLineFormat(LineFormat):
         *,
         say: Callable[[str], None],
         sensors: str = "*",
+        untagged: frozenset[str] = frozenset(),
     ) -> None:
-        """`sensors` is the glob of those that are forwarded."""
+        """`sensors` is the glob of those that are forwarded. The prefixes in `untagged` get no PREFIX_TAG."""
         super().__init__(tags, find_dialect)
         self._origins_of = origins_of
         self._say = say
         self._prefixes = lru_cache(PREFIX_CACHE_SIZE)(self._origin_prefixes)
         self._sensors = composed(sensors)
+        self._untagged = untagged
         self._apart = lru_cache(PREFIX_CACHE_SIZE)(self._origins_apart)
         self._reported: set[str] = set()
 
@@ -83,9 +85,17 @@ class WrittenLineFormat(LineFormat):
 
     def _origins_apart(self, sensor: str, origins: tuple[Origin, ...]) -> tuple[Origin, ...]:
         """Tag the origins of a separated database, unless it is forwarded by itself."""
-        prefixes = [_database_prefix(sensor, one) for one in origins]
+        prefixes = [database_prefix(sensor, one) for one in origins]
         prefix = max(prefixes, key=len, default="")
         if self._sensors.startswith(prefix):
+            return origins
+        if prefix in self._untagged:
+            if prefix not in self._reported:
+                self._reported.add(prefix)
+                self._say(
+                    f"the lines of {prefix}* go on without the tag {PREFIX_TAG}; if another database begins to write "
+                    "equal lines, restart this command with --from"
+                )
             return origins
         if prefix not in self._reported:
             self._reported.add(prefix)
@@ -133,7 +143,7 @@ def _sensor_of(origin: Origin) -> str:
     return composed(series_name(origin.measurement, dict(origin.tags), origin.field)[0])
 
 
-def _database_prefix(sensor: str, origin: Origin) -> str:
+def database_prefix(sensor: str, origin: Origin) -> str:
     """Return what stands before the name that a line gives. Unlike the settings, that outlasts `database share`."""
     sensor, bare = composed(sensor), _sensor_of(origin)
     if sensor.endswith(bare):

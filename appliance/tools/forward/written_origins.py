@@ -7,7 +7,7 @@ time, unless it would otherwise be older than CACHE_TTL_S_MAX.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from appliance.names.origins import FieldType, Origin
@@ -58,16 +58,21 @@ class WrittenOrigins:
         return self._origins.setdefault(key, ())
 
     def _fetch(self, sensor: str, metric: str) -> dict[_Key, tuple[Origin, ...]]:
-        request = reading_pb2.ListSeriesRequest(
-            sensor=sensor, metric=metric, include_text=True, include_origins=True
-        )
         return {
-            (one.sensor, one.metric, one.text): tuple(map(_origin, one.origins))
-            for response in self._connection.stream(LIST_SERIES, request)
-            for one in response.series
+            (one.sensor, one.metric, one.text): tuple(map(origin_of, one.origins))
+            for one in list_series(self._connection, sensor, metric)
         }
 
 
-def _origin(message: reading_pb2.Origin) -> Origin:
+def list_series(connection: Connection, sensor: str, metric: str) -> Iterator[reading_pb2.Series]:
+    """Yield the series of numbers and text that two globs match, with their origins."""
+    request = reading_pb2.ListSeriesRequest(
+        sensor=sensor, metric=metric, include_text=True, include_origins=True
+    )
+    for response in connection.stream(LIST_SERIES, request):
+        yield from response.series
+
+
+def origin_of(message: reading_pb2.Origin) -> Origin:
     tags = tuple(sorted(message.tags.items()))
     return Origin(message.measurement, tags, message.field, FieldType(message.field_type))

@@ -350,3 +350,24 @@ def test_origins_are_listed_again_after_fifty_times_as_long_as_that_took(node):
 
 def origin(field: str, field_type: FieldType) -> Origin:
     return Origin("cpu", (("host", "pi"),), field, field_type)
+
+
+@pytest.mark.parametrize("is_of_0_5", [True, False])
+def test_an_older_forwarding_tags_only_what_collides_or_is_new(
+    node, raftberry: Raftberry, receiver, is_of_0_5
+):
+    def is_tagged(sensor: str, time: int) -> bool:
+        receiver.lines.clear()
+        node.store(sensor, "cpu.used", {time: 1.0}, origin("used", FieldType.FLOAT))
+        assert raftberry("forward", receiver.url, "--once", "--as-written", "--name", "f").status == 0
+        (sent,) = (one for one in receiver.lines if one.endswith(str(time)))
+        return "raftberry_prefix" in sent
+
+    assert not is_tagged("pi", THEN)
+    if is_of_0_5:
+        assert raftberry("kv", "delete", "forward/f/untagged").status == 0
+    assert is_tagged("old/pi", THEN + 1) != is_of_0_5
+    assert is_tagged("db:new/pi", THEN + 9)
+    assert is_tagged("old/pi", THEN + 2) != is_of_0_5
+    assert not is_tagged("pi", THEN + 3)
+    assert is_tagged("old/pi", THEN + 4)
