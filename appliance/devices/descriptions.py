@@ -93,6 +93,7 @@ class Descriptions:
             value=numbers.last_value if numbers and numbers.value_type else None,
             is_device=self._state.descriptions.discovery.device_name(sensor) is not None,
             is_owned_device=self._state.descriptions.owner.of_device(sensor) is not EMPTY,
+            owned_fields=self._state.descriptions.owner.of_device,
             text_of=partial(text_at, sensor),
             text_at=text_at,
             has_metric=has_metric,

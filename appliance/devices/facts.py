@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from msgspec import Struct
 
 from appliance.names.origins import Origin
+from appliance.state.descriptions.layer import EMPTY, Layer
 
 
 def _no_text(*_names: str) -> str | None:
@@ -15,6 +16,10 @@ def _no_text(*_names: str) -> str | None:
 
 def _no_series(*_names: str) -> bool:
     return False
+
+
+def _no_fields(_device: str) -> Layer:
+    return EMPTY
 
 
 class SeriesFacts(Struct, frozen=True):
@@ -40,6 +45,9 @@ class SeriesFacts(Struct, frozen=True):
 
     is_owned_device: bool = False
     """Whether the owner has set fields of a device whose id is this sensor."""
+
+    owned_fields: Callable[[str], Layer] = _no_fields
+    """A function that returns what the owner has set for the device with an id."""
 
     text_of: Callable[[str], str | None] = _no_text
     """A function that returns the last text of another metric of this sensor, or None."""

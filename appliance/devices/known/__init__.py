@@ -14,6 +14,7 @@ from appliance.devices.known.keys import layer_of, row_by_words
 from appliance.devices.known.programs import describe_program
 from appliance.devices.known.table import table as read_table
 from appliance.names.buckets import prefixed
+from appliance.state.descriptions.layer import EMPTY
 
 _TAG_KEY: Final = re.compile(r"(?:\A|/)[\w.%-]++=")
 _ESCAPE: Final = re.compile("%(2A|3F|5B|3D)")
@@ -37,9 +38,16 @@ def describe_known(series: SeriesFacts) -> Layer:
     return layer
 
 
-def _describe_separated(series: SeriesFacts) -> Layer | None:
-    """Describe a series as without its prefix, but in a device that no other database shares."""
+def _describe_separated(series: SeriesFacts) -> Layer:
+    """Describe a series as without its prefix, but in a device that no other database shares.
+
+    Version 0.5 made devices of the whole name. One on which the owner has set fields stays. If it stands for the whole
+    database, it would hide a silent host, so it passes its name and room on instead.
+    """
     prefix = series.prefix
+    former = describe_entity(series) or describe_program(series) or _describe_any(series)
+    owned = series.owned_fields(former.device or series.sensor)
+    is_whole_database = prefix.startswith(f"{former.device}/")
     bare = replace(
         series,
         sensor=series.sensor.removeprefix(prefix),
@@ -48,8 +56,18 @@ def _describe_separated(series: SeriesFacts) -> Layer | None:
     )
     layer = describe_entity(bare)
     if layer is None and (layer := describe_program(bare)):
-        layer = replace(layer, device_name=f"{layer.device_name} ({prefix.removeprefix('db:').rstrip('/')})")
-    return layer and replace(layer, device=prefixed(prefix, layer.device or bare.sensor))
+        database = (is_whole_database and owned.device_name) or prefix.removeprefix("db:").rstrip("/")
+        layer = replace(layer, device_name=f"{layer.device_name} ({database})")
+    layer = (
+        replace(layer, device=prefixed(prefix, layer.device or bare.sensor))
+        if layer
+        else _describe_any(series)
+    )
+    if owned is EMPTY or layer.device == former.device:
+        return layer
+    if owned.hidden or not is_whole_database:
+        return former
+    return replace(layer, room=owned.room)
 
 
 def _unescaped(name: str | None) -> str | None:
