@@ -20,7 +20,7 @@ from msgspec.structs import asdict, replace
 from appliance.api.services.local import JoinProgress
 from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
-from appliance.daemon.founding.by_secret import SecretJoiner, cluster_at
+from appliance.daemon.founding.by_secret import SecretJoiner, cluster_at, is_member_in
 from appliance.daemon.founding.preparing import list_problems
 from appliance.daemon.founding.unused import shows_use
 from appliance.daemon.joining import (
@@ -431,7 +431,7 @@ class Lifecycle:
         if not own.cluster_id:
             return any(one.member_id == own.member_id for one in cluster.members)
         takes_part = self.parts is not None and not self.parts.core.quarantine_reason
-        return takes_part and own.cluster_id == cluster.cluster_id
+        return takes_part and is_member_in(cluster, own)
 
     def _may_hold_data(self) -> bool:
         """Return whether this node has readings or keys, or cannot rule that out."""

@@ -22,6 +22,7 @@ from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.host.notify import Notifier
 from appliance.model import ClusterId, Member, MemberId, Role
 from appliance.node.access.tokens import Secret, format_invite
+from appliance.peers.founding import FounderResponse
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import discarded_name
 from appliance.storage.identity import Identity
@@ -236,3 +237,20 @@ async def test_a_port_that_is_taken_ends_the_wait_for_a_join_with_its_error(
     monkeypatch.setattr(standing_by, "stand_by", AsyncMock(side_effect=OSError("the port is taken")))
     with pytest.raises(OSError, match="the port is taken"):
         await standing_by.stand_by_during(made, made.config, asyncio.Event().wait(), Role.JOINING, "joining")
+
+
+@pytest.mark.parametrize(
+    ("version", "is_listed", "joins"), [(3, False, True), (3, True, False), (1, False, False)]
+)
+async def test_a_node_that_missed_its_removal_joins_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int, is_listed: bool, joins: bool
+) -> None:
+    made: Any = lifecycle(tmp_path, 3)
+    own = made.serving.directory.identity = replace(made.serving.directory.identity, members_version=2)
+    made.parts = SimpleNamespace(core=SimpleNamespace(quarantine_reason="", state=None))
+    members = own.members if is_listed else own.members[1:]
+    cluster = FounderResponse("pi-2", MemberId(2), (), own.cluster_id, members=members, version=version)
+    monkeypatch.setattr("appliance.daemon.lifecycle.cluster_at", AsyncMock(return_value=cluster))
+    monkeypatch.setattr("appliance.daemon.lifecycle.shows_use", lambda _: True)
+    await made.start_join("pi-2.local", "", "pi-1.local", is_discarding=True)
+    assert (read_intent(tmp_path) is not None) == joins

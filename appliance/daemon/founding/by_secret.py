@@ -31,6 +31,7 @@ from appliance.security.keyring import Authority
 from appliance.security.profile import pem_of
 from appliance.security.proof import key_of_request, make_request
 from appliance.storage.directory import has_left_cluster, stored_identity
+from appliance.storage.identity import Identity
 from appliance.util.addresses import join_address, read_address
 from raftberry.internal.v1 import peer_pb2
 from raftberry_grpc.authority import WrongAuthority
@@ -46,6 +47,12 @@ async def cluster_at(config: Config, host: str, port: int) -> FounderResponse:
         return await _ask_member(address, _blank_credentials(authority, MemberId(0), config.node.name))
     except RaftberryError as error:
         raise ConditionFailed(f"{error}: nothing was changed") from error
+
+
+def is_member_in(cluster: FounderResponse, own: Identity) -> bool:
+    """Return whether the newer list of members has this node. It may have missed its removal, or HOST its admission."""
+    members = own.members if own.members_version > cluster.version else cluster.members
+    return own.cluster_id == cluster.cluster_id and any(one.member_id == own.member_id for one in members)
 
 
 class SecretJoiner(Joiner):
@@ -99,9 +106,7 @@ class SecretJoiner(Joiner):
 
     def _is_member_of(self, cluster: FounderResponse) -> bool:
         own = stored_identity(self._config.data)
-        if own is None or own.cluster_id != cluster.cluster_id or has_left_cluster(self._config.data):
-            return False
-        return any(one.member_id == own.member_id for one in cluster.members)
+        return own is not None and not has_left_cluster(self._config.data) and is_member_in(cluster, own)
 
     async def _ask_for_place(
         self, authority: Authority, cluster: FounderResponse, credentials: PeerCredentials
