@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.encoding.columns import Columns, Times, Values
@@ -109,7 +110,7 @@ def _keeps_timer(lengths: Floats) -> bool:
     """Return whether the intervals are equal, apart from long pauses such as nights and outages."""
     median_ns = _median(lengths)
     is_timed = _are_near(lengths, median_ns)
-    has_run = np.convolve(is_timed, np.ones(INTERVALS)).max() == INTERVALS
+    has_run = sliding_window_view(is_timed, INTERVALS).all(axis=1).any()
     return bool(has_run and is_timed[lengths <= limit_after(median_ns)].mean() >= MOST)
 
 
