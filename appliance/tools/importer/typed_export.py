@@ -127,7 +127,9 @@ class _Reader:
         self.report = TypedReport(BadCells(skips=options.skips_bad_cells))
         self._collected = collected
         self._options = options
-        self._times = RowTimes(TimePlan((0,), zone=options.zone), column_label("time"), self.report.bad)
+        self._times = RowTimes(
+            TimePlan((0,), zone=options.zone), column_label("time"), self.report.bad, may_have_remarks=False
+        )
         self._series: dict[tuple[str, str, str], int] = {}
         self._names: dict[int, tuple[str, str]] = {}
         """The names that each series has in the file."""

@@ -64,9 +64,12 @@ class RowTimes:
         where: str,
         bad: BadCells,
         is_blank: Callable[[Block, int], bool] = lambda *_: False,
+        *,
+        may_have_remarks: bool = True,
     ) -> None:
         """`where` names the time column in error messages. `is_blank` tells whether a row has no values."""
         self._is_blank = is_blank
+        self._may_have_remarks = may_have_remarks
         self._blank_count = 0
         self._bare_date_line = 0
         self._has_clocks = False
@@ -174,6 +177,8 @@ class RowTimes:
             others = (order for order in DATE_ORDERS if order != self._plan.order)
             remedies = order_remedies(*others, is_last_resort=True)
         self._bad.refuse_cells(~is_good, cells, block, self._where, complaint, *remedies)
+        if not self._may_have_remarks:
+            return
         is_text = ~is_good & [not _TIME_IN_TEXT.search(cell) for cell in cells.cells]
         rows = np.flatnonzero(is_text[cells.rows]).tolist()
         self._bad.without_reading_count += sum(
