@@ -369,5 +369,7 @@ def test_an_older_forwarding_tags_only_what_collides_or_is_new(
     assert is_tagged("old/pi", THEN + 1) != is_of_0_5
     assert is_tagged("db:new/pi", THEN + 9)
     assert is_tagged("old/pi", THEN + 2) != is_of_0_5
+    stored = raftberry("kv", "get", "forward/f/untagged").out
+    assert ('value: ["old/"]' if is_of_0_5 else "value: []") in stored.splitlines()
     assert not is_tagged("pi", THEN + 3)
     assert is_tagged("old/pi", THEN + 4)
