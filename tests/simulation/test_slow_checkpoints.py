@@ -87,3 +87,23 @@ def test_no_key_expires_while_its_renewal_waits_for_a_checkpoint() -> None:
         s.wait(500)
         assert renewal.outcome == "ok"
         assert state.key("k1") is None, "a key without a renewal expires afterwards"
+
+
+def test_a_new_leader_does_not_count_the_time_of_its_unapplied_entries_again() -> None:
+    with stage() as s:
+        old, slow, other = s.nodes
+        s.elect(old)
+        s.wait(300)
+        held = process_of(slow).core.housekeeping.checkpoints
+        s.patch.setattr(Checkpoints, "holds_apply", property(lambda checkpoints: checkpoints is held))
+        s.wait(3_000)
+        s.put(old)
+        s.wait(300)
+        state = process_of(other).core.state
+        before_ns = state.elapsed_ns
+        s.hand_over(old, slow)
+        s.until(lambda: process_of(slow).core.engine.is_leader, "handed_over")
+        s.wait(200)
+        call = s.put(other)
+        s.until(lambda: call.outcome == "ok", "answered_in_time")
+        assert state.elapsed_ns - before_ns < SECOND_NS

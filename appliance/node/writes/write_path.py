@@ -321,6 +321,9 @@ class WritePath:
 
     def _propose(self, entry: NextEntry) -> None:
         time_ns = self._wall_ns()
+        if not self._engine.has_committed_in_term and self._proposed_term != self._engine.term:
+            # Entries of earlier leaders are not applied yet, and may have counted this time already.
+            self._set_idle_time(0)
         elapsed = self.idle_ns()
         level = self._feature_level()
         running = self.running_time() if level >= features.V0_4 else NOT_MEASURED
