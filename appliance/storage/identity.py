@@ -68,7 +68,7 @@ class Identity(Struct, frozen=True):
     """Whether a recovery has begun, and its log has not jumped ahead yet."""
 
     location: str = ""
-    """Where the original of this directory is (node/recovery/own_member.py)."""
+    """The location of this directory's original (node/recovery/own_member.py)."""
 
     former_ids: tuple[tuple[ClusterId, MemberId], ...] = ()
     """The node's member id in each superseded cluster, if a restore has changed it since."""

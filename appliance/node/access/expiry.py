@@ -1,4 +1,4 @@
-"""What the owner is told about tokens that have expired, or that may expire too early."""
+"""Warnings about tokens that have expired, or that may expire too early."""
 
 from __future__ import annotations
 

@@ -99,7 +99,7 @@ class _Offline(NamedTuple):
 
 
 class _Device(Struct):
-    """What the series of one sensor and device share. sources: where it says that it is offline."""
+    """The facts that the series of one sensor and device share. sources: where it says that it is offline."""
 
     version: int
     id: str

@@ -168,7 +168,7 @@ class Survey:
         """The channels beside that of the time columns."""
 
         self._differing: set[Channel] = set()
-        """Those that have had other times than the time columns."""
+        """The channels that have had other times than the time columns."""
 
         self._dates = DateEvidence(now_unix_nano)
 

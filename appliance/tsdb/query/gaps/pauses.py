@@ -39,7 +39,7 @@ PAUSES_SEEN_MIN: Final = 20
 
 
 class Pauses(NamedTuple):
-    """What a series shows of its sender."""
+    """The habits of a sender, as its series shows them."""
 
     interval_ns: float = 0
     """The median interval."""
