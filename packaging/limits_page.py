@@ -190,7 +190,7 @@ ROWS: Final = (
     ),
     (
         "Memory of a node",
-        "200 MB for a house, including the program itself. See [the measurements](../performance.md#disk-and-memory)",
+        "See [what a house and a plant need](../performance.md#disk-and-memory)",
     ),
     (
         "Disk for readings and log (`storage.size_max`)",

@@ -32,10 +32,15 @@ def emit_fitted(rows: Sequence[Row], columns: Sequence[str], output: str, *, nar
 
 def note_fitted(text: str) -> None:
     """Print a message like `note`. At a terminal, break it between words."""
-    if sys.stderr.isatty() and (width := _terminal_width()):
-        click.echo("\n".join(_wrapped(_WORD.findall(text), width, start="raftberry:")), err=True)
+    if has_terminal():
+        click.echo("\n".join(_wrapped(_WORD.findall(text), _terminal_width(), start="raftberry:")), err=True)
     else:
         note(text)
+
+
+def has_terminal() -> bool:
+    """Return whether both output and messages go to a person's terminal, so that no program reads them."""
+    return sys.stderr.isatty() and _terminal_width() > 0
 
 
 def _terminal_width() -> int:

@@ -252,7 +252,7 @@ class Server:
     def _fail(self, call: Call, error: Exception) -> None:
         """End a call that failed by a bug. The client gets a general message and the journal gets the error."""
         log.error("call failed method=%s error=%r", call.method, error, exc_info=error)
-        call.end(grpc.StatusCode.INTERNAL, "the node failed to answer: see its journal")
+        call.end(grpc.StatusCode.INTERNAL, "the node failed to answer: see its system log")
 
     def _ended(self, call: Call) -> None:
         self._calls.discard(call)

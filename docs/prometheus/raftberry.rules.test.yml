@@ -128,7 +128,7 @@ tests:
           - exp_labels: {severity: critical, job: raftberry, instance: "pi-3:7442", role: quarantined}
             exp_annotations:
               summary: "pi-3:7442 is in doubt about its own data and stands aside"
-              action: Its journal says what was found. Its data is on the others; make the node anew from them.
+              action: Its system log says what was found. Its data is on the others; make the node anew from them.
       - eval_time: 0m
         alertname: RaftberryCertificateExpires
         exp_alerts:

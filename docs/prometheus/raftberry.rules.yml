@@ -43,7 +43,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is in doubt about its own data and stands aside"
-          action: Its journal says what was found. Its data is on the others; make the node anew from them.
+          action: Its system log says what was found. Its data is on the others; make the node anew from them.
 
       - alert: RaftberryPeerNotConnected
         expr: raftberry_peer_connected == 0
@@ -98,7 +98,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} elections within 15 minutes"
-          action: Nodes restart, the network breaks, or disks stall. `raftberry status` and the nodes' journals say which.
+          action: Nodes restart, the network breaks, or disks stall. `raftberry status` and the nodes' system logs say which.
 
       - alert: RaftberryCardWear
         expr: increase(raftberry_written_bytes_total[1d]) > 20e9

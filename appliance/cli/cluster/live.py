@@ -87,7 +87,7 @@ class View:
             _node_table(self.nodes),
             *(
                 Text(
-                    f"alarm: {readable('alarm', alarm)}",
+                    f"problem: {readable('alarm', alarm)}",
                     style="" if alarm.endswith(self.hints) else "bold red",
                 )
                 for alarm in self.alarms

@@ -11,7 +11,7 @@ from appliance.cli.cluster import live, survey
 from appliance.cli.common import DurationType, given, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
-from appliance.cli.narrow import emit_fitted, note_fitted
+from appliance.cli.narrow import emit_fitted, has_terminal, note_fitted
 from appliance.cli.output import emit_one
 from appliance.rpc.methods import TRANSFER_LEADERSHIP
 from appliance.util.units import Duration
@@ -54,9 +54,9 @@ def status(
 ) -> int:
     """Show each node: role, term, lag behind the leader, readings a second, size of its store.
 
-    Problems are listed below the table, in lines that begin with `alarm:`. One endpoint is enough, because its node
-    asks the others. The exit status is 3 if no endpoint reports a majority. Other problems leave it at 0, even a full
-    disk: a monitor should ask /readyz whether a node takes writes.
+    Problems are listed below the table, in lines that begin with `problem:` at a terminal, and with `alarm:` in a
+    pipe. One endpoint is enough, because its node asks the others. The exit status is 3 if no endpoint reports a
+    majority. Other problems leave it at 0, even a full disk: a monitor should ask /readyz whether a node takes writes.
 
     A narrow terminal gets fewer columns. A pipe and `-o json` always get all.
 
@@ -76,8 +76,10 @@ def status(
         note_fitted(line)
     if output == "table" and (line := survey.copy_line(survey.members_of(responses))):
         note_fitted(line)
-    for alarm in survey.alarms(responses):
-        note_fitted(f"alarm: {alarm}")
+    # Scripts search for `alarm:`. People would take it for one of their own alarms.
+    label = "problem" if has_terminal() else "alarm"
+    for problem in survey.alarms(responses):
+        note_fitted(f"{label}: {problem}")
     if not survey.has_quorum(responses):
         note_fitted(survey.no_quorum_line(responses))
         return EXIT_NO_QUORUM

@@ -339,7 +339,7 @@ def log_gap() -> str:
     if not any(RUNTIME_JOURNALS.glob("?" * 32)):
         return ""
     return (
-        "this machine keeps its journal in memory, so the log has nothing from before its last start or power cut. "
+        "this machine keeps the system log in memory, so it has nothing from before its last start or power cut. "
         f'To keep it next time, see "Logs" in {manual.locate_page("docs/operating.md")}'
     )
 

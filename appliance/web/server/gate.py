@@ -158,7 +158,7 @@ def log_bug(path: str, error: Exception) -> None:
 def error_response(error: Exception) -> Response:
     """Return the JSON response with the HTTP status for an error. Only a RaftberryError reveals its text."""
     if not isinstance(error, RaftberryError):
-        return JsonResponse({"error": "this node has a bug here; its journal says more"}, 500)
+        return JsonResponse({"error": "this node has a bug here; its system log says more"}, 500)
     if isinstance(error, Unauthenticated):
         return JsonResponse({"error": error.message}, 401, {"www-authenticate": 'Bearer realm="raftberry"'})
     status = next((status for kind, status in _STATUSES.items() if isinstance(error, kind)), 503)

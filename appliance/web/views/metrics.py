@@ -192,7 +192,7 @@ def _health(status: NodeStatus, metrics: NodeMetrics) -> Iterator[Metric]:
         "raftberry_writable", "1 if writes through this node are taken.", value=float(is_writable)
     )
     yield GaugeMetricFamily(
-        "raftberry_alarms", "Alarms that `raftberry status` shows for this node.", value=len(status.alarms)
+        "raftberry_alarms", "Problems that `raftberry status` shows for this node.", value=len(status.alarms)
     )
     yield _labelled(
         GaugeMetricFamily,

@@ -28,4 +28,6 @@ def test_only_a_hint_is_not_red() -> None:
     status.problems.add(text="disk is full", severity="critical")
     console = Console()
     segments = console.render(View([Answer("a:7440", status, "")], []).as_renderable(console))
-    assert [one.text for one in segments if "alarm" in one.text and one.style] == ["alarm: a: disk is full"]
+    assert [one.text for one in segments if "problem" in one.text and one.style] == [
+        "problem: a: disk is full"
+    ]
