@@ -26,6 +26,14 @@ NAMES: Final = {
 }
 
 SUMMARIES: Final[dict[str, dict[Key, str]]] = {
+    "rivals": {
+        ("unary-1", "rate"): "Single readings per second, 1 client",
+        ("unary-64", "rate"): "Single readings per second, 64 clients",
+        ("bulk", "rate"): "Readings per second, 1,000 of one sensor in a message",
+        ("aggregate", "p50"): "Means over 90,000 readings, ms",
+        ("kept-10000000", "rest"): "Bytes per reading at 10 million, with the journal",
+        ("idle", "rss"): "Memory of an empty node without its program files, MiB",
+    },
     "writing": {
         ("unary-1", "rate"): "Single readings per second, 1 client",
         ("unary-64", "rate"): "Single readings per second, 64 clients",
@@ -66,7 +74,7 @@ SUMMARIES: Final[dict[str, dict[Key, str]]] = {
         ("broker-devices-0", "busy"): "CPU for 200 devices, each every 10 s, QoS 0, % of a core",
     },
 }
-"""The figures that matter most to users, by table, with plain titles."""
+"""The main figures by table, with plain titles. The manual shows only `rivals`, an excerpt of the others."""
 
 
 def other_tables(figures: Figures) -> str:

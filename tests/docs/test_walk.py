@@ -7,17 +7,19 @@ import pytest
 from tests.system.house.page import GETTING_STARTED, is_as_shown, steps_of
 
 
-def test_four_commands_lead_to_the_alarm_and_every_command_of_the_page_is_typed() -> None:
+def test_two_commands_on_each_pi_lead_to_the_alarm_and_every_command_is_typed() -> None:
     page = GETTING_STARTED.read_text("utf-8")
     *steps, program = steps_of(page)
-    assert [(command.host, command.text.split()[1]) for step in steps for command in step.commands] == [
-        ("pi-1", "raftberry/script/install"),
-        ("pi-1", "raftberry"),
-        ("pi-2", "raftberry/script/install"),
-        ("pi-3", "raftberry/script/install"),
+    assert [(command.host, command.text.split()[2]) for step in steps for command in step.commands] == [
+        ("pi-1", "install"),
+        ("pi-1", "login"),
+        ("pi-2", "install"),
+        ("pi-2", "join"),
+        ("pi-3", "install"),
+        ("pi-3", "join"),
     ]
-    assert 4 + len(program.commands) == page.count(":~ $ ")
-    assert list(program.programs) == ["greenhouse/write.py"]
+    assert 6 + len(program.commands) == page.count(":~ $ ")
+    assert list(program.programs) == ["greenhouse.py"]
 
 
 @pytest.mark.parametrize(

@@ -41,6 +41,7 @@ in_root() {
 #   bare   has no Python: the package must bring all that it needs
 #   pi     has sudo, mDNS and Python as Raspberry Pi OS does, what script/install would fetch with apt, mosquitto_pub,
 #          and a DHCP server that does not start by itself
+#   walk   is a pi with what the Python SDK needs
 #   proxy  has what script/install needs, and nginx, Caddy and certbot
 #   others has the databases that script/check system --compare measures
 #   house  has sudo and mDNS, and what the package needs to hold the shared address
@@ -54,6 +55,7 @@ unpack_debian() {
   local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
   case "$2" in
     bare) packages+=,bash-completion,libfaketime,iputils-arping ;;
+    walk) packages+=,python3-grpcio,python3-protobuf ;&
     pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,mosquitto-clients,dnsmasq-base ;;
     proxy) packages+=,sudo,python3,python3-venv,python3-systemd,iputils-arping,avahi-daemon,libnss-mdns,nginx,caddy,certbot,curl ;;
     others) packages+=,etcd-server,nats-server,influxdb,mosquitto,iputils-arping ;;

@@ -90,5 +90,5 @@ def test_charts_are_drawn_of_what_was_measured_and_are_the_same_each_time(tmp_pa
 
 
 def test_every_picture_of_the_page_is_a_chart_and_every_chart_is_shown() -> None:
-    shown = re.findall(r"pictures/performance-(\w+)\.svg", publish.PAGE.read_text("utf-8"))
+    shown = re.findall(r"pictures/performance-(\w+)\.svg", publish.FULL.read_text("utf-8"))
     assert sorted(shown) == sorted(chart.name for chart in charts.CHARTS)

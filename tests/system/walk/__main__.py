@@ -1,16 +1,15 @@
 """Follows docs/getting-started.md: types its commands word for word, and taps on the phone what it says.
 
-python -m tests.system.walk [PACKAGE]. With a package, the third machine installs that. Prints each
+python -m tests.system.walk [--script] PACKAGE... With --script, the third machine uses script/install. Prints each
 command and the time of each step. Raises AssertionError at the first thing that is not as the page says.
 """
 
 from __future__ import annotations
 
+import argparse
 import re
-import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 from playwright.sync_api import expect
@@ -19,12 +18,11 @@ from tests.host.fake_sys import PROBE, w1_slave
 from tests.system.browser.tour import card_of, field
 from tests.system.house.house import PIS, House
 from tests.system.house.machines import NETWORK, token_in, wait_until
-from tests.system.house.page import GETTING_STARTED, Command, Step, follow, plain, steps_of
+from tests.system.house.page import GETTING_STARTED, LEFT_OUT, Command, Step, follow, plain, steps_of
 from tests.system.house.phone import Phone
 from tests.system.walk import pins
 
 SHARED_ADDRESS: Final = f"{NETWORK}.50"
-COMMANDS_TO_THE_ALARM: Final = 4
 
 RECOVERY_MS_MAX: Final = 110_000
 """More than the minute for which Chromium keeps an address, and less than the two after which a lost request ends."""
@@ -33,14 +31,13 @@ RECOVERY_MS_MAX: Final = 110_000
 class Walk:
     """The owner in the house. Each public method is one numbered step of the page."""
 
-    def __init__(self, house: House, phone: Phone, package: Path | None) -> None:
+    def __init__(self, house: House, phone: Phone, *, uses_script: bool) -> None:
         self._house = house
         self._phone = phone
         self._page = phone.page
-        self._package = package
+        self._uses_script = uses_script
         self._pins = pins.with_good_sensors(house.machines["pi-2"])
         pins.with_bad_sensors(house.machines["pi-3"])
-        self._typed_count = 0
         self._fingerprint = ""
         self._publish = ""
 
@@ -60,18 +57,16 @@ class Walk:
         phone = self._phone
         phone.go("Settings")
         phone.tap("Show the line to join")
-        line = phone.value("On a new Pi").inner_text()
+        line = phone.value("If it is installed already").inner_text()
         phone.shoot("settings")
-        for command in step.commands:
-            assert plain(line) == plain(command.text), line
-            if self._package and command.host == PIS[-1]:
-                join = phone.value("If it is installed already").inner_text()
-                # Where `scp` puts it.
-                self._house.machines[command.host].sh("cp", self._house.offer(self._package), "/home/pi/")
-                typed = f"sudo apt install ./{self._package.name} && {join}"
-                self._type(Command(command.host, typed, command.expected[:-1]))
+        for install, join in zip(step.commands[::2], step.commands[1::2], strict=True):
+            assert plain(line) == plain(join.text), line
+            if self._uses_script and join.host == PIS[-1]:
+                by_script = phone.value("On a new Pi").inner_text()
+                self._type(Command(join.host, by_script, (*join.expected, LEFT_OUT)))
             else:
-                self._type(command, line)
+                self._type(install)
+                self._type(join, line)
         # The probe was read when its node started, before the join.
         journal = ("journalctl", "--unit", "raftberry", "--output", "cat")
         carried = re.compile(r"stored the wired readings from before the join count=[1-9]")
@@ -152,7 +147,6 @@ class Walk:
         phone.go("Alarms")
         expect(page.locator(".item").first).to_contain_text("Firing")
         phone.shoot("ringing")
-        assert self._typed_count == COMMANDS_TO_THE_ALARM
         for machine in self._house.pis:
             shipped = (machine.root / "srv/raftberry/packaging/systemd/raftberry.toml").read_text()
             assert (machine.root / "etc/raftberry/raftberry.toml").read_text() == shipped
@@ -195,7 +189,6 @@ class Walk:
         expect(card_of(self._page, "greenhouse")).to_contain_text("21.5")
 
     def _type(self, command: Command, text: str = "") -> list[str]:
-        self._typed_count += 1
         return follow(self._house, command, text)
 
     def _replug_the_probe(self) -> None:
@@ -218,12 +211,19 @@ class Walk:
         wait_until("the device writes", lambda: self._phone.machine.status_of(command) == 0)
 
 
-def main(package: Path | None = None) -> None:
+def main() -> None:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--script", action="store_true")
+    parser.add_argument("packages", nargs="+")
+    options = parser.parse_args()
     seconds: dict[str, float] = {}
     with House("walk", [*PIS, "phone"]) as house:
         house.boot(*PIS, "phone")
+        packages = [house.offer(package) for package in options.packages]
+        for pi in house.pis:
+            pi.sh("cp", *packages, "/home/pi/")
         phone = Phone(house)
-        walk = Walk(house, phone, package)
+        walk = Walk(house, phone, uses_script=options.script)
         actions: list[Callable[[Step], None]] = [
             walk.install,
             walk.log_in,
@@ -246,4 +246,4 @@ def main(package: Path | None = None) -> None:
 
 
 if __name__ == "__main__":
-    main(*map(Path, sys.argv[1:]))
+    main()
