@@ -14,7 +14,7 @@ from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.format.summaries import Floats
 from appliance.tsdb.head import Rows
-from appliance.tsdb.query.gaps.pauses import INTERVALS, LEARNED_NS, RECURRENCES
+from appliance.tsdb.query.gaps.pauses import LEARNED_NS, RECURRENCES, TIMER_INTERVALS
 from appliance.tsdb.query.reporting_intervals import TICK_NS
 from appliance.tsdb.series.present_readings import distinct_rows
 from appliance.tsdb.series.stats import REF
@@ -49,7 +49,7 @@ class LateArrivals:
         self._series = series
         self._keys = series.stats.keys
         self._by_row = np.zeros(0, _ARRIVAL)
-        self.since_ns = TIME_MAX
+        self._since_ns = TIME_MAX
         """When the first write came. What arrived before a restart or a snapshot is not known."""
 
     def seen_ns(self, row: int) -> int:
@@ -57,22 +57,29 @@ class LateArrivals:
         self._fit_table()
         return self._by_row["seen"].item(row) or TIME_MIN
 
-    def upload_interval_ns(self, row: int, seen_ns: int) -> int:
-        """Return the wait for a batch that is usual for a sender which was last seen then, or 0."""
+    def only_upload_ns(self, row: int) -> int:
+        """Return when a series' first late readings arrived, or 0 if others have followed them or none came."""
         self._fit_table()
-        waits, ends = self._by_row["waits"][row].tolist(), self._by_row["wait_ends"][row].tolist()
-        latest_ns, ended_ns = waits[0], ends[0]
-        lengths = sorted(
-            length if seen_ns - end < LEARNED_NS else 0 for length, end in zip(waits, ends, strict=True)
-        )
+        return 0 if self._by_row["seen"][row] else int(self._by_row["at"][row])
+
+    def upload_interval_ns(self, row: int, seen_ns: int, logged_ns: int) -> int:
+        """Return the wait for a batch that is usual for a sender which was last seen then, or 0.
+
+        logged_ns: what was known before a restart or a snapshot. It holds until this node has observed enough.
+        """
+        self._fit_table()
+        waits, ends = self._by_row["waits"][row], self._by_row["wait_ends"][row]
+        interval_ns = sorted(np.where(ends + LEARNED_NS > seen_ns, waits, 0).tolist())[-RECURRENCES]
         # A sender that goes on after its backlog had an outage, and no habit.
-        has_gone_on = seen_ns - ended_ns > latest_ns // INTERVALS
-        return int(max(lengths[-RECURRENCES], 0 if has_gone_on else latest_ns))
+        if seen_ns - ends.item(0) <= waits.item(0) / TIMER_INTERVALS:
+            interval_ns = max(interval_ns, waits.item(0))
+        if seen_ns - self._since_ns <= TIMER_INTERVALS * logged_ns:
+            interval_ns = max(interval_ns, logged_ns)
+        return int(interval_ns)
 
     def before_one(self, row: int, time: int, now_ns: int) -> LateWrite | None:
         """Do as `before`, for one reading."""
-        if self.since_ns == TIME_MAX:
-            self.since_ns = now_ns
+        self._since_ns = min(self._since_ns, now_ns)
         if time >= now_ns - TICK_NS:
             return None
         self._fit_table()
@@ -82,8 +89,7 @@ class LateArrivals:
 
     def before(self, rows: Rows, times: Times, now_ns: int) -> LateWrite | None:
         """Return what `after` needs once these readings are written, or None if they tell nothing new."""
-        if self.since_ns == TIME_MAX:
-            self.since_ns = now_ns
+        self._since_ns = min(self._since_ns, now_ns)
         if times.min(initial=now_ns) >= now_ns - TICK_NS:
             return None
         self._fit_table()
@@ -123,8 +129,7 @@ class LateArrivals:
         first_new = np.maximum(oldest, before).astype(np.float64)
         waits = np.minimum(gaps - (first_new - before), np.where(is_known, gaps, newest - first_new))
         has_waited = is_alive & (waits > TICK_NS)
-        if has_waited.any():
-            self._add_waits(rows[has_waited], waits[has_waited], now_ns)
+        self._add_waits(rows[has_waited], waits[has_waited], now_ns)
 
     def _add_waits(self, rows: Rows, latest: Floats, now_ns: int) -> None:
         """Give each series its latest wait, in place of the shortest or of one that is too old."""

@@ -89,9 +89,7 @@ class SilentValues:
                 back = await self._search()
                 for target in list(self._core.state.alarms.targets.values()):
                     await self._notify(target, back, is_silent=False)
-                    await self._notify(
-                        target, (key for own in self.found.values() for key in own), is_silent=True
-                    )
+                    await self._notify(target, chain.from_iterable(self.found.values()), is_silent=True)
 
     async def _pause(self) -> None:
         """Wait for the next step in service. A jump of the clock counts as an outage too."""
@@ -133,7 +131,7 @@ class SilentValues:
         _, wait_ns = self._ends.get(instance.key, (0, 0))
         if not self._is_known(instance):
             wait_ns = backed_off_ns(wait_ns)
-        self._ends[instance.key] = self._served_ns, wait_ns or END_AFTER_NS
+        self._ends[instance.key] = self._served_ns, max(wait_ns, END_AFTER_NS)
 
     async def _is_back(self, instance: AlarmInstance) -> bool:
         """Return whether an all-clear is due. It takes a sign of life: an older version may have judged the silence."""
@@ -144,7 +142,7 @@ class SilentValues:
 
     async def _log_upload_intervals(self, instances: Iterable[AlarmInstance]) -> None:
         """Commit the upload intervals that have doubled or halved, so that a restart causes no false message."""
-        if self._core.state.feature_level < features.V0_6 or not self._core.engine.has_committed_in_term:
+        if not self._leads_at(features.V0_6):
             return
         changed = []
         async for instance in yielding(instances):
@@ -157,7 +155,8 @@ class SilentValues:
     async def _blinding_now(self, instance: AlarmInstance) -> Silence | None:
         """Return the outage of an instance's sensor, unless that is what the alarm fires for."""
         _, sensor, metric = instance.key
-        if (silence := await self._liveness.outage_of(sensor, metric)) is None:
+        silence = await self._liveness.outage_of(sensor, metric)
+        if silence is None or (silence.cause == "overdue" and self._liveness.awaits_second_upload(instance)):
             return None
         description = Descriptions(self._core.state).describe(sensor, rolled_from(metric)[0])
         fires_for_it = instance.is_bad and (
@@ -190,32 +189,42 @@ class SilentValues:
         silence = self.found[name][instance.key]
         is_whole = silence.cause == "offline" or silence.seen_ns <= silence.since_ns + silence.limit_ns / 2
         is_covered = any(
-            target.name in (one.rule.to or alarms.targets) and (is_whole or one.rule.metric == metric)
+            one.rule.notifies(target.name) and (is_whole or one.rule.metric == metric)
             for other in alarms.rules
             if (one := alarms.instances.get((other, sensor, "")))
         )
         muted_until_ns = max(alarms.rules[name].muted_until_ns, instance.muted_until_ns)
         is_muted = self._core.state.elapsed_ns + self._core.writes.idle_ns() < muted_until_ns
-        return target.name in (instance.rule.to or alarms.targets) and not (is_covered or is_muted)
+        return instance.rule.notifies(target.name) and not (is_covered or is_muted)
+
+    async def _is_due(self, instance: AlarmInstance, target: Target, *, is_silent: bool) -> bool:
+        if self._core.state.alarms.is_quiet(instance.rule.quiet, self._served_ns):
+            return False
+        if target.name in instance.silence_told:
+            return not is_silent
+        # A pass can take minutes, in which the sensor may have come back.
+        return (
+            is_silent and self._is_wanted(instance, target) and await self._blinding_now(instance) is not None
+        )
+
+    def _may_send(self, target: Target, queue: TargetQueue) -> bool:
+        # A service that waits for heartbeats would take the message for one.
+        if target.heartbeat_ns and target.kind == "json":
+            return False
+        is_free = queue.is_free(self._core.clock.monotonic_ns(), target)
+        return is_free and self._leads_at(features.V0_5) and self._core.notifications.may_send()
+
+    def _leads_at(self, level: int) -> bool:
+        return self._core.state.feature_level >= level and self._core.engine.has_committed_in_term
 
     async def _notify(self, target: Target, keys: Iterable[InstanceKey], *, is_silent: bool) -> None:
         """Send one message about the instances whose change a target does not know, and record that it does."""
         core = self._core
-        # A service that waits for heartbeats would take the message for one.
-        is_heartbeat_service = target.heartbeat_ns and target.kind == "json"
-        is_leading = core.engine.has_committed_in_term and core.notifications.may_send()
         queue = self._queues.setdefault(target.name, TargetQueue())
-        may_send = is_leading and queue.is_free(core.clock.monotonic_ns(), target)
-        if core.state.feature_level < features.V0_5 or is_heartbeat_service or not may_send:
+        if not self._may_send(target, queue):
             return
-        due = [
-            key
-            async for key in yielding(keys)
-            if (one := core.state.alarms.instances.get(key))
-            and (target.name in one.silence_told) != is_silent
-            and not core.state.alarms.is_quiet(one.rule.quiet, self._served_ns)
-            and (not is_silent or (self._is_wanted(one, target) and await self._blinding_now(one)))
-        ]
+        instances = yielding(filter(None, map(core.state.alarms.instances.get, keys)))
+        due = [one.key async for one in instances if await self._is_due(one, target, is_silent=is_silent)]
         if not due:
             return
         lines = [
@@ -248,9 +257,8 @@ class SilentValues:
     async def warning(self, instances: list[AlarmInstance]) -> str:
         """Return a warning that names an alarm's silent series. It needs no pass, so a restart keeps it."""
         known = list(filter(self._is_known, instances))
-        candidates = chain(
-            *(nsmallest(LISTED_SERIES_MAX, each, attrgetter("key")) for each in (instances, known))
-        )
+        first_of = partial(nsmallest, LISTED_SERIES_MAX, key=attrgetter("key"))
+        candidates = [*first_of(instances), *first_of(known)]
         silent: dict[InstanceKey, Silence] = {}
         with suppress(NotApplied):
             async for one in yielding(dict.fromkeys(candidates)):

@@ -75,6 +75,7 @@ class AlarmInstance:
         "named_by",
         "remind_at_ns",
         "rule",
+        "saw_first_write",
         "silence_told",
         "silent_before_ns",
         "since",
@@ -109,6 +110,9 @@ class AlarmInstance:
 
         self.upload_interval_ns = 0
         """The time between the batches of a sender that buffers. The leader brings it into the log."""
+
+        self.saw_first_write = False
+        """Whether the rule was there before its series. It is not replicated."""
 
         self.named_by = metric
         self.slot = -1

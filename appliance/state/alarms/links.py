@@ -259,7 +259,9 @@ class AlarmLinks:
                 state.left_out = names
                 self._rules.dirty_rules.add(state.rule.name)
             return None
-        return self._instances.add(AlarmInstance(state.rule, *names, now, part))
+        instance = AlarmInstance(state.rule, *names, now, part)
+        instance.saw_first_write = True
+        return self._instances.add(instance)
 
     def _number_of(self, instances: tuple[AlarmInstance, ...]) -> int:
         number = self._numbers.setdefault(instances, len(self._sets))

@@ -97,6 +97,9 @@ class Rule(Struct, frozen=True):
         """Whether the rule watches for the silence of one named sensor, even if that sensor never writes."""
         return self.is_silence and not is_pattern(self.sensor)
 
+    def notifies(self, target: str) -> bool:
+        return not self.to or target in self.to
+
     def is_bad(self, value: float, *, was_bad: bool) -> bool:
         """Return whether a number violates the rule. Between `until` and `limit`, and for NaN, it is `was_bad`."""
         if self.condition is not Condition.BELOW:

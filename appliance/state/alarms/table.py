@@ -221,7 +221,7 @@ class AlarmTable:
     def notified_names(self, target: str) -> set[str]:
         """Return the names of the firing alarms of which a target was notified, with `[nodes]` for node problems."""
         rules = (instance.rule for instance in self.instances.values() if instance.is_notified)
-        names = {rule.name for rule in rules if not rule.to or target in rule.to}
+        names = {rule.name for rule in rules if rule.notifies(target)}
         return names | {NODES_ALARM for _, kind in self.node_problems if not kind.startswith(TOLD)}
 
     def search_some(self) -> None:

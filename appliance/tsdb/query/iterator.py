@@ -129,7 +129,7 @@ def backwards(
 
 def mean_distance(view: SeriesView) -> int:
     """Return the mean time between a series' readings in nanoseconds, at least 1."""
-    return (view.last_time - view.first_time) // view.reading_count + 1
+    return (view.last_time - view.first_time) // max(view.reading_count, 1) + 1
 
 
 def one_ahead(items: Iterator[Item]) -> Iterator[Item]:

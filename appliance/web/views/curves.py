@@ -19,7 +19,7 @@ from starlette.requests import Request
 
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
-from appliance.node.reads.liveness import has_stopped
+from appliance.node.reads.liveness import stopped_after_ns
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.corrections import Corrections
@@ -197,8 +197,10 @@ class Curves:
 
     def _has_stopped(self, name: Name) -> bool:
         state, now_ns = self._node.state, self._node.cluster_clock.wall_ns()
-        series = state.find_series(*name)
-        return series is not None and has_stopped(state.corrections.view_of(series), now_ns)
+        if (series := state.find_series(*name)) is None:
+            return False
+        view = state.corrections.view_of(series)
+        return now_ns - view.last_time > stopped_after_ns(view)
 
     async def _read(self, name: Name, begin_ms: int, day_ms: int | None) -> Curve:
         corrections = self._node.state.corrections.present

@@ -71,31 +71,40 @@ class SeriesRow(DescribedSeries, kw_only=True):
     async def mark_silence(self, node: AnyNode, heard_ms: float | None = None) -> None:
         """Mark the row if its series is silent. heard_ms: the last reading on its tile, if it has one."""
         now_ms = node.cluster_clock.wall_ns() / MILLISECOND_NS
-        with suppress(NotApplied):
-            is_state = self.kind is Kind.STATE or self.text is not UNSET
-            # The heartbeat of a device excuses an old value, such as a set point.
-            is_device_old = heard_ms is not None and now_ms - heard_ms > DAY_NS / MILLISECOND_NS
-            is_age_enough = is_device_old and not is_state
-            found = await node.silence_of(self.sensor, self.metric, is_age_enough=is_age_enough)
-            if found and found.cause in ("offline", "invalid"):
-                self.silence = "offline" if found.cause == "offline" else "silent"
-                self.silence_since_ms = found.since_ns / MILLISECOND_NS
-                return
-            age_ms = now_ms - (self.time_ms or now_ms)
-            if self.silent_ms and self.text is UNSET:
-                is_silent = age_ms > self.silent_ms
-            elif found and found.cause == "old" and is_state:
-                # States and texts are often sent only when they change.
-                seen_ms = max(found.seen_ns / MILLISECOND_NS, heard_ms or 0)
-                is_silent = self.text is UNSET and now_ms - seen_ms > DAY_NS / MILLISECOND_NS
-            else:
-                is_silent = found is not None
-            if is_silent:
-                since_ms = found.since_ns / MILLISECOND_NS if found else 0
-                self.silence, self.silence_since_ms = (
-                    "silent",
-                    max(since_ms, now_ms - age_ms if age_ms > 0 else 0),
-                )
+        is_state = self.kind is Kind.STATE or self.text is not UNSET
+        # The heartbeat of a device excuses an old value, such as a set point.
+        is_device_old = heard_ms is not None and now_ms - heard_ms > DAY_NS / MILLISECOND_NS
+        try:
+            found = await node.silence_of(
+                self.sensor, self.metric, is_age_enough=is_device_old and not is_state
+            )
+        except NotApplied:
+            return
+        since_ms = found.since_ns / MILLISECOND_NS if found else 0
+        if found and found.cause in ("offline", "invalid"):
+            self.silence = "offline" if found.cause == "offline" else "silent"
+            self.silence_since_ms = since_ms
+        elif self.time_ms is not UNSET:
+            seen_ms = max(self.time_ms, self._late_arrival_ms(node))
+            if self._is_silent(found, now_ms, seen_ms, heard_ms or 0):
+                self.silence = "silent"
+                self.silence_since_ms = max(since_ms, seen_ms) if seen_ms < now_ms else since_ms
+
+    def _late_arrival_ms(self, node: AnyNode) -> float:
+        series = node.state.find_series(self.sensor, self.metric)
+        return node.state.late_arrivals.seen_ns(series.row) / MILLISECOND_NS if series else -math.inf
+
+    def _is_silent(self, found: Silence | None, now_ms: float, seen_ms: float, heard_ms: float) -> bool:
+        """Return whether the value is too old: by an alarm on silence, by its sender's habit, or else after a day."""
+        if self.silent_ms and self.text is UNSET:
+            return now_ms - seen_ms > self.silent_ms
+        if found is None or found.cause != "old":
+            return found is not None
+        seen_ms = max(seen_ms, found.since_ns / MILLISECOND_NS)
+        # States and texts are often sent only when they change.
+        if self.kind is Kind.STATE:
+            seen_ms = max(seen_ms, found.seen_ns / MILLISECOND_NS, heard_ms)
+        return self.text is UNSET and now_ms - seen_ms > DAY_NS / MILLISECOND_NS
 
     async def take_due(self, node: AnyNode) -> None:
         """Take the newest reading up to now, if the series has some that were written ahead. Raises NotApplied."""

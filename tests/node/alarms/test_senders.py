@@ -71,8 +71,8 @@ SENDERS = {
     "changes only, often": Sender(lambda: by_chance(1_800, 160), 15, NEVER),
     "bursts of 100 Hz, hourly": Sender(lambda: each(timer(3_600, 30), timer(0.01, 0.001)), 4.1, 4.1),
     "bursts by chance": Sender(lambda: each(by_chance(30_000, 25), timer(0.1, 0.002)), NEVER, NEVER),
-    "batches, hourly": Sender(lambda: timer(10, 26), 4.1, 4.1, 1, batch_ns=HOUR_NS),
-    "batches, daily": Sender(lambda: timer(3_600, 6 * 24), 51, 51, 1, batch_ns=DAY_NS),
+    "batches, hourly": Sender(lambda: timer(10, 26), 4.1, 4.1, batch_ns=HOUR_NS),
+    "batches, daily": Sender(lambda: timer(3_600, 6 * 24), 51, 51, batch_ns=DAY_NS),
     "asleep at night": Sender(lambda: each(DAYS, timer(10, 10)), 31, NEVER, 3),
     "asleep at night, hourly": Sender(lambda: each(DAYS, timer(3_600, 10)), 33, NEVER, 3),
     "off at weekends": Sender(lambda: each(WORKING_DAYS, timer(60, 24)), 99, NEVER, 1),
@@ -92,7 +92,11 @@ async def store(node: MemoryNode, metric: str, times: Times, values: Floats) -> 
 
 
 async def cause(node: MemoryNode, metric: str) -> str | None:
-    outage = await node._liveness.outage_of("sensor", metric)
+    """Return the cause of the message that an alarm would send. The first call sets that alarm."""
+    if "high" not in node.state.alarms.rules:
+        await node.commit(set_alarm(Rule("high", "sensor", metric, Condition.ABOVE, 1e9, 1e9)))
+    instance = node.state.alarms.instances.get(("high", "sensor", metric))
+    outage = instance and await node._silent_values._blinding_now(instance)
     return outage and outage.cause
 
 
@@ -153,6 +157,33 @@ async def test_neither_one_upload_nor_readings_that_are_not_new_prove_life(offse
             await store(node, "pressure", times[-1:] + offset_ns, np.array([5.0]))
 
 
+@pytest.mark.parametrize(
+    ("ended_ns", "goes_on", "is_batch"), [(0, False, True), (0, True, False), (10 * MINUTE_NS, False, False)]
+)
+async def test_a_first_upload_is_a_batch_if_it_is_current_and_nothing_follows(ended_ns, goes_on, is_batch):
+    times = NOW_NS - ended_ns - timer(10, 1)[::-1]
+    async with memory_node() as node:
+        assert await cause(node, "pressure") is None
+        await store(node, "pressure", times, np.full(len(times), 5.0))
+        await node.wait(10 * SECOND_NS)
+        if goes_on:
+            await store(node, "pressure", np.array([node.wall_ns()]), np.array([5.0]))
+        await node.wait(HOUR_NS)
+        assert await cause(node, "pressure") == (None if is_batch else "overdue")
+        await node.wait(4 * HOUR_NS)
+        assert await cause(node, "pressure") == "overdue"
+
+
+async def test_a_logger_may_be_offline_between_its_batches() -> None:
+    times = NOW_NS + timer(60, 3)
+    async with memory_node() as node:
+        await replay(node, "pressure", times, np.full(len(times), 5.0), batch_ns=HOUR_NS)
+        await store(node, "online", np.array([node.wall_ns()]), np.zeros(1))
+        for expected in (None, "offline"):
+            await node.wait(HOUR_NS)
+            assert await cause(node, "pressure") == expected
+
+
 async def test_arrivals_follow_their_series_when_the_table_is_packed() -> None:
     times = NOW_NS + timer(60, 0.2)
     async with memory_node() as node:
@@ -197,7 +228,6 @@ async def test_a_snapshot_leaves_a_batch_sender_its_logged_interval() -> None:
     times = NOW_NS + timer(60, 7)
     async with memory_node() as node:
         await replay(node, "pressure", times, np.full(len(times), 5.0), batch_ns=HOUR_NS)
-        await node.commit(set_alarm(Rule("high", "sensor", "pressure", Condition.ABOVE, 8.0, 8.0)))
         await node.commit(set_upload_intervals([(("high", "sensor", "pressure"), HOUR_NS)]))
         # The state of a snapshot knows no arrivals.
         tables = node.state._tables

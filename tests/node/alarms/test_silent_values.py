@@ -12,7 +12,7 @@ import pytest
 
 from appliance import features
 from appliance.node.alarms import silent_values
-from appliance.node.reads import liveness
+from appliance.node.reads import device_series, liveness
 from appliance.node.status.status import Problem
 from appliance.state.alarms.operations import note_silences_told, set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
@@ -137,7 +137,7 @@ async def test_dead_series_are_not_read_again_and_a_reading_counts_at_once() -> 
 async def test_siblings_are_searched_once_and_not_for_a_series_that_reports_in_time() -> None:
     async with memory_node() as node:
         await node.store("room", "t", {NOW_NS - age * HOUR_NS: 20.0 for age in range(48)})
-        with patch.object(liveness, "capture", side_effect=liveness.capture) as searched:
+        with patch.object(device_series, "capture", side_effect=device_series.capture) as searched:
             for _ in range(2):
                 assert await node.silence_of("room", "t") is None
                 await node.wait(HOUR_NS)
@@ -166,6 +166,15 @@ async def test_a_page_marks_a_series_that_has_stopped_without_reading_it(step_h:
         with patch.object(liveness, "read_pauses", wraps=liveness.read_pauses) as read:
             silence = await node.silence_of("room", "t", is_age_enough=True)
         assert (read.called, silence is None) == (is_read, is_read)
+
+
+@pytest.mark.parametrize(("age_min", "is_read"), [(20, False), (40, True)])
+async def test_a_page_reads_no_series_that_keeps_its_mean_interval(age_min: int, is_read: bool) -> None:
+    async with memory_node() as node:
+        await node.store("room", "t", {NOW_NS - (age_min + 15 * age) * MINUTE_NS: 20.0 for age in range(20)})
+        with patch.object(liveness, "read_pauses", wraps=liveness.read_pauses) as read:
+            assert await node.silence_of("room", "t") is None
+        assert read.called == is_read
 
 
 async def overdue_gaps(metric: str, times: list[int], values: list[float], batch_ns: int = 0) -> list[int]:
@@ -207,7 +216,6 @@ async def test_recorded_sensors_are_overdue_only_in_their_outages(name: str, out
     times, values = np.loadtxt(RECORDED / f"{name}.csv", str, delimiter=",", skiprows=1, unpack=True)
     times_ns = times.astype("datetime64[ns]").astype(np.int64)
     assert await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist()) == outages
-    # A first upload with five equal intervals would look like a timer that stops, so the batches are shorter.
     in_batches = await overdue_gaps(name, times_ns.tolist(), values.astype(float).tolist(), 3 * HOUR_NS)
     assert in_batches == outages
 

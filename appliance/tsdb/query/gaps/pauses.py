@@ -28,10 +28,10 @@ LEARNED_NS: Final = 7 * DAY_NS + DAY_NS // 2
 RECURRENCES: Final = 3
 """A pause that came so often is usual. One or two may have been outages."""
 
-INTERVALS: Final = 5
+TIMER_INTERVALS: Final = 5
 """So many equal intervals in a row show a timer, and so many missed ones an outage."""
 
-MOST: Final = 0.9
+REGULAR_SHARE: Final = 0.9
 """The share of its intervals in which a regular sender must be so. Radio messages get lost."""
 
 PAUSES_SEEN_MIN: Final = 20
@@ -45,19 +45,16 @@ class Pauses(NamedTuple):
     """The median interval."""
 
     usual_ns: float = 0
-    """The longest pause that recurs."""
+    """The longest pause that recurs, if the sender is regular."""
 
     limit_ns: float = math.inf
-    """The silence that proves an outage while the value keeps changing. Infinite if the sender is not regular."""
+    """The silence after the last reading that proves an outage. Infinite if none does."""
 
-    looks_at_rest: bool = False
-    """The value may stand still, as a state, a counter or a value near 0 does."""
-
-    sends_at_rest: bool = False
-    """For a day, the sender has not waited for a change."""
+    limit_at_rest_ns: float = math.inf
+    """The same while the value stands still. Infinite unless the sender has not waited for changes for a day."""
 
 
-class Spell(NamedTuple):
+class Absence(NamedTuple):
     """A run of readings that say `offline` or are NaN: when it began, and the length up to which it is in turn."""
 
     begin: int
@@ -66,33 +63,36 @@ class Spell(NamedTuple):
 
 def limit_after(pause_ns: float) -> float:
     """Return the silence that proves an outage of a sender whose pauses have this length."""
-    return min(INTERVALS * pause_ns, 2 * pause_ns + 2 * HOUR_NS)
+    return min(TIMER_INTERVALS * pause_ns, 2 * pause_ns + 2 * HOUR_NS)
 
 
-def read_pauses(readings: SeriesReader, last: int, value: float, *, rests_at_zero: bool) -> Pauses:
-    """Learn from the readings up to the one with this time and value."""
+def read_pauses(
+    readings: SeriesReader, last: int, value: float, *, may_rest: bool, rests_at_zero: bool
+) -> Pauses:
+    """Learn from the readings up to the one with this time and value. may_rest: it is known as a state or a meter."""
     begins, lengths, values, repeats = _sampled(readings, last)
-    if len(lengths) < INTERVALS:
+    if len(lengths) < TIMER_INTERVALS:
         return Pauses()
     usual_ns, limit_ns = _usual_and_limit(begins, lengths, last)
     span_ns = last - begins.item(0)
     is_regular = _keeps_timer(lengths) or span_ns >= max(DAY_NS, PAUSES_SEEN_MIN * usual_ns)
+    if not is_regular:
+        return Pauses(_median(lengths))
 
     magnitudes = np.abs(values)
     idle_max = IDLE_SHARE * np.fmax.reduce(magnitudes)
     is_idle = rests_at_zero and abs(value) <= idle_max
-    rises, falls = np.count_nonzero(values[1:] > values[:-1]), np.count_nonzero(values[1:] < values[:-1])
-    is_counter = rests_at_zero and rises > MOST * (rises + falls)
-    is_switch = ((values == 0) | (values == 1)).all()
     # A plug reports every few seconds while something runs. Only its idle times show whether it does so always.
     alike = magnitudes <= (idle_max if is_idle else math.inf)
-    return Pauses(
-        _median(lengths),
-        usual_ns,
-        limit_ns if is_regular else math.inf,
-        bool(is_idle or is_counter or is_switch),
-        _sends_at_rest(lengths[alike], repeats[alike]),
-    )
+    if _sends_at_rest(lengths[alike], repeats[alike]):
+        return Pauses(_median(lengths), usual_ns, limit_ns, limit_ns)
+
+    rises, falls = np.count_nonzero(values[1:] > values[:-1]), np.count_nonzero(values[1:] < values[:-1])
+    is_counter = rests_at_zero and rises > REGULAR_SHARE * (rises + falls)
+    is_switch = ((values == 0) | (values == 1)).all()
+    if may_rest or is_idle or is_counter or is_switch:
+        return Pauses(_median(lengths), usual_ns)
+    return Pauses(_median(lengths), usual_ns, limit_ns)
 
 
 def _usual_and_limit(begins: Times, lengths: Floats, now: int) -> tuple[float, float]:
@@ -102,16 +102,16 @@ def _usual_and_limit(begins: Times, lengths: Floats, now: int) -> tuple[float, f
     weekly_ns = lengths[begins < now - LEARNED_NS + DAY_NS].max(initial=0)
     usual_ns = float(max(recurring_ns, weekly_ns))
     # Nights are alike. Pauses that come by chance are not, and the next may be far longer.
-    is_scheduled = _are_near(np.array(_median(lengths[lengths > usual_ns / INTERVALS])), usual_ns)
-    return usual_ns, limit_after(usual_ns) if is_scheduled else INTERVALS * usual_ns
+    is_scheduled = _are_near(np.array(_median(lengths[lengths > usual_ns / TIMER_INTERVALS])), usual_ns)
+    return usual_ns, limit_after(usual_ns) if is_scheduled else TIMER_INTERVALS * usual_ns
 
 
 def _keeps_timer(lengths: Floats) -> bool:
     """Return whether the intervals are equal, apart from long pauses such as nights and outages."""
     median_ns = _median(lengths)
     is_timed = _are_near(lengths, median_ns)
-    has_run = sliding_window_view(is_timed, INTERVALS).all(axis=1).any()
-    return bool(has_run and is_timed[lengths <= limit_after(median_ns)].mean() >= MOST)
+    has_run = sliding_window_view(is_timed, TIMER_INTERVALS).all(axis=1).any()
+    return bool(has_run and is_timed[lengths <= limit_after(median_ns)].mean() >= REGULAR_SHARE)
 
 
 def _sends_at_rest(lengths: Floats, repeats: Mask) -> bool:
@@ -123,7 +123,10 @@ def _sends_at_rest(lengths: Floats, repeats: Mask) -> bool:
     is_steady = _are_near(lengths, _median(lengths))
     if filled[repeats & is_short].sum() > total_ns / 4:
         is_steady |= is_short
-    return bool(is_steady.sum() >= INTERVALS and filled[is_steady].sum() >= max(DAY_NS, MOST * total_ns))
+    return bool(
+        is_steady.sum() >= TIMER_INTERVALS
+        and filled[is_steady].sum() >= max(DAY_NS, REGULAR_SHARE * total_ns)
+    )
 
 
 def _median(lengths: Floats) -> float:
@@ -164,39 +167,39 @@ def _sampled(readings: SeriesReader, last: int) -> tuple[Times, Floats, Floats, 
     return begins.repeat(counts), lengths.repeat(counts), values.repeat(counts), repeats.repeat(counts)
 
 
-def read_spell(readings: SeriesReader, last: int, words: tuple[float, ...]) -> Spell:
+def read_absence(readings: SeriesReader, last: int, words: tuple[float, ...]) -> Absence:
     """Find the run of `words`, or without any that of NaN, which lasts until the reading at `last`."""
     first = last - LEARNED_NS
-    edges = spell_edges(readings, first, last, words)
+    edges = absence_edges(readings, first, last, words)
     if np.array_equal(edges, readings.first_from(first, 1).times):
         # It may be older than a week.
-        edges = spell_edges(readings, readings.view.first_time, last, words)[-1:]
+        edges = absence_edges(readings, readings.view.first_time, last, words)[-1:]
     if len(edges) % 2 == 0:
-        return Spell(last, math.inf)
+        return Absence(last, math.inf)
     begin, begins = edges.item(-1), edges[:-1:2]
     lengths = (edges[1::2] - begins).astype(np.float64)
     # An inverter is offline in turn at dusk, also at a cloudy day's early one, but not at noon.
     margin_ns = 3 * HOUR_NS
     is_in_turn = (begin - begins + margin_ns) % DAY_NS <= lengths + 2 * margin_ns
-    return Spell(begin, _usual_and_limit(begins[is_in_turn], lengths[is_in_turn], begin)[1])
+    return Absence(begin, _usual_and_limit(begins[is_in_turn], lengths[is_in_turn], begin)[1])
 
 
-def spell_edges(readings: SeriesReader, first: int, last: int, words: tuple[float, ...]) -> Times:
+def absence_edges(readings: SeriesReader, first: int, last: int, words: tuple[float, ...]) -> Times:
     """Return the times at which runs of `words`, or without any those of NaN, begin and end, in turn."""
 
-    def are_in_spell(values: Values) -> Mask:
+    def are_absent(values: Values) -> Mask:
         return np.isin(values, words) if words else np.isnan(values)
 
-    use = stand_ins.OF_ONE_VALUE if words else Use(_hide_no_spell_of_nan)
-    edges, was_in_spell = [np.empty(0, np.int64)], False
+    use = stand_ins.OF_ONE_VALUE if words else Use(_hide_no_run_of_nan)
+    edges, was_absent = [np.empty(0, np.int64)], False
     for piece in map(stand_ins.ends, readings.summarized(first, last, use)):
-        is_in_spell = are_in_spell(piece.values)
-        edges.append(piece.times[np.diff(is_in_spell, prepend=was_in_spell)])
-        was_in_spell = is_in_spell.item(-1)
+        is_absent = are_absent(piece.values)
+        edges.append(piece.times[np.diff(is_absent, prepend=was_absent)])
+        was_absent = is_absent.item(-1)
     return np.concatenate(edges)
 
 
-def _hide_no_spell_of_nan(rows: Summaries) -> Mask:
+def _hide_no_run_of_nan(rows: Summaries) -> Mask:
     has_valid_ends = (rows.first_time == rows.begin) & (rows.last_time == rows.end)
     hides_none: Mask = (rows.valid_count == 0) | (has_valid_ends & (rows.nan_ns <= TICK_NS))
     return hides_none
