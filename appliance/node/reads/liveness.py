@@ -165,7 +165,8 @@ class Liveness:
         latest_ns = view.last_time + 2 * mean_distance(view) + TICK_NS
         is_current = view.last_time <= state.late_arrivals.only_upload_ns(series.row) <= latest_ns
         span_ns = min(view.last_time - view.first_time, DAY_NS)
-        return instance.saw_first_write and is_current and self._age_ns(view.last_time) <= limit_after(span_ns)
+        is_in_time = self._age_ns(view.last_time) <= limit_after(span_ns)
+        return instance.saw_first_write and is_current and is_in_time
 
     def _instances(self, names: Names) -> Iterator[AlarmInstance]:
         alarms = self._node.state.alarms
