@@ -1,6 +1,7 @@
 """The runner fails when it should, and renews only what has changed."""
 
 import asyncio
+import threading
 from functools import partialmethod
 
 import pytest
@@ -44,6 +45,14 @@ def test_a_scenario_takes_the_same_course_each_time(monkeypatch):
         return asyncio.SelectorEventLoop.call_at(loop, when, *arguments, **options)
 
     assert timers_of_a_run() == timers_of_a_run() != []
+
+
+def test_the_node_waits_for_no_real_thread_which_virtual_time_would_overtake(monkeypatch):
+    names, start = set(), threading.Thread.start
+    monkeypatch.setattr(threading.Thread, "start", lambda thread: (names.add(thread.name), start(thread)))
+    played("mqtt a/b 1\npass 20s")
+    # The first two do nothing here. A command blocks on the third, so no virtual time passes.
+    assert names <= {"committer", "patience", "raftberry-dialer"}
 
 
 def test_time_that_passes_is_no_outage_for_the_node():

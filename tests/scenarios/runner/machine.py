@@ -29,7 +29,7 @@ from pysyncobj import syncobj
 from appliance.config.load import load
 from appliance.daemon.assembly import end_process
 from appliance.daemon.serve import serve
-from appliance.host import filesystem, journald, kernel, machine_id, memory, resources
+from appliance.host import daemon_threads, filesystem, journald, kernel, machine_id, memory, resources
 from appliance.limits import GIB, MIB
 from appliance.node.runtime import wake_all_jobs
 from appliance.node.workers import ThreadWorkers
@@ -174,6 +174,7 @@ class Machine:
             # A missed wake-up must show.
             wake_all_jobs: lambda _scheduler: asyncio.sleep(0),
             ThreadWorkers: InlineWorkers,
+            daemon_threads.start_in_daemon_thread: lambda call, **_: run_at_once(None, call),
             end_process: self._crashes.append,
             kernel.is_clock_synchronized: lambda: self.is_clock_synchronized,
             kernel.load_1m: lambda: 0.1,
