@@ -238,7 +238,6 @@ def restore_command(
         authority = _authority_to_keep(config.data, reader) if keep_ca else secret_authority(config)
         keeps_ca = not _had_other_authority(config.data, reader, authority)
         superseded = _member_to_supersede(config.data, authority)
-        _note_old_members(superseded)
         status = service.status()
         if is_at_terminal():
             _confirm_restore(config, service, status, reader, replace=replace)
@@ -263,21 +262,35 @@ def restore_command(
 
 
 def _member_to_supersede(data: Path, authority: Authority | None) -> Identity | None:
-    """Return the member that has run in this directory, if its CA stays and other machines may still look for it."""
-    own, earlier = own_member(data, machine_id()), readable_authority(data)
-    if own is None or earlier is None or authority is None or earlier.pem != authority.pem:
+    """Return the member that has run in this directory, if its CA stays and other machines may still look for it.
+
+    If the CA stays, also say what becomes of the other members.
+    """
+    stored, earlier = stored_identity(data), readable_authority(data)
+    if stored is None or earlier is None or authority is None or earlier.pem != authority.pem:
         return None
-    return own if len(own.members) > 1 or own.superseded else None
+    own = own_member(data, machine_id())
+    if len(stored.members) > 1:
+        _note_old_members(stored, is_superseded=own is not None)
+    return own if len(stored.members) > 1 or stored.superseded else None
 
 
-def _note_old_members(own: Identity | None) -> None:
-    if own is not None and len(own.members) > 1:
-        names = ", ".join(sorted(one.name for one in own.members if one.member_id != own.member_id))
+def _note_old_members(old: Identity, *, is_superseded: bool) -> None:
+    names = ", ".join(sorted(one.name for one in old.members if one.member_id != old.member_id))
+    if is_superseded:
         note(
-            f"a restore here supersedes the cluster of {own.name}. Its other members ({names}) stand by with their "
+            f"a restore here supersedes the cluster of {old.name}. Its other members ({names}) stand by with their "
             "data when they meet this node. Stop them first: if they have long had a majority, they go on as a "
             "second cluster"
         )
+        return
+    reason = "is a copy, or that of a former member"
+    if not old.location:
+        reason = "was last run by a version before 0.6, and cannot be told from a copy"
+    note(
+        f"a restore here stops no other node, because this directory {reason}. Unless this is a trial, stop "
+        f"{names} first: they would go on as a second cluster that takes the same tokens"
+    )
 
 
 def _print_restored(restored: Restored, config: Config, aside: Path, output: str) -> None:

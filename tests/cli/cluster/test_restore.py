@@ -184,12 +184,15 @@ def test_keep_ca_warns_of_the_ca_that_a_fresh_installation_has_made(restore_over
     assert "go on" not in said
 
 
-@pytest.mark.parametrize("case", ["own", "new CA", "copy in its place", "moved", "other machine", "removed"])
+@pytest.mark.parametrize(
+    "case", ["own", "new CA", "copy in its place", "moved", "other machine", "removed", "no location"]
+)
 def test_only_a_restore_over_the_own_member_with_its_ca_supersedes(restore_over, tmp_path, case):
     data = tmp_path / "data"
     with DataDirectory.open_as_found(data) as directory:
         directory.bind("other" if case == "other machine" else machine_id())
-        record_location(directory)
+        if case != "no location":
+            record_location(directory)
         if case == "removed":
             directory.mark_removed("test")
         old = directory.identity
@@ -200,6 +203,7 @@ def test_only_a_restore_over_the_own_member_with_its_ca_supersedes(restore_over,
     done = restore_over() if case == "new CA" else restore_over("--keep-ca")
     assert (done.status, "supersedes the cluster" in done.err) == (0, case == "own")
     assert stored_identity(data).superseded == ((old.cluster_id,) if case == "own" else ())
+    assert ("stops no other node" in done.err) == (case not in ("own", "new CA"))
     if case == "own":
         assert restore_over("--keep-ca").status == 0
         assert stored_identity(data).member_id_in(old.cluster_id) == old.member_id
