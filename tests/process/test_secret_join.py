@@ -6,10 +6,16 @@ import re
 import shlex
 import shutil
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
+from appliance.config.load import load
+from appliance.daemon.founding import by_secret
+from appliance.errors import ConditionFailed
 from appliance.limits import VOTERS_MAX
+from appliance.model import ClusterId, Member, MemberId
+from appliance.peers.founding import FounderResponse
 from raftberry.v1 import cluster_pb2
 from tests.process import test_secret
 from tests.process.support.nodes import Cluster, Command, Node, raftberry, wait_for
@@ -18,11 +24,13 @@ from tests.process.test_secret import PATIENT, SECRET_FILE, make_secret, make_to
 cluster = test_secret.cluster
 
 
-def follow(node: Node, beginning: str, *, on: Node | None = None, **placeholders: str) -> str:
+def follow(node: Node, beginning: str, *options: str, on: Node | None = None, **placeholders: str) -> str:
     """Type the command that a problem of the node advises, and return its notes."""
     node.wait_problem(f"`sudo raftberry {beginning}")
     line = re.findall(f"`sudo raftberry ({beginning}[^`]*)`", node.problems())[0]
-    return (on or node).command(*(placeholders.get(word, word) for word in shlex.split(line))).stderr
+    return (
+        (on or node).command(*(placeholders.get(word, word) for word in shlex.split(line)), *options).stderr
+    )
 
 
 def restore(node: Node, backup: Path) -> str:
@@ -156,6 +164,26 @@ def test_a_restore_over_a_member_supersedes_its_cluster(cluster: Cluster, tmp_pa
     raftberry("join", "n1", "--discard-data", "-e", third.socket)
     third.start()
     assert third.wait_voters(3).member_id == member_id
+
+
+async def test_a_member_that_does_not_say_that_it_serves_adds_no_name(tmp_path: Path, monkeypatch) -> None:
+    """No node before version 0.6 says so. It can still give a member's place away."""
+    members = tuple(Member(MemberId(one), f"n{one}", one, f"127.0.0.1:{one}", True) for one in (1, 2))
+    answer = FounderResponse("n1", MemberId(1), (), cluster_id=ClusterId(7), members=members)
+    monkeypatch.setattr(by_secret, "ask_founder", AsyncMock(return_value=answer))
+    settings = {
+        SECRET_FILE: make_secret(tmp_path / "secret"),
+        "RAFTBERRY_CLUSTER__INITIAL_MEMBERS": "n1=127.0.0.1:1,n2=127.0.0.1:2,n3=127.0.0.1:3",
+    }
+
+    async def ask_as(name: str) -> FounderResponse:
+        flags = {"node.name": name, "storage.data": str(tmp_path)}
+        config = load(path=Path("/dev/null"), environment=settings, flags=flags)
+        return await by_secret.cluster_at(config, "127.0.0.1", 1)
+
+    assert await ask_as("n2") == answer
+    with pytest.raises(ConditionFailed, match="only by an invite: nothing was changed"):
+        await ask_as("n3")
 
 
 @pytest.mark.long

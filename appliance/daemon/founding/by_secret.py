@@ -40,13 +40,21 @@ _NO_LEADER: Final = "that cluster has no leader, or one before version 0.6, whic
 
 
 async def cluster_at(config: Config, host: str, port: int) -> FounderResponse:
-    """Return what HOST knows of its cluster. Raises ConditionFailed, also if it has none or another secret."""
+    """Return what HOST knows of its cluster. Raises ConditionFailed, also if this node cannot join there."""
     authority = _authority(config)
     try:
         address = await _peer_address(config, authority, host, port)
-        return await _ask_member(address, _blank_credentials(authority, MemberId(0), config.node.name))
+        cluster = await _ask_member(address, _blank_credentials(authority, MemberId(0), config.node.name))
     except RaftberryError as error:
         raise ConditionFailed(f"{error}: nothing was changed") from error
+    # A leader before version 0.6 gives no verdict on a new name, and this node would store nothing while it waits.
+    is_new = all(one.name != config.new_name for one in cluster.members)
+    if is_new and not cluster.is_serving:
+        raise ConditionFailed(
+            f"{cluster.name} does not serve now, or runs a version before 0.6, which adds a member only by an invite: "
+            "nothing was changed; name another member, or upgrade all members first"
+        )
+    return cluster
 
 
 def is_member_in(cluster: FounderResponse, own: Identity) -> bool:
