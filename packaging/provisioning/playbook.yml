@@ -6,6 +6,24 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
+    - name: Read the state of the service
+      ansible.builtin.systemd: { name: raftberry }
+      register: service
+    # Old members that were stopped for a restore would serve again, as a second cluster that takes the same tokens.
+    - name: Refuse to start a stopped node
+      ansible.builtin.fail:
+        msg: >-
+          The node on {{ inventory_hostname }} is stopped: nothing was changed. After a restore or recovery on another
+          host, type `sudo raftberry join HOST --discard-data` on it. Otherwise type `sudo systemctl start raftberry`.
+      when:
+        - service.status.LoadState == 'loaded'
+        - service.status.ActiveState in ['deactivating', 'inactive', 'failed']
+        # With status 2 a node has refused its files, which this run may correct.
+        - service.status.ExecMainStatus != '2'
+    - name: Read the earlier list of members
+      ansible.builtin.slurp: { src: /etc/raftberry/conf.d/cluster.toml }
+      register: earlier
+      failed_when: false
     - name: Make the folders
       ansible.builtin.file: { path: "{{ item }}", state: directory, mode: "0755" }
       loop: [/etc/apt/keyrings, /etc/raftberry/conf.d]
@@ -84,6 +102,25 @@
     - name: Refuse to choose between two clusters
       ansible.builtin.fail: { msg: "The hosts are in different clusters: see `sudo raftberry status` on them." }
       when: serving | map('extract', hostvars, 'cluster') | unique | length > 1
+    - name: List the members
+      ansible.builtin.command: raftberry members list -o json
+      when: cluster | length > 0
+      register: present
+      changed_when: false
+      check_mode: false
+    # A removed host that was wiped looks like a new one, except that the members have listed it before.
+    - name: Refuse to bring a removed host back
+      vars:
+        names: "{{ hostvars[serving[0]].present.stdout | from_json | map(attribute='name') | list }}"
+        lists: "{{ serving | map('extract', hostvars, 'earlier') | map(attribute='content', default='') | map('b64decode') | join }}"
+        entry: '[\s{,"'']{{ inventory_hostname | regex_escape }}["'']?\s*='
+      ansible.builtin.fail:
+        msg: >-
+          {{ inventory_hostname }} is no member, and this run has not added it to the list. If it was removed, take it
+          out of the inventory. To add it, type `sudo raftberry join {{ serving[0] }}` on it.
+      when:
+        - serving | length > 0 and inventory_hostname not in names
+        - lists is search(entry) or 'initial_members' not in lists
     # Without --discard-data, this fails on a node that has data or was removed. One in quarantine is rebuilt by itself.
     - name: Join
       ansible.builtin.command: raftberry join {{ serving[0] | quote }}
@@ -127,7 +164,7 @@
       loop: "{{ raftberry_tokens | default({}) | dict2items }}"
       register: token
       changed_when: token.rc == 0 and (token.stdout | from_json).changed
-      # Ansible would write the token to the host's journal.
+      # Ansible would write the token to the host's system log.
       no_log: true
       failed_when: false
     - name: Report a refused token

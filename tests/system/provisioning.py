@@ -100,9 +100,16 @@ def with_ansible(house: House, package: str, newer: str) -> None:
     boot("pi-4")
     assert all(play("a further machine"))
     house.pis[0].sh("raftberry", "members", "remove", "pi-4")
-    with pytest.raises(AssertionError, match="--discard-data"):
-        play("a removed machine")
-    assert len(voters(house.pis[0])) == 3
+    house.cut_power("pi-4")
+    boot("pi-4")
+    with pytest.raises(AssertionError, match="pi-4 is no member"):
+        play("a removed and wiped machine")
+    assert len(house.pis[0].rows("members")) == 3
+    house.machines["pi-4"].sh("raftberry", "join", "pi-1")
+    house.machines["pi-4"].sh("systemctl", "stop", "raftberry")
+    with pytest.raises(AssertionError, match="pi-4 is stopped"):
+        play("a stopped node")
+    assert not house.machines["pi-4"].is_active()
     assert not any("rbt1_" in pi.journal() or "rbs1_" in pi.journal() for pi in house.pis)
 
 
