@@ -33,7 +33,7 @@ class Parsed(NamedTuple):
 def settling_channels(first: Parsed, sources: Sequence[OpenSource], policy: str) -> Iterator[Parsed]:
     """Yield `first`, or the sources with repeating times as notes if that keeps more readings."""
     before = first.collected
-    noted = repeating_times(before)
+    noted = repeating_times(before, [plan for one in first.summaries for plan in one.tables])
     if not noted:
         yield first._replace(has_slips=are_slips_of_channels(before))
         return

@@ -53,6 +53,11 @@ class Group(NamedTuple):
     positions: NDArray[np.intp]
 
 
+def has_digit(text: str) -> bool:
+    """Return whether a text has a digit. One without holds neither a time nor a reading, however it is read."""
+    return text[:1].isdigit() or any(map(str.isdigit, text))
+
+
 def distinct_cells(column: Sequence[Cell]) -> Distinct[Cell]:
     """Dictionary-encode a column."""
     number_of: defaultdict[Cell, int] = defaultdict(count().__next__)

@@ -85,13 +85,15 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
     return lines + [f"    {example}" for example in examples]
 
 
-def repeating_times(collected: Collected) -> frozenset[ChannelKey]:
-    """Return the further channels whose times give a series two values more often than slips would."""
+def repeating_times(collected: Collected, tables: Sequence[TablePlan]) -> frozenset[ChannelKey]:
+    """Return the further channels that may be notes, and give a series two values more often than slips would."""
+    certain = {plan.channel_key for plan in tables if not plan.may_be_note}
     return frozenset(
         channel
         for number, count in collected.conflicts.by_series.items()
         if count > CORRECTIONS_SHARE_MAX * collected.series[number].count
         for channel in collected.series[number].channels
+        if channel not in certain
     )
 
 

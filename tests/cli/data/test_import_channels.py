@@ -1,9 +1,13 @@
-"""Further columns of times refuse no file that can be read by its first ones."""
+"""A second table keeps its times, and a column of notes neither moves a reading nor refuses a file."""
+
+from itertools import zip_longest
 
 import pytest
 from click.testing import CliRunner
 
 from appliance.cli.data.import_command import import_files
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
 
 A, B, SUN = "2024-01-01 10:00", "2024-01-01 11:00", "2023-12-31 07:00"
 
@@ -56,3 +60,85 @@ def test_a_table_with_a_slip_keeps_its_times(tmp_path, first_count, second_count
     output, series = dry_run(tmp_path, ["time,a,time 2,b", *rows])
     assert "1 reading is left out" in output
     assert "2020-01-01" in series
+
+
+def days(month, *numbers):
+    return [f"{month}-{number:02}" for number in numbers]
+
+
+def beside(header, firsts, seconds):
+    """Return the lines of two tables, whose readings count their rows."""
+    gap = "," if ",," in header else ""
+    tables = (
+        [f"{one},{row}" if one else "," for row, one in enumerate(times)] for times in (firsts, seconds)
+    )
+    return [header, *(f"{left},{gap}{right}" for left, right in zip_longest(*tables, fillvalue=","))]
+
+
+WEEK = days("2024-03", 1, 2, 3, 4, 5)
+
+
+@pytest.fixture(params=[40, 1000])
+def _any_blocks(request, monkeypatch):
+    monkeypatch.setattr(blocks, "block_characters", lambda _: request.param)
+
+
+@pytest.mark.usefixtures("_any_blocks")
+@pytest.mark.parametrize(
+    ("header", "seconds", "last"),
+    [
+        ("time,a,Read on,b", days("2020-01", 1, 8, 15, 22, 29), "2020-01-29"),
+        ("time,a,Read on,b", days("2020-01", 29, 22, 15, 8, 1), "2020-01-29"),
+        ("time,a,Read on,b", days("2024-03", 2, 3, 4), "2024-03-04"),
+        ("time,a,Read on,b", days("2024-03", 2, 3, 4, 5, 6, 7), "2024-03-07"),
+        ("time,a,Datum,b", days("2020-01", 1, 2, 3, 4, 5), "2020-01-05"),
+        ("time,a,Read on,b", days("2020-01", 1, 8, 8, 22, 29), "2020-01-29"),
+        ("time,a,time 2,b", days("2024-03", 2, 3, 3, 5, 6), "2024-03-06"),
+        ("time,a,,Read on,b", days("2020-01", 1, 1, 1, 2, 2), "2020-01-02"),
+        ("time,a,time 2,b", [f"03/0{day}/2024 10:00" for day in range(1, 6)], "2024-03-05T10"),
+    ],
+)
+def test_a_second_table_keeps_its_times(tmp_path, header, seconds, last):
+    _, series = dry_run(tmp_path, beside(header, WEEK, seconds), flags=["--time=time"])
+    assert f"to {last}" in series
+
+
+@pytest.mark.usefixtures("_any_blocks")
+@pytest.mark.parametrize(
+    ("name", "seconds"),
+    [
+        ("Time of max", [f"{day} 1{hour}:00" for hour, day in enumerate(WEEK)]),
+        ("End", [f"{day} 10:00" for day in WEEK[:-1]]),
+        ("Last strike", ["2024-03-01 10:00", "", "2024-03-03 10:00"]),
+        ("Device clock", [f"2000-01-0{day} 10:00:0{day}" for day in range(1, 6)]),
+        ("Due", days("2024-03", 15, 16, 17, 18, 19)),
+        ("Record", [f"{year}-03-01" for year in (1990, 1985, 2003, 1999, 2010)]),
+        ("Next service", days("2024-09", 1, 1, 1, 1, 20)),
+    ],
+)
+def test_a_note_about_each_row_moves_no_reading(tmp_path, name, seconds):
+    _, series = dry_run(tmp_path, beside(f"time,a,{name},b", WEEK, seconds), flags=["--time=time"])
+    assert "2024-03-01T00:00:00Z to" in series
+
+
+@pytest.mark.parametrize("header", ["time,a,time 2,b", "time,a,,Read on,b", "time,a,Read on,b"])
+def test_the_doubtful_dates_of_a_second_table_need_their_order(tmp_path, header):
+    lines = beside(header, WEEK, [f"02/{one:02}/2020" for one in (1, 3, 5, 8, 11)])
+    with pytest.raises(FileRefused, match="--dates mdy"):
+        dry_run(tmp_path, lines)
+    assert "to 2020-02-11" in dry_run(tmp_path, lines, flags=["--dates=mdy"])[1]
+
+
+@pytest.mark.parametrize(
+    ("form", "flag"), [("2024030{}12", "--time-unit=digits"), ("03/0{}/2024", "--time-format=%m/%d/%Y")]
+)
+def test_a_note_is_compared_with_the_times_as_the_options_read_them(tmp_path, form, flag):
+    notes = [f"{day} 1{2 * hour}:30" for hour, day in enumerate(WEEK)]
+    lines = beside("time,a,max at,b", [form.format(day) for day in range(1, 6)], notes)
+    assert ":30" not in dry_run(tmp_path, lines, flags=["--time=time", flag])[1]
+
+
+@pytest.mark.parametrize("end", [["2024-03-06,,,", "2024-03-07,,,"], [",9,2024-03-02 10:30,1"]])
+def test_dates_filled_in_ahead_and_totals_end_no_table(tmp_path, end):
+    lines = beside("time,a,max at,b", WEEK, [f"{day} 10:30" for day in WEEK])
+    assert ":30" not in dry_run(tmp_path, lines + end)[1]

@@ -1,7 +1,7 @@
 """Finds the channels of a table: groups of columns that have their own times. Pure functions.
 
 A logger writes `Time 1,Temp 1,Time 2,Temp 2`, and a spreadsheet has tables side by side. But a further column of times
-may as well be a note, such as `Time of max`. So only the header makes a channel of it.
+may as well be a note, such as `Time of max`. So the header must make a channel of it, or the rows (further_times.py).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from appliance.tools.importer.numbers import GAPS, Kind
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
-from appliance.tools.importer.table.header_rows import words_of
+from appliance.tools.importer.table.header_rows import is_plain_time_name, words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ChannelKey, ImportOptions
 from appliance.tools.importer.table.written_times import is_clock, time_shape
@@ -41,19 +41,28 @@ class UnfitTimes(FileRefused):
         self.keys = keys
 
 
+class FoundTables(FileRefused):
+    """The rows show tables that the header does not. The file must be read again, with those as channels."""
+
+    def __init__(self, keys: frozenset[ChannelKey]) -> None:
+        super().__init__("it has tables side by side")
+        self.keys = keys
+
+
 def find_channels(
     layout: Layout, table: TableStats, own: TimeColumns, found: Sequence[TimeColumns], options: ImportOptions
 ) -> list[Channel]:
     """Return the channels beside that of the time columns `own`. `found` are all columns that look like times."""
     names = layout.names
-    is_ordinary = (
-        layout.form is TableForm.OTHER and not layout.sensors and not options.takes_plain_form(names)
-    )
-    if not is_ordinary or not layout.header_line:
+    if not _may_have_channels(layout, options):
         return []
     starts = [own]
     taken = set(own)
-    further = (one for one in found if _begins_table(names, table.columns, own, one))
+    further = (
+        one
+        for one in found
+        if (names, one) in options.table_times or _begins_table(names, table.columns, own, one)
+    )
     for times in (*_namesakes(names, table.columns, own), *further):
         if times[-1] not in taken:
             starts.append(times)
@@ -81,6 +90,32 @@ def find_channels(
         # A bare time of day is often that of a peak, as in `Date,Time,Temp,High,Time,Rain`.
         and (times[0] != own[0] or len(members & readings) == own_count)
     ]
+
+
+def possible_tables(
+    layout: Layout, table: TableStats, own: TimeColumns, found: Sequence[TimeColumns], options: ImportOptions
+) -> list[Channel]:
+    """Return the further times that numbers follow, each with those numbers, if numbers follow `own` too."""
+    if not _may_have_channels(layout, options) or options.table_times:
+        return []
+    times_at = {index: times for times in (*reversed(found), own) for index in times}
+    groups: list[tuple[TimeColumns, set[int]]] = []
+    for index, stats in enumerate(table.columns):
+        # Numbers that look like times may be readings, such as `uptime`.
+        is_number = stats.shapes_of_kind(Kind.NUMBER) and not is_plain_time_name(layout.names[index])
+        if index in own or (index in times_at and not is_number):
+            # Times without numbers between them, such as `From` and `To`, belong to one table.
+            if not groups or groups[-1][1] or index in own:
+                groups.append((times_at[index], set()))
+        elif groups and is_number:
+            groups[-1][1].add(index)
+    filled = {times: frozenset(members) for times, members in groups if members}
+    return [Channel(*one) for one in filled.items()] if filled.pop(own, None) else []
+
+
+def _may_have_channels(layout: Layout, options: ImportOptions) -> bool:
+    is_ordinary = layout.form is TableForm.OTHER and not layout.sensors
+    return is_ordinary and bool(layout.header_line) and not options.takes_plain_form(layout.names)
 
 
 def _may_hold_readings(stats: ColumnStats) -> bool:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from appliance.tools.importer.bad_cells import BadCells
-from appliance.tools.importer.cells import Distinct, repeated_cell
+from appliance.tools.importer.cells import Distinct, has_digit, repeated_cell
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflicts import Trace
 from appliance.tools.importer.numbers import GAPS, CellState, read_values
@@ -30,20 +30,22 @@ from appliance.tools.importer.table.time_plan import is_no_reading
 _BOOLEANS: Final = {"true": "1", "True": "1", "TRUE": "1", "false": "0", "False": "0", "FALSE": "0"}
 
 
+class FileImport(NamedTuple):
+    """What the converters of all tables of one file share."""
+
+    options: ImportOptions
+    file_sensor: str
+    collected: Collected
+    bad: BadCells
+    origins: Origins
+
+
 class Converter:
     """Converts blocks to readings, in the order of the file."""
 
-    def __init__(
-        self,
-        plan: TablePlan,
-        options: ImportOptions,
-        file_sensor: str,
-        collected: Collected,
-        bad: BadCells,
-        origins: Origins,
-        bad_times: BadCells | None = None,
-    ) -> None:
-        """Prepare to convert one table by its plan. All tables of a file share `bad` and `origins`."""
+    def __init__(self, plan: TablePlan, file: FileImport, bad_times: BadCells | None = None) -> None:
+        """Prepare to convert one table. `bad_times` takes its unreadable times in place of `file.bad`."""
+        options, file_sensor, collected, bad, origins = file
         self.plan = plan
         self.row_count = 0
         self.bad = bad
@@ -87,7 +89,7 @@ class Converter:
                 continue
             series = self._sources.series(sources[good], number)
             if self.plan.channel_number:
-                self._collected.note_channel(series, (self.plan.layout.names, self.plan.times.columns))
+                self._collected.note_channel(series, self.plan.channel_key)
             if self._collected.trace:
                 self._trace(self._collected.trace, block, cells, good, series, times[good])
             if column.holds is Holds.TEXT:
@@ -171,22 +173,14 @@ class Converter:
 class ChannelConverter:
     """Converts a table whose channels have their own times. A channel has only the rows in which it has a time."""
 
-    def __init__(
-        self,
-        plan: TablePlan,
-        options: ImportOptions,
-        file_sensor: str,
-        collected: Collected,
-        bad: BadCells,
-        origins: Origins,
-    ) -> None:
+    def __init__(self, plan: TablePlan, file: FileImport) -> None:
         self.plan = plan
         self.row_count = 0
         # Releases imported such files whatever the further columns of times held, so these refuse none.
         self.bad_times = BadCells(skips=True)
         self._untimed = BadCells(skips=True)
         self._converters = [
-            Converter(one, options, file_sensor, collected, bad, origins, self.bad_times if number else bad)
+            Converter(one, file, self.bad_times if number else None)
             for number, one in enumerate(plan.channels)
             if one.columns.values
         ]
@@ -221,9 +215,7 @@ class ChannelConverter:
 
 def _count_words(cells: Distinct[str], is_text: NDArray[np.bool_]) -> int:
     """Count the rows whose cell is a text without any digit."""
-    words = [
-        index for index in np.flatnonzero(is_text).tolist() if not any(map(str.isdigit, cells.cells[index]))
-    ]
+    words = [index for index in np.flatnonzero(is_text).tolist() if not has_digit(cells.cells[index])]
     return int(np.bincount(cells.rows)[words].sum()) if words else 0
 
 

@@ -44,6 +44,11 @@ def names_time(name: str) -> bool:
     return bool(TIME_WORDS & words_of(name))
 
 
+def is_plain_time_name(name: str) -> bool:
+    """Return whether a name says that its column holds times, and not of what: `Date`, but not `Date created`."""
+    return names_time(name) and words_of(name) <= TIME_WORDS - _ALSO_TITLES
+
+
 def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:
     """Return whether the row below a header is a row of units, with `UTC` or the like for the time column."""
     if len(row) != len(header):

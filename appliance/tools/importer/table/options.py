@@ -68,6 +68,9 @@ class ImportOptions(Struct, frozen=True):
     noted_times: frozenset[ChannelKey] = frozenset()
     """Times that an earlier pass has found unfit for a channel. No flag sets this."""
 
+    table_times: frozenset[ChannelKey] = frozenset()
+    """Times whose rows have shown a table in an earlier pass. No flag sets this."""
+
     def has_other_than(self, *names: str) -> bool:
         """Return whether an option is given beside those named and those that every source takes."""
         allowed = {name: getattr(self, name) for name in (*names, "keeps_last", "noted_times")}

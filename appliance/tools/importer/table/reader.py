@@ -21,9 +21,9 @@ from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
 from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.blocks import Block, read_blocks
-from appliance.tools.importer.table.channels import UnfitTimes
+from appliance.tools.importer.table.channels import FoundTables, UnfitTimes
 from appliance.tools.importer.table.columns import check_named_columns
-from appliance.tools.importer.table.conversion import ChannelConverter, Converter
+from appliance.tools.importer.table.conversion import ChannelConverter, Converter, FileImport
 from appliance.tools.importer.table.influx_tables import influx_layout, read_tables
 from appliance.tools.importer.table.layout import (
     Layout,
@@ -33,7 +33,6 @@ from appliance.tools.importer.table.layout import (
     split_beginning,
 )
 from appliance.tools.importer.table.options import ImportOptions
-from appliance.tools.importer.table.row_sources import Origins
 from appliance.tools.importer.table.survey import Survey, TablePlan
 
 HEAD_CHARACTERS: Final = 1 << 16
@@ -157,9 +156,13 @@ class _TableFile(Struct, frozen=True):
 
 
 def _read_channels(source: _TableFile, collected: Collected, encoding: str) -> TableReport:
-    """Read a file. If the times of further channels are unfit, read it again with those as notes, as releases did."""
+    """Read a file, and read it again if its rows show other channels than its header."""
     try:
         return _read_whole_lines(source, collected, encoding)
+    except FoundTables as found:
+        collected.undo_source()
+        options = replace(source.options, table_times=found.keys)
+        return _read_channels(replace(source, options=options), collected, encoding)
     except UnfitTimes as unfit:
         refusal = unfit.refusal
         options = replace(source.options, noted_times=source.options.noted_times | unfit.keys)
@@ -198,18 +201,13 @@ class _Conversion:
     def __init__(self, source: _TableFile, collected: Collected) -> None:
         self.converters: dict[Layout, Converter | ChannelConverter] = {}
         self.bad = BadCells(skips=source.options.skips_bad_cells)
-        self._origins: Origins = {}
-        self._source = source
-        self._collected = collected
+        self._file = FileImport(source.options, source.file_sensor, collected, self.bad, origins={})
 
     def add(self, layout: Layout, block: Block, survey: Survey) -> None:
         """Convert a block. The first block of a table fixes its plan, by what the survey has seen so far."""
         if layout not in self.converters:
-            source = self._source
             plan = survey.plan()
-            self.converters[layout] = (ChannelConverter if plan.channels else Converter)(
-                plan, source.options, source.file_sensor, self._collected, self.bad, self._origins
-            )
+            self.converters[layout] = (ChannelConverter if plan.channels else Converter)(plan, self._file)
         self.converters[layout].add(block)
 
 

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.tools.importer.bad_cells import BadCells
-from appliance.tools.importer.cells import Distinct, distinct_cells, group_by_shape, shapes_of
+from appliance.tools.importer.cells import Distinct, distinct_cells, group_by_shape, has_digit, shapes_of
 from appliance.tools.importer.refusal import FileRefused, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.date_order import order_remedies
@@ -182,7 +182,7 @@ class RowTimes:
         is_text = ~is_good & [not _TIME_IN_TEXT.search(cell) for cell in cells.cells]
         rows = np.flatnonzero(is_text[cells.rows]).tolist()
         self._bad.without_reading_count += sum(
-            self._is_blank(block, row) or not any(map(str.isdigit, "".join(block.row(row)))) for row in rows
+            self._is_blank(block, row) or not has_digit("".join(block.row(row))) for row in rows
         )
 
     def _add_hours(self, dates: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> NDArray[np.int64]:

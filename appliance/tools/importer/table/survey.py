@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from appliance.names.from_tags import metric_name
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.tools.importer.cells import shapes_of
+from appliance.tools.importer.cells import has_digit, shapes_of
 from appliance.tools.importer.numbers import GAPS, Kind, value_shape
 from appliance.tools.importer.refusal import (
     SKIP_BAD,
@@ -27,7 +27,7 @@ from appliance.tools.importer.refusal import (
     quoted,
 )
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.channels import Channel, UnfitTimes
+from appliance.tools.importer.table.channels import Channel, FoundTables, UnfitTimes, possible_tables
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import (
     ColumnPlan,
@@ -37,13 +37,15 @@ from appliance.tools.importer.table.columns import (
     split_columns,
 )
 from appliance.tools.importer.table.date_order import DateEvidence
-from appliance.tools.importer.table.header_rows import names_time, units_in, words_of
+from appliance.tools.importer.table.further_times import FurtherTimes
+from appliance.tools.importer.table.header_rows import is_plain_time_name, names_time, units_in, words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ChannelKey, ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import (
     END_TIMES,
     TimePlan,
+    all_time_columns,
     channels_beside,
     find_time_columns,
     is_no_reading,
@@ -86,6 +88,13 @@ class TablePlan(Struct, frozen=True):
 
     untimed: tuple[int, int] | None = None
     """The first line and the number of the rows that have numbers and no time."""
+
+    may_be_note: bool = False
+    """Whether this channel's times stand still as those of a note do."""
+
+    @property
+    def channel_key(self) -> ChannelKey:
+        return self.layout.names, self.times.columns
 
     def reads_like(self, other: TablePlan) -> bool:
         """Return whether both plans make the same readings of a table, whatever they tell the user."""
@@ -167,6 +176,9 @@ class Survey:
         self._channels: dict[Channel, DateEvidence] = {}
         """The channels beside that of the time columns."""
 
+        self._further: dict[Channel, FurtherTimes] = {}
+        """What the rows say of those channels, and of the other times that numbers follow."""
+
         self._differing: set[Channel] = set()
         """The channels that have had other times than the time columns."""
 
@@ -179,14 +191,9 @@ class Survey:
         """
         if not self._time_columns:
             whole = block.at(range(block.row_count - 1)) if is_unfinished and block.row_count > 1 else block
-            stats = self._empty_stats(frozenset())
-            stats.add(whole)
-            self._time_columns = find_time_columns(self._layout, stats, whole, self._options)
-            channels = channels_beside(self._layout, stats, self._time_columns, self._options)
-            self._channels = {one: DateEvidence(self._now_unix_nano) for one in channels}
-            self._stats = self._empty_stats(
-                frozenset((self._time_columns[0], *(one.times[0] for one in channels)))
-            )
+            self._find_times(whole)
+        for further in self._further.values():
+            further.add(block)
         if self._layout.form is TableForm.PLAIN:
             index = [name.casefold() for name in self._layout.names].index("value")
             block.columns[index] = with_usual_digits(block.columns[index])
@@ -212,6 +219,18 @@ class Survey:
             elif any(block.cell(index, one).strip() for one in filled):
                 self._leave_out(block, index)
         return block.at(kept)
+
+    def _find_times(self, block: Block) -> None:
+        layout, options = self._layout, self._options
+        stats = self._empty_stats(frozenset())
+        stats.add(block)
+        own = self._time_columns = find_time_columns(layout, stats, block, options)
+        channels = channels_beside(layout, stats, own, options)
+        possible = possible_tables(layout, stats, own, all_time_columns(layout, stats, options), options)
+        by_times = {one.times: one for one in (*possible, *channels)}
+        self._further = {one: FurtherTimes(own, one) for one in by_times.values()}
+        self._channels = {one: DateEvidence(self._now_unix_nano) for one in channels}
+        self._stats = self._empty_stats(frozenset((own[0], *(one.times[0] for one in channels))))
 
     def add(self, block: Block) -> None:
         """Update the column statistics and the evidence on the date order with the next block."""
@@ -244,6 +263,7 @@ class Survey:
             raise _no_date(*self._undated_hour)
         order, note = (self._options.dates, "") if self._options.dates else self._dates.decide()
         times = plan_times(self._layout, self._stats, self._time_columns, order, self._options)
+        self._check_no_further_table(times)
         if self._layout.sensors:
             columns = plan_wide_columns(names, self._layout.sensors, self._stats, self._options)
         else:
@@ -296,9 +316,19 @@ class Survey:
             )
         return replace(plan, note="; ".join(filter(None, notes)))
 
+    def _check_no_further_table(self, times: TimePlan) -> None:
+        names = self._layout.names
+        if keys := frozenset(
+            (names, one.times)
+            for one, further in self._further.items()
+            if one not in self._channels
+            and further.shows_table(times, has_plain_name=is_plain_time_name(names[one.times[0]]))
+        ):
+            raise FoundTables(keys)
+
     def _is_row_of_channel(self, block: Block, row: int) -> bool:
         cells = (block.cell(row, one.times[0]).strip() for one in self._channels)
-        return any(cell not in self._names and any(map(str.isdigit, cell)) for cell in cells)
+        return any(cell not in self._names and has_digit(cell) for cell in cells)
 
     def _has_other_times(self, block: Block, channel: Channel) -> bool:
         """Return whether a channel's times differ from the cells of the time columns, apart from gaps."""
@@ -319,25 +349,41 @@ class Survey:
         yield replace(whole, columns=first, channel_number=0)
         unfit: dict[ChannelKey, FileRefused] = {}
         for number, (channel, columns) in enumerate(zip(beside, others, strict=True), 1):
+            may_be_note = self._further[channel].may_be_note(whole.times)
             try:
-                order, note = self._order_of(channel, whole.times.order)
+                order, note = self._order_of(channel, whole.times)
                 times = plan_channel_times(
                     self._layout, self._stats, channel.times, whole.times, order, self._options
                 )
             except FileRefused as refusal:
+                if not may_be_note:
+                    raise
                 unfit[self._layout.names, channel.times] = refusal
                 continue
-            yield TablePlan(self._layout, times, columns, note, self._first_row, channel_number=number)
+            yield TablePlan(
+                self._layout,
+                times,
+                columns,
+                note,
+                self._first_row,
+                channel_number=number,
+                may_be_note=may_be_note,
+            )
         if unfit:
             raise UnfitTimes(next(iter(unfit.values())), frozenset(unfit))
 
-    def _order_of(self, channel: Channel, first_order: str) -> tuple[str, str]:
-        """Return the order in a channel's dates, and a note. If they leave a doubt, the first channel's holds."""
+    def _order_of(self, channel: Channel, first: TimePlan) -> tuple[str, str]:
+        """Return the order in a channel's dates, and a note. If they leave a doubt, the first channel decides."""
         try:
-            return (first_order, "") if self._options.dates else self._channels[channel].decide()
+            return (first.order, "") if self._options.dates else self._channels[channel].decide()
         except FileRefused:
             if self._needs_order(self._time_columns):
-                return first_order, ""
+                return first.order, ""
+            if order := self._further[channel].order_by_rows(first):
+                return (
+                    order,
+                    f"the dates in column {channel.times[0] + 1} are read as {order}, which fits their rows",
+                )
             raise
 
     def _check_side_by_side(self, columns: ColumnPlan) -> tuple[str, tuple[Remedy, ...]]:

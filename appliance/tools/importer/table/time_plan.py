@@ -143,6 +143,11 @@ def channels_beside(
     layout: Layout, table: TableStats, own: tuple[int, ...], options: ImportOptions
 ) -> list[Channel]:
     """Return the groups of columns that have other time columns than `own`."""
+    return find_channels(layout, table, own, all_time_columns(layout, table, options), options)
+
+
+def all_time_columns(layout: Layout, table: TableStats, options: ImportOptions) -> list[tuple[int, ...]]:
+    """Return all columns, and pairs of date and time of day, that look like times."""
     written = [
         one
         for one in _candidates(layout.names, table.columns, table.now_unix_nano)
@@ -153,7 +158,7 @@ def channels_beside(
         for index, stats in enumerate(table.columns)
         if may_be_epoch(stats, now_unix_nano=table.now_unix_nano) or _fits_format(stats, options)
     ]
-    return find_channels(layout, table, own, [*written, *others], options)
+    return [*written, *others]
 
 
 def _fits_format(stats: ColumnStats, options: ImportOptions) -> bool:
