@@ -120,7 +120,7 @@ def forward(
             position_name = claim_name(connection, name, destination, say=note)
             line_format = LineFormat(tags, find_dialect)
             if as_written:
-                untagged = settle_untagged(connection, position_name, sensor, metric)
+                untagged = settle_untagged(connection, position_name, sensor, metric, say=note)
                 origins = WrittenOrigins(connection, sensor, metric)
                 line_format = WrittenLineFormat(
                     tags, find_dialect, origins.of, say=note, sensors=sensor, untagged=untagged

@@ -1,14 +1,16 @@
 """Finds the separated databases that a forwarding goes on sending without the prefix tag, as version 0.5 did.
 
 A new tag makes new series at the receiver. That is only worth it where lines replace each other. The key
-`forward/NAME/untagged` holds the prefixes as a JSON list. Invariant: it only shrinks, so no series changes back.
+`forward/NAME/untagged` holds `{"version":1,"prefixes":["db:a/"]}`, or only that list, which counts as version 1.
+Invariant: it only shrinks, so no series changes back.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from itertools import combinations
+from typing import Literal
 
 import msgspec
 
@@ -21,23 +23,43 @@ from raftberry.v1 import key_value_pb2, reading_pb2
 from raftberry_grpc.connection import Connection
 
 
-def settle_untagged(connection: Connection, name: str, sensor: str, metric: str) -> frozenset[str]:
+class _Record(msgspec.Struct, frozen=True):
+    version: Literal[1]
+    prefixes: list[str]
+
+
+def settle_untagged(
+    connection: Connection, name: str, sensor: str, metric: str, *, say: Callable[[str], None]
+) -> frozenset[str]:
     """Return and store the untagged prefixes of the position `name`. A new position has none."""
     key = f"{PREFIX}{name}/untagged"
     stored = stored_value(connection, key)
-    try:
-        before = None if stored is None else msgspec.json.decode(stored, type=set[str])
-    except msgspec.DecodeError as error:
-        raise ConfigurationError(
-            f"the key {key!r} holds something else: delete it, or give another --name"
-        ) from error
+    before = None if stored is None else _decode(key, stored)
     untagged: set[str] = set()
     if before != set() and stored_value(connection, f"{PREFIX}{name}") is not None:
         present, colliding = _prefixes(list_series(connection, sensor, metric))
-        untagged = (before or present) - colliding - {""}
+        so_far = (before or present) - {""}
+        untagged = so_far - colliding
+        for prefix in sorted(so_far & colliding):
+            say(
+                f"warning: the lines of {prefix}* and equal ones of another database may have replaced each other "
+                "at the receiver; to send both again, run once with --from 1970-01-01"
+            )
     if untagged != before:
-        connection.call(PUT, key_value_pb2.PutRequest(key=key, value=msgspec.json.encode(sorted(untagged))))
+        connection.call(
+            PUT, key_value_pb2.PutRequest(key=key, value=msgspec.json.encode(_Record(1, sorted(untagged))))
+        )
     return frozenset(untagged)
+
+
+def _decode(key: str, content: bytes) -> set[str]:
+    try:
+        record = msgspec.json.decode(content, type=_Record | list[str])
+    except msgspec.DecodeError as error:
+        raise ConfigurationError(
+            f"the key {key!r} is of a newer version, or holds something else: upgrade, or give another --name"
+        ) from error
+    return set(record.prefixes if isinstance(record, _Record) else record)
 
 
 def _prefixes(series: Iterable[reading_pb2.Series]) -> tuple[set[str], set[str]]:

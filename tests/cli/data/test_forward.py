@@ -370,6 +370,21 @@ def test_an_older_forwarding_tags_only_what_collides_or_is_new(
     assert is_tagged("db:new/pi", THEN + 9)
     assert is_tagged("old/pi", THEN + 2) != is_of_0_5
     stored = raftberry("kv", "get", "forward/f/untagged").out
-    assert ('value: ["old/"]' if is_of_0_5 else "value: []") in stored.splitlines()
+    assert ('"prefixes":["old/"]' if is_of_0_5 else '"prefixes":[]') in stored
     assert not is_tagged("pi", THEN + 3)
     assert is_tagged("old/pi", THEN + 4)
+
+
+@pytest.mark.parametrize("record", ['["a/","b/"]', '{"version":1,"prefixes":["a/","b/"]}'])
+def test_a_prefix_that_collides_leaves_the_record_with_a_warning(
+    node, raftberry: Raftberry, receiver, record
+):
+    words = ("forward", receiver.url, "--once", "--as-written", "--name", "f")
+    for sensor in ("pi", "a/pi"):
+        node.store(sensor, "cpu.used", {THEN: 1.0}, origin("used", FieldType.FLOAT))
+    assert "replaced each other" not in raftberry(*words).err
+    raftberry("kv", "put", "forward/f/untagged", record)
+    assert "replaced each other" in raftberry(*words).err
+    assert '{"version":1,"prefixes":["b/"]}' in raftberry("kv", "get", "forward/f/untagged").out
+    raftberry("kv", "put", "forward/f/untagged", '{"version":2,"prefixes":[]}')
+    assert "newer version" in raftberry(*words).err
