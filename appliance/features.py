@@ -45,7 +45,7 @@ and ends of imported series, messages about silent series, and silences of devic
 V0_6: Final = 16
 """0.6.0 stores the newer readings of a sensor that numbers its writes from 1 again. Its store has tombstones, and
 summaries of blocks. Heartbeats overtake large frames.
-The delay of an alarm also passes by its readings' own times."""
+The delay of an alarm also passes by its readings' own times. A separate database has its own families of series."""
 
 LEVEL: Final = V0_6
 """The highest level that this version knows."""

@@ -20,7 +20,6 @@ from appliance.state.descriptions.discovery import Described, topic_message
 from appliance.state.descriptions.layer import CONTROL, RANK_MAX, TEXT_BYTES_MAX, Layer, fields_of
 from appliance.state.descriptions.table import DescriptionTable
 from appliance.tsdb.encoding.series_keys import key_of, text_key
-from appliance.tsdb.series.limit import family_key
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SetDiscovery
 
@@ -69,7 +68,7 @@ def check_space(state: StateMachine, topic: str, described: Described) -> None:
     left = most - max(stored.series_count, most * stored.size_bytes // limits.DISCOVERED_BYTES_MAX)
     if left <= most // RESERVED_DIVISOR and not stored.of_topic(topic):
         sizes = state.series_limit.family_sizes
-        if any(sizes[family_key(key_of(*names))] > left for names in described):
+        if any(sizes[state.series_limit.family_key(key_of(*names))] > left for names in described):
             raise InvalidArgument("topic", "the last descriptions are for small families of series")
 
 

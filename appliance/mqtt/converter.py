@@ -60,7 +60,6 @@ from appliance.state.alarms.rules import Target
 from appliance.state.alarms.urls import MQTT_PREFIX
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
 from appliance.tsdb.encoding.text_ids import text_id
-from appliance.tsdb.series.limit import family_key
 
 ROW_BYTES: Final = 16
 """About the bytes of a reading in the log, for the estimate of a sender's wear."""
@@ -402,7 +401,7 @@ class MessageConverter:
             return True
         limit = self._node.state.series_limit
         is_text = is_text_key(key)
-        family = family_key(key)
+        family = limit.family_key(key)
         count, family_size = limit.counted(is_text=is_text), limit.family_sizes[family]
         for each in (self._older_unstored, self._unstored):
             count += each.new_series_counts[is_text]

@@ -43,6 +43,13 @@ def names_test(separated: Separated, buckets: Collection[Bucket]) -> Callable[[s
     return (lambda sensor, _: sensor.startswith(prefixes) != is_shared) if prefixes else None
 
 
+def without_prefix(prefixes: tuple[str, ...], sensor: str) -> str:
+    """Return the name that a sensor has within its database."""
+    if not sensor.startswith(prefixes):
+        return sensor
+    return sensor.removeprefix(next(filter(sensor.startswith, prefixes)))
+
+
 def prefix_in(separated: Separated, sensor: str) -> str:
     """Return the prefix of a sensor's name, or "". One of the default form outlasts `database share`."""
     if sensor.startswith(tuple(separated.values())):

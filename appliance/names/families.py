@@ -32,13 +32,18 @@ _ID: Final = re.compile(r"(?=[a-f:-]{0,5}\d)[0-9a-f:-]{6}", re.IGNORECASE)
 _NUMBERED_KEY: Final = re.compile(r"\.(\d+)(?:\.|\Z)")
 
 
-def family_of(sensor: bytes, metric: bytes) -> bytes:
+def family_of(sensor: bytes, metric: bytes, prefixes: tuple[bytes, ...] = ()) -> bytes:
     """Return the key of a series' family: its sensor name with wildcards in place of device ids.
 
     It is the sensor without its last level and without each level that has a digit, so `home/gw/BTtoMQTT/7A01` gives
     `home/gw/BTtoMQTT/+`. A sensor without ids is a family of its own for its metrics with ids, such as process ids.
     A model before an id keeps its maker, so `Schrader-EG53MA4/7` and `Fineoffset-WH55/7` differ.
+
+    prefixes: those of the separated databases. Each has families of its own, by the names behind its prefix.
     """
+    if sensor.startswith(prefixes):
+        prefix = next(filter(sensor.startswith, prefixes))
+        return prefix + b"\0" + family_of(sensor.removeprefix(prefix), metric)
     shape = _shape_of(sensor)
     return sensor + b"\n" if not has_ids(shape) and _NUMBERED.search(metric) else shape
 

@@ -39,7 +39,7 @@ class Tables:
         self.origins = OriginTable(self.series)
         self.keys = KeyTable(options)
         self.access = AccessTable()
-        self.settings = SettingsTable()
+        self.settings = SettingsTable(self._set_prefixes)
         self.broker = BrokerTable(options.broker)
         self.descriptions = DescriptionTable(self.series)
         self.producers = ProducerTable(options.producers_max, self.access.tokens)
@@ -53,6 +53,10 @@ class Tables:
         self.late_arrivals = LateArrivals(self.series)
         self.tag_index = TagIndex(self.series.stats, self.corrections.continued_rows)
         self.feature_level = features.FIRST
+
+    def _set_prefixes(self, prefixes: tuple[str, ...]) -> None:
+        self.series.limit.set_prefixes(prefixes)
+        self.tag_index.set_prefixes(prefixes)
 
     @property
     def feature_level(self) -> int:

@@ -9,7 +9,7 @@ from appliance.names.families import filter_like
 from appliance.node.status.status import Problem
 from appliance.state import StateMachine
 from appliance.tsdb.encoding.series_keys import Names, is_text_key, names_of
-from appliance.tsdb.series.limit import family_key, is_roll_up_key
+from appliance.tsdb.series.limit import is_roll_up_key
 
 WARN_PERCENT: Final = 80
 EARLY_PERCENT: Final = 50
@@ -80,7 +80,7 @@ def _largest_families(state: StateMachine, *, is_text: bool) -> dict[bytes, str]
     samples: defaultdict[bytes, list[Names]] = defaultdict(list)
     for key in state.sample_series_keys(SAMPLE_COUNT):
         if is_text_key(key) == is_text and not is_roll_up_key(key):
-            samples[family_key(key)].append(names_of(key))
+            samples[state.series_limit.family_key(key)].append(names_of(key))
     largest = sorted(samples, key=state.series_limit.family_sizes.__getitem__, reverse=True)[:NAMED_MAX]
     return {family: _example(samples[family]) for family in largest}
 

@@ -30,13 +30,7 @@ class Catalog:
         budget = context.budget
         self._memory = context.memory
         is_visible = both_visible(context.is_visible, names_test(context.separated, buckets))
-        self.search = Search(
-            view,
-            is_visible,
-            partial(match_of, budget=budget),
-            budget.check,
-            tuple(context.separated.values()),
-        )
+        self.search = Search(view, is_visible, partial(match_of, budget=budget), budget.check)
 
     def schemas(
         self, measurement: str | Pattern | None, names: Iterable[str], times: range | None

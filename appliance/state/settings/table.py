@@ -20,7 +20,7 @@ default has no record. Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from copy import copy
 from typing import Final
 
@@ -78,7 +78,9 @@ _KINDS: Final = (
 class SettingsTable:
     """The settings. Other modules only read its attributes."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_prefixes: Callable[[tuple[str, ...]], None] = lambda _: None) -> None:
+        """`on_prefixes` gets the prefixes of all separated databases, whenever one is set or loaded."""
+        self._on_prefixes = on_prefixes
         self.address = ""
         self.broker = BrokerSwitches()
         self.users: dict[str, MqttUser] = {}
@@ -237,6 +239,7 @@ class SettingsTable:
                 raise InvalidArgument("prefix", f"it overlaps {its}, that of {one}: nothing was changed")
         # A new dict, because queries read the old one in their threads.
         self.separated = others | {bucket: prefix} if prefix else others
+        self._on_prefixes(tuple(self.separated.values()))
         self._store(_DATABASE + "\0".join(bucket).encode(), prefix.encode())
 
     def _name_serving(self, serving: ServingNode) -> None:
@@ -286,6 +289,7 @@ class SettingsTable:
             self.discovery_prefix = check_discovery_prefix(content.decode())
         elif key[:1] == _DATABASE:
             self.separated[Bucket(*key[1:].decode().split("\0", 1))] = content.decode()
+            self._on_prefixes(tuple(self.separated.values()))
         elif key == _SERVING:
             self.serving = copy_of(ServingNode.FromString(content))
         elif key[:1] == _IGNORED:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from appliance.names.buckets import without_prefix
 from appliance.names.from_tags import SENSOR_TAGS
 from appliance.names.origin_sets import is_plain, unpack
 from appliance.names.origins import FIELD_TYPES, FieldType, texts_of
@@ -72,6 +73,8 @@ class SeriesRows(NamedTuple):
     kinds: memoryview
     first_times: memoryview
     last_times: memoryview
+    prefixes: tuple[str, ...]
+    """Those of the separated databases."""
 
     def forms(self, row: int) -> list[SeriesForm]:
         """Return the written forms of a series, or the derived one. There are none without readings."""
@@ -168,23 +171,33 @@ class SeriesRows(NamedTuple):
     def tag_pairs(self, row: int, forms: list[SeriesForm]) -> set[tuple[str, str]]:
         """Return the (key, value) pairs under which the index lists a series: its written and its implied tags."""
         sensor = names_of(self.keys[row])[0]
-        leading, name_tags = split_sensor(sensor)
-        pairs = {(terms.LEADING, leading)} if leading else set()
-        if sensor != leading:
-            pairs.add((terms.SENSOR, sensor))
+        pairs: set[tuple[str, str]] = set()
         for form in forms:
             pairs.update(form.tags.items())
             if form.changed:
                 pairs.update((key, terms.CHANGING) for key in form.changed)
         has_name_tags = any(form.has_name_tags for form in forms)
-        pairs.update(pair for pair in name_tags.items() if has_name_tags or pair[0] in SENSOR_TAGS)
+        for name in {sensor, without_prefix(self.prefixes, sensor)}:
+            leading, name_tags = split_sensor(name)
+            if leading:
+                pairs.add((terms.LEADING, leading))
+            if name != leading:
+                pairs.add((terms.SENSOR, name))
+            pairs.update(pair for pair in name_tags.items() if has_name_tags or pair[0] in SENSOR_TAGS)
         return pairs
 
 
-def rows_of(stats: SeriesStats) -> SeriesRows:
+def rows_of(stats: SeriesStats, prefixes: tuple[str, ...]) -> SeriesRows:
     """Return references to the live columns that forms are made of. Loop thread only."""
     return SeriesRows(
-        stats.keys, stats.origins, stats.extras, stats.ref, stats.kind, stats.first_time, stats.last_time
+        stats.keys,
+        stats.origins,
+        stats.extras,
+        stats.ref,
+        stats.kind,
+        stats.first_time,
+        stats.last_time,
+        prefixes,
     )
 
 

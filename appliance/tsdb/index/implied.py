@@ -47,6 +47,18 @@ class ComparedNames:
         if self.has_any(comparison.tag):
             self._patterns.setdefault(comparison.tag, {})[""] = bool
 
+    def spelling(self, key: str, whole: str, bare: str) -> str:
+        """Choose between the values that a name implies with its database's prefix, and without it.
+
+        The one that the query names wins. Otherwise only `sensor`, the name of the series, has the prefix.
+        """
+        literals = self._literals.get(key, ())
+        if whole in literals:
+            return whole
+        if key != "sensor" or (bare and bare in literals):
+            return bare
+        return bare if bare and self.has(key, bare) and not self.has(key, whole) else whole
+
     def has_any(self, key: str) -> bool:
         return key in self._literals or key in self._patterns
 

@@ -42,12 +42,17 @@ def with_inherited(view: IndexView, check: Callable[[], None], reserve: Callable
     count = view.row_count
     reserve(count * ROW_BYTES + len(borrowed) * INHERITED_BYTES)
     rows = np.append(np.arange(count), list(borrowed.values()))
-    keys, origins, extras, *numbers = view.series
+    keys, origins, extras, *numbers, prefixes = view.series
+    refs, kinds, first_times, last_times = (np.asarray(column)[rows].data for column in numbers)
     series = SeriesRows(
         [*keys[:count], *borrowed],
         origins[:count] + [b""] * len(borrowed),
         extras[:count] + [NOTHING_ELSE] * len(borrowed),
-        *(np.asarray(column)[rows].data for column in numbers),
+        refs,
+        kinds,
+        first_times,
+        last_times,
+        prefixes,
     )
     np.asarray(series.first_times)[count:] = TIME_MIN
     shapes: list[tuple[int, int]] = []

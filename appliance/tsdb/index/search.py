@@ -10,6 +10,7 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from appliance.limits import NAME_BYTES_MAX
+from appliance.names.buckets import without_prefix
 from appliance.names.from_tags import SENSOR_TAGS, metric_name, sensor_name
 from appliance.names.origins import FieldType
 from appliance.names.to_tags import measurement_and_field, metric_of, split_sensor
@@ -21,7 +22,7 @@ from appliance.tsdb.index.entities import NewestTags
 from appliance.tsdb.index.forms import SeriesForm
 from appliance.tsdb.index.implied import ComparedNames
 from appliance.tsdb.index.shapes import Shapes
-from appliance.tsdb.index.sources import FieldSource, MatchOf, TagKeepsChanging, tags_test
+from appliance.tsdb.index.sources import FieldSource, MatchOf, TagKeepsChanging, implied_value, tags_test
 from appliance.tsdb.index.tag_index import IndexView
 from appliance.tsdb.selector import IsVisible, Match, Pattern, Selector, comparisons_of
 
@@ -45,8 +46,7 @@ class Schema(NamedTuple):
 class Search:
     """The searches of one question, within the scope of one token.
 
-    match_of: compiles a pattern. check: called between steps; it raises to end the search. prefixes: those of the
-    separate databases.
+    match_of: compiles a pattern. check: called between steps; it raises to end the search.
     """
 
     def __init__(
@@ -55,10 +55,8 @@ class Search:
         is_visible: IsVisible | None,
         match_of: MatchOf,
         check: Callable[[], None],
-        prefixes: tuple[str, ...] = (),
     ) -> None:
         self.view = view
-        self.prefixes = prefixes
         self.match_of = cache(match_of)
         self.check = check
         self.shapes = Shapes(view, is_visible, check)
@@ -311,7 +309,8 @@ class Plan:
         for row in self._search.visible(of_sensor, self._names_test):
             sensor, metric = names_of(series.keys[row])
             field = metric if self._fields is None else self._own_field_by_metric.get(metric)
-            if sensor != self._sensor or field is None or self._names_of(metric) is not None:
+            is_named = self._sensor in (sensor, without_prefix(series.prefixes, sensor))
+            if not is_named or field is None or self._names_of(metric) is not None:
                 continue
             if (forms := forms_of(row)) and not any(map(self._is_meant, forms)):
                 yield from self._passing(row, self._renamed(row, forms, self._name, field), each_origin=False)
@@ -323,15 +322,34 @@ class Plan:
     def _is_hidden_in_written(self, measurement: str, key: str, value: str) -> bool:
         """Return whether an implied tag is suppressed for a series that line protocol wrote.
 
-        It is if a field has the same name, or only a wildcard has named it. If other lines really have the tag, or
-        it would show a database's prefix as a host, it is also suppressed unless the query compares it with this value.
+        It is if a field has the same name, or only a wildcard has named it. If other lines really have the tag, it
+        is also suppressed unless the query compares it with this value.
         """
         search = self._search
-        has_prefix = key != "sensor" and f"{value}/".startswith(search.prefixes)
         return self._is_hidden(measurement, key, value) or (
-            (has_prefix or search.has_written_tag(self._selector.measurement, key))
-            and not search.compared.has(key, value)
+            search.has_written_tag(self._selector.measurement, key) and not search.compared.has(key, value)
         )
+
+    def _is_hidden_in_separated(self, measurement: str, key: str, value: str) -> bool:
+        """As `_is_hidden_in_written`, but a separated database shows no host that its lines lack."""
+        is_unasked = key != "sensor" and key in SENSOR_TAGS and not self._search.compared.has(key, value)
+        return is_unasked or self._is_hidden_in_written(measurement, key, value)
+
+    def _value_in_separated(self, sensor: str, key: str) -> str:
+        bare = without_prefix(self._series.prefixes, sensor)
+        return self._search.compared.spelling(key, implied_value(sensor, key), implied_value(bare, key))
+
+    def _mind_prefix(self, source: FieldSource, form: SeriesForm) -> None:
+        """Let a source of a separated database take its implied tags from the name behind the prefix."""
+        source.value_in_name = self._value_in_separated
+        if not (form.is_derived or form.is_renamed):
+            source.is_hidden = self._is_hidden_in_separated
+            return
+        leading, _ = split_sensor(source.sensor)
+        for key in SENSOR_TAGS:
+            if form.tags.get(key) == leading:
+                tags = source.tags | {key: self._value_in_separated(source.sensor, key)}
+                source.tags = {one: value for one, value in tags.items() if value}
 
     def _names_of(self, metric: str) -> tuple[str, str] | None:
         """Return the measurement and field for which a metric stands, or None if the selector excludes them."""
@@ -368,6 +386,8 @@ class Plan:
                 form.has_name_tags,
                 self._is_hidden if form.is_derived or form.is_renamed else self._is_hidden_in_written,
             )
+            if series.prefixes and source.sensor.startswith(series.prefixes):
+                self._mind_prefix(source, form)
             if len(forms) > 1 and not each_origin:
                 names = form.measurement, form.field
                 if any((other.measurement, other.field) == names for other in sources):

@@ -37,6 +37,12 @@ class TagKeepsChanging(NotApplied):
         self.key = key
 
 
+def implied_value(sensor: str, key: str) -> str:
+    """Return the value that a sensor's name implies for a tag, or ""."""
+    leading, tags = split_sensor(sensor)
+    return tags.get(key, leading if key in SENSOR_TAGS else "")
+
+
 class FieldSource(Struct, gc=False):
     """One series as one field of one measurement."""
 
@@ -62,6 +68,9 @@ class FieldSource(Struct, gc=False):
     is_hidden: Callable[[str, str, str], bool]
     """Takes a measurement, a key and a value, and returns whether that implied tag is hidden from the query."""
 
+    value_in_name: Callable[[str, str], str] = implied_value
+    """Takes the sensor and a key. A series of a separated database has another function."""
+
     @property
     def sensor(self) -> str:
         return names_of(self.key)[0]
@@ -76,11 +85,9 @@ class FieldSource(Struct, gc=False):
 
     def implied_tag(self, key: str) -> str:
         """Return the value that the sensor's name implies for a tag, or "" if there is none or it is hidden."""
-        is_sensor_tag = key in SENSOR_TAGS
-        if not is_sensor_tag and not self.has_name_tags:
+        if key not in SENSOR_TAGS and not self.has_name_tags:
             return ""
-        leading, tags = split_sensor(self.sensor)
-        value = tags.get(key, leading if is_sensor_tag else "")
+        value = self.value_in_name(self.sensor, key)
         return "" if value and self.is_hidden(self.measurement, key, value) else value
 
 

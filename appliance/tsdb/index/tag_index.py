@@ -67,7 +67,14 @@ class TagIndex:
     ) -> None:
         self._stats = stats
         self._continued_rows = continued_rows
+        self._prefixes: tuple[str, ...] = ()
         self._clear()
+
+    def set_prefixes(self, prefixes: tuple[str, ...]) -> None:
+        """Take the prefixes of all separated databases. They change what names imply, so the index begins anew."""
+        if set(prefixes) != set(self._prefixes):
+            self._prefixes = prefixes
+            self._clear()
 
     def _clear(self) -> None:
         self._postings: tuple[Postings, ...] = (Postings(),) * 5
@@ -98,7 +105,7 @@ class TagIndex:
         written, derived, former, tags, entities = self._postings
         if entities is not self._entities.postings:
             self._entities = Entities(entities)
-        series = rows_of(self._stats)
+        series = rows_of(self._stats, self._prefixes)
         continued, inheritances = self._continued_rows()
         if continued:
             first_times = np.array(series.first_times)
@@ -124,7 +131,7 @@ class TagIndex:
 
     def _read_some(self) -> None:
         stats = self._stats
-        series = rows_of(stats)
+        series = rows_of(stats, self._prefixes)
         written, derived, former, tags, entities = added = [_Added() for _ in self._postings]
         without_readings = []
         work = 0

@@ -7,14 +7,14 @@ of their own, of twice the limit.
 The reserve is a tenth of the limit. A family (names/families.py) gets a slot in it only while it has fewer series
 than slots are left, so no family takes the last ones. Series of text have limit and reserve once more, for themselves.
 
-Invariant: the counts follow from the keys of the series alone, so they are the same on every node, also after a
-restart. Loop thread only.
+Invariant: the counts follow from the keys of the series, the separated databases and the feature level alone, so they
+are the same on every node, also after a restart. Loop thread only.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from itertools import filterfalse
 from typing import Final
 from zlib import crc32
@@ -48,6 +48,12 @@ class SeriesLimit:
         self.family_sizes: Counter[bytes] = Counter()
         """The number of series by `family_key`, without roll-ups. It is estimated from a sample by checksum."""
 
+        self._sampled: set[SeriesKey] = set()
+        self._separated: tuple[bytes, ...] = ()
+        self._knows_prefixes = False
+        self._prefixes: tuple[bytes, ...] = ()
+        """The prefixes by which `family_sizes` is counted: those of `_separated`, from features.V0_6 on."""
+
         self._sample_weight = series_max // SAMPLED_MAX or 1
 
     def set_feature_level(self, level: int) -> None:
@@ -57,6 +63,27 @@ class SeriesLimit:
         has_increases = level >= features.V0_4
         self._increase_allowance = len(INCREASE_ENDINGS) * self.series_max if has_increases else 0
         self.reserve = self.series_max // limits.SERIES_PER_RESERVED if level >= features.V0_3 else 0
+        self._knows_prefixes = level >= features.V0_6
+        self._regroup()
+
+    def set_prefixes(self, prefixes: Iterable[str]) -> None:
+        """Take the prefixes of all separated databases."""
+        self._separated = tuple(map(str.encode, prefixes))
+        self._regroup()
+
+    def _regroup(self) -> None:
+        """Move the sampled series that have gained or lost a prefix to their new families."""
+        prefixes = self._separated if self._knows_prefixes else ()
+        if changed := tuple(set(prefixes) ^ set(self._prefixes)):
+            moved = [key for key in self._sampled if encoded_names_of(key)[0].startswith(changed)]
+            self._count_families(moved, -1)
+            self._prefixes = prefixes
+            self._count_families(moved, 1)
+
+    def family_key(self, key: SeriesKey) -> bytes:
+        """Return the family of a series. The numbers and the texts of a name are in different families."""
+        sensor, metric = encoded_names_of(key)
+        return key[:1] + family_of(sensor, metric, self._prefixes)
 
     @property
     def _allowance(self) -> int:
@@ -102,9 +129,16 @@ class SeriesLimit:
         self._increase_count += sign * sum(map(_is_increase_key, rolled))
         self.text_count += sign * text_count
         weight = self._sample_weight
-        for key in filterfalse(is_roll_up_key, [key for key in keys if not crc32(key) % weight]):
-            family = family_key(key)
-            self.family_sizes[family] += sign * weight
+        sampled = [key for key in keys if not crc32(key) % weight and not is_roll_up_key(key)]
+        if sign > 0:
+            self._sampled.update(sampled)
+        else:
+            self._sampled.difference_update(sampled)
+        self._count_families(sampled, sign)
+
+    def _count_families(self, sampled: Iterable[SeriesKey], sign: int) -> None:
+        for family in map(self.family_key, sampled):
+            self.family_sizes[family] += sign * self._sample_weight
             if not self.family_sizes[family]:
                 del self.family_sizes[family]
 
@@ -130,7 +164,7 @@ class SeriesLimit:
         else:
             exempt = f", besides {self.exempt_count} of roll-ups" if self.exempt_count else ""
             present = f"{self.counted(is_text=False)} series (limit {self.series_max}{exempt})"
-        size = self.family_sizes[family_key(key)] if self.reserve else 0
+        size = self.family_sizes[self.family_key(key)] if self.reserve else 0
         family = f"; about {size} have names like {names_of(key)[0]}" if size else ""
         return f"there are {present} and this would add {added}: nothing was written; delete series first{family}"
 
@@ -151,7 +185,7 @@ class NewSeries:
         is_text = is_text_key(key)
         left = limit.series_max - self._counts[is_text]
         if not is_roll_up_key(key):
-            family = family_key(key)
+            family = limit.family_key(key)
             if left <= 0 and limit.family_sizes[family] + self._family_sizes[family] >= left + limit.reserve:
                 return False
             self._family_sizes[family] += 1
@@ -165,11 +199,6 @@ class NewSeries:
             return False
         self._counts[is_text] += 1
         return True
-
-
-def family_key(key: SeriesKey) -> bytes:
-    """Return the family of a series. The numbers and the texts of a name are in different families."""
-    return key[:1] + family_of(*encoded_names_of(key))
 
 
 def _is_increase_key(roll_up: SeriesKey) -> bool:

@@ -33,7 +33,7 @@ from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import StateMachine
 from appliance.times.time_slice import ITEMS_PER_STEP
 from appliance.tsdb.encoding.series_keys import names_of
-from appliance.tsdb.series.limit import family_key, is_roll_up_key
+from appliance.tsdb.series.limit import is_roll_up_key
 from appliance.util.batched import batched
 from appliance.web.views.names import Indexes, Name, Names, SortedNames, name_key
 from appliance.web.views.packed_lines import PackedLines, lines_in_order, natural_key
@@ -264,7 +264,7 @@ async def _first_names(state: StateMachine) -> SortedNames:
     found: dict[Name, None] = {}
     async for part in yielding(batched(state.series_keys(include_text=True), ITEMS_PER_STEP)):
         for key in part:
-            if not is_roll_up_key(key) and sizes[family_key(key)] <= SMALL_COUNT:
+            if not is_roll_up_key(key) and sizes[state.series_limit.family_key(key)] <= SMALL_COUNT:
                 found[names_of(key)] = None
         if len(found) >= SMALL_COUNT:
             break

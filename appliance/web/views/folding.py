@@ -135,6 +135,7 @@ class Folding:
 async def _facts_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.void]:
     """Return a row of _FACTS for each name of the catalog, over its numbers and its text together."""
     facts = np.empty(catalog.names.count, _FACTS)
+    prefixes = tuple(map(str.encode, state.settings.separated.values()))
     begin = 0
     async for part in yielding(batched(zip(catalog.names, catalog.labels, strict=True), ITEMS_PER_STEP)):
         rows = []
@@ -146,7 +147,7 @@ async def _facts_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.v
                     count += series.reading_count
             room, _, device, _ = label.split("\t")
             is_kept = bool(room) or is_described_by_owner(state.descriptions, device, name)
-            rows.append((first_ns, last_ns, count, is_kept, _family_hash(name[0])))
+            rows.append((first_ns, last_ns, count, is_kept, _family_hash(name[0], prefixes)))
         facts[begin : begin + len(rows)] = rows
         begin += len(rows)
     return facts
@@ -154,8 +155,8 @@ async def _facts_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.v
 
 # Names are sorted, so those of one sensor follow each other.
 @lru_cache(maxsize=1)
-def _family_hash(sensor: str) -> int:
-    family = family_of(sensor.encode(), b"")
+def _family_hash(sensor: str, prefixes: tuple[bytes, ...]) -> int:
+    family = family_of(sensor.encode(), b"", prefixes)
     return hash(family) & -2 | has_ids(family)
 
 

@@ -12,7 +12,9 @@ from appliance.state.retention import policy_forecast
 from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.times.time_slice import finish
 from appliance.tsdb.encoding.series_keys import key_of
-from appliance.tsdb.series.limit import SeriesLimit, family_key
+from appliance.tsdb.series.limit import SeriesLimit
+from raftberry.internal.v1.command_pb2 import Operation
+from raftberry.internal.v1.settings_pb2 import ChangeSettings, SeparatedDatabase
 from tests.state.fakes import Cluster, columns
 
 
@@ -115,6 +117,41 @@ def test_no_family_takes_the_last_places(is_restarted: bool) -> None:
     assert not create(node, "tyres/5")
 
 
+def separate(node: Cluster, prefix: str) -> None:
+    change = ChangeSettings(set_database=SeparatedDatabase(name="lab", prefix=prefix))
+    assert not node.result(Operation(change_settings=change)).error
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("prefix", ["db:lab/", "site2_"])
+@pytest.mark.parametrize("level", [features.V0_5, features.V0_6])
+def test_a_prefix_does_not_make_one_family_of_all_hosts(level: int, prefix: str, is_restarted: bool) -> None:
+    node = make_node(100, level)
+    assert not node.result(
+        write_readings([columns([1], [1.0], f"{prefix}shed", f"m{n}") for n in range(100)])
+    ).error
+    separate(node, prefix)
+    if is_restarted:
+        node.reopen()
+    assert create(node, f"{prefix}shed")
+    assert bool(create(node, f"{prefix}attic")) == (level < features.V0_6)
+    separate(node, "")
+    assert create(node, f"{prefix}hall")
+
+
+def test_families_are_the_same_after_an_upgrade_as_after_a_start() -> None:
+    keys = [key_of(f"db:lab/{host}", "load") for host in ("shed", "attic", "gone")]
+    upgraded, started = SeriesLimit(100), SeriesLimit(100)
+    started.set_feature_level(features.V0_6)
+    for limit in (upgraded, started):
+        limit.set_prefixes(["db:lab/"])
+        limit.add(keys)
+        limit.remove(keys[2:])
+    assert upgraded.family_sizes != started.family_sizes
+    upgraded.set_feature_level(features.V0_6)
+    assert upgraded.family_sizes == started.family_sizes
+
+
 def test_an_earlier_feature_level_has_no_reserve() -> None:
     node = make_node(100, features.V0_2)
     assert not create(node, *(f"ble/{number}" for number in range(100)))
@@ -125,7 +162,7 @@ def test_the_size_of_a_family_is_estimated_closely_under_the_real_limit() -> Non
     limit = SeriesLimit(limits.SERIES_MAX)
     keys = [key_of(f"ble/{number:012X}", "rssi") for number in range(10_000)]
     limit.add(keys)
-    assert limit.family_sizes == {family_key(keys[0]): pytest.approx(len(keys), rel=0.1)}
+    assert limit.family_sizes == {limit.family_key(keys[0]): pytest.approx(len(keys), rel=0.1)}
     limit.remove(keys)
     assert not limit.family_sizes
 
