@@ -21,7 +21,7 @@ from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
 from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
 from appliance.tools.importer.table.blocks import Block, read_blocks
-from appliance.tools.importer.table.channels import FoundTables, UnfitTimes
+from appliance.tools.importer.table.channels.by_header import FoundTables, UnfitTimes
 from appliance.tools.importer.table.columns import check_named_columns
 from appliance.tools.importer.table.conversion import ChannelConverter, Converter, FileImport
 from appliance.tools.importer.table.influx_tables import influx_layout, read_tables

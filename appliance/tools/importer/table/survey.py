@@ -27,7 +27,13 @@ from appliance.tools.importer.refusal import (
     quoted,
 )
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.channels import Channel, FoundTables, UnfitTimes, possible_tables
+from appliance.tools.importer.table.channels.by_header import (
+    Channel,
+    FoundTables,
+    UnfitTimes,
+    possible_tables,
+)
+from appliance.tools.importer.table.channels.by_rows import FurtherTimes
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import (
     ColumnPlan,
@@ -37,7 +43,6 @@ from appliance.tools.importer.table.columns import (
     split_columns,
 )
 from appliance.tools.importer.table.date_order import DateEvidence
-from appliance.tools.importer.table.further_times import FurtherTimes
 from appliance.tools.importer.table.header_rows import is_plain_time_name, names_time, units_in, words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ChannelKey, ImportOptions

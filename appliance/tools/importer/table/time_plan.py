@@ -22,7 +22,7 @@ from appliance.tools.importer.refusal import (
     quoted,
 )
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.channels import Channel, find_channels
+from appliance.tools.importer.table.channels.by_header import Channel, find_channels
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.layout import Layout, TableForm

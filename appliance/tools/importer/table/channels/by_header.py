@@ -1,7 +1,7 @@
 """Finds the channels of a table: groups of columns that have their own times. Pure functions.
 
 A logger writes `Time 1,Temp 1,Time 2,Temp 2`, and a spreadsheet has tables side by side. But a further column of times
-may as well be a note, such as `Time of max`. So the header must make a channel of it, or the rows (further_times.py).
+may as well be a note, such as `Time of max`. So the header must make a channel of it, or the rows (by_rows.py).
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tools.importer.cells import group_by_shape, has_digit
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.channels import Channel, TimeColumns
+from appliance.tools.importer.table.channels.by_header import Channel, TimeColumns
 from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, WALL_UNITS, read_number_times
 from appliance.tools.importer.table.time_plan import TimePlan
 from appliance.tools.importer.table.twin_times import ROUNDING_S, SAMPLE_ROWS

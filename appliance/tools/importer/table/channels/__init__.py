@@ -1,0 +1,1 @@
+"""Groups of columns that have their own times, as the header or the rows of a table show them."""
