@@ -84,14 +84,16 @@ class SecretRecipes(Recipes):
         self._rejoin()
 
     def purge_and_reinstall(self) -> None:
-        """Purge by the package's script. The program stays, and stores a reading before the two files are back."""
+        """Purge by the package's script. The program stays, and stores readings before the two files are back."""
         pi = self._pis["pi-3"]
         pi.sh("systemctl", "stop", "raftberry")
         pi.sh("sh", "/srv/raftberry/packaging/debian/raftberry.postrm", "purge")
         pi.sh("systemd-sysusers", "/srv/raftberry/packaging/systemd/raftberry.sysusers")
         pi.sh("systemctl", "start", "raftberry")
-        pi.sh("raftberry", "write", "history/early", "level", "1")
-        self._history_count += 1
+        # The import asks only if there are several series.
+        for sensor in ("history/pump", "history/valve"):
+            pi.sh("raftberry", "write", sensor, "level", "1")
+            self._history_count += 1
         self._restart_with_files(pi)
         self._await_problem(pi, "--discard-data")
         self._join_and_import(pi)
