@@ -101,6 +101,8 @@ class Guard:
         self._acked = (0, 0)
         """The term and index of this follower's last ack."""
 
+        self._acked_ns = 0
+
         self.snapshot_targets: set[MemberId] = set()
         """Followers that are being sent a snapshot. Their rejections say nothing new."""
 
@@ -205,6 +207,7 @@ class Guard:
         answer.success = True
         answer.next_index = verdict.verified_index + 1
         self._acked = (self._replica.log.term, verdict.verified_index)
+        self._acked_ns = self._replica.now_ns()
         answer.round = self._round_to_echo
         answer.wants_news = self.has_watchers
         answer.commit_index = self._known_commit[1]
@@ -213,10 +216,13 @@ class Guard:
             self._echoed = (self._replica.log.term, self._round_to_echo)
 
     def _is_repetition(self, verdict: Accepted) -> bool:
-        """Return whether this ack was already sent, and the last response is less than half a heartbeat old."""
+        """Return whether this ack was sent less than half a heartbeat ago.
+
+        A heartbeat reply does not count: each probe of flow control follows a heartbeat, and needs an ack (H45).
+        """
         said = (self._replica.log.term, verdict.verified_index)
         echoed = (self._replica.log.term, self._round_to_echo)
-        is_recent = self._replica.now_ns() - self._answered_ns < self._replica.options.heartbeat_ns // 2
+        is_recent = self._replica.now_ns() - self._acked_ns < self._replica.options.heartbeat_ns // 2
         return said == self._acked and echoed <= self._echoed and is_recent
 
     def _send_vote_request(self, member: MemberId, message: Message) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 from itertools import pairwise
 
@@ -30,7 +31,8 @@ def deadline(made: Cluster, seconds: int = 10) -> int:
 
 def write(made: Cluster, machine: Machine, size: int = 1, seconds: int = 10) -> list[object]:
     outcomes: list[object] = []
-    operation = put(value=bytes(size))
+    # Zeros would be compressed, and fill no window of flow control.
+    operation = put(value=random.Random(0).randbytes(size))
     machine.core.submit(
         operation,
         deadline(made, seconds),
@@ -99,6 +101,19 @@ def test_an_ack_that_did_not_fit_into_a_lane_is_sent_later(monkeypatch: pytest.M
         made.run_for(1_000)
         assert len(outcomes) == 1
         assert isinstance(outcomes[0], int)
+
+
+def test_a_probe_is_acknowledged_although_the_heartbeat_before_it_was_just_answered(monkeypatch):
+    """The leader waits for an ack that the follower has sent before, as it does after it has resent entries."""
+    monkeypatch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
+    with cluster() as made:
+        leader = made.elect()
+        made.loses = lambda _, __, frame: frame.HasField("append_entries_reply")
+        outcomes = write(made, leader, 9_000)
+        made.run_for(400)
+        made.loses = lambda *_: False
+        made.run_for(1_000)
+        assert [type(one) for one in outcomes] == [int]
 
 
 def test_a_failed_snapshot_transfer_leaves_no_follower_paused(monkeypatch: pytest.MonkeyPatch) -> None:
