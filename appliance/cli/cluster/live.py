@@ -107,14 +107,12 @@ def show(connection: Connection, *, interval: Duration, duration: Duration | Non
     is_terminal = sys.stdout.isatty()
     pause_s = interval / 1e9 if is_terminal else max(SNAPSHOT_INTERVAL_S, interval / 1e9)
     connection.timeout_s = RESPONSE_TIMEOUT_S
+    # The values come by a stream, which a frozen node would otherwise hold.
+    connection.is_unattended = True
     with survey.Survey(connection, timeout_s=RESPONSE_TIMEOUT_S) as nodes:
 
         def poll() -> View:
-            responses = nodes.ask()
-            for one in responses:
-                if one.status is not None:
-                    connection.prefer(one.endpoint)
-            return View(responses, _latest_values(connection))
+            return View(nodes.ask(), _latest_values(connection))
 
         try:
             if is_terminal:

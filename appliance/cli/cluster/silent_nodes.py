@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Final
 
-from appliance.config.load import DEFAULT_PORTS
+from appliance.config.load import DEFAULT_PORTS, SOCKET_NAME
 from appliance.errors import ConfigurationError
 from appliance.util.addresses import split_address
 from raftberry.v1 import cluster_pb2
@@ -26,7 +26,7 @@ def nodes_behind(endpoints: Sequence[str], peers: Sequence[cluster_pb2.Peer]) ->
     """
     found: dict[str, cluster_pb2.Peer] = {}
     # From the strongest evidence to the weakest.
-    for fits in (_is_at_usual_port, _is_lost_on_same_host, _is_lost_on_unknown_host):
+    for fits in (_is_in_its_directory, _is_at_usual_port, _is_lost_on_same_host, _is_lost_on_unknown_host):
         taken = {peer.name for peer in found.values()}
         left = [peer for peer in peers if peer.name not in taken]
         found |= _only_pairs([one for one in endpoints if one not in found], left, fits)
@@ -47,6 +47,11 @@ def _only_pairs(
         for endpoint, peer in pairs
         if silent.count(endpoint) == 1 and names.count(peer.name) == 1
     }
+
+
+def _is_in_its_directory(endpoint: str, peer: cluster_pb2.Peer) -> bool:
+    """Return whether a socket lies in a directory with the peer's name, as those of `dev` do."""
+    return endpoint.endswith(f"/{peer.name}/{SOCKET_NAME}")
 
 
 def _is_at_usual_port(endpoint: str, peer: cluster_pb2.Peer) -> bool:

@@ -23,7 +23,9 @@ from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
 from raftberry.v1 import cluster_pb2
 from raftberry_grpc.connection import ROUND_PAUSE_S, Connection
+from raftberry_grpc.endpoints import DefaultEndpoint
 from raftberry_grpc.failures import NodeAbsent, no_node_answers
+from raftberry_grpc.refusals import Refusals
 
 COLUMNS: Final = (
     "name",
@@ -89,6 +91,19 @@ class Survey:
 
     def _ask_one(self, connection: Connection) -> Answer:
         endpoint = connection.endpoints[0]
+        if not isinstance(endpoint, DefaultEndpoint):
+            return self._ask_at(connection, endpoint)
+        # It may stand for all nodes of `dev`. One is enough, because it asks the others.
+        failed = []
+        for address in connection.round(Refusals()):
+            answer = self._ask_at(connection, address)
+            if answer.status:
+                connection.prefer(address)
+                return answer
+            failed.append(answer)
+        return failed[0]
+
+    def _ask_at(self, connection: Connection, endpoint: str) -> Answer:
         request = cluster_pb2.GetStatusRequest(asks_peers=True)
         try:
             status = connection.call_at(endpoint, GET_STATUS, request, timeout_s=self._timeout_s)

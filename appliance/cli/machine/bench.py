@@ -92,7 +92,7 @@ def bench(
     status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
     if not status.has_quorum:
         raise NoLeader("the cluster has no quorum: nothing was measured or written; see `raftberry status`")
-    one = Bench(connection, connection.in_order()[0], clients=clients, seconds=duration / 1e9)
+    one = Bench(connection, connection.preferred, clients=clients, seconds=duration / 1e9)
     note(f"series {one.sensor} through {one.endpoint}, leader {status.leader}, {len(status.peers)} nodes")
     rows: list[Row] = []
     with one.cleaned_up():

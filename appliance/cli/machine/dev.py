@@ -142,6 +142,7 @@ def _introduction(plans: Sequence[NodePlan], data: Path) -> str:
         f"  http://{plans[0].web_address}/           the dashboard, in a browser",
         "  raftberry watch                   readings as they are committed",
         "  raftberry mqtt broker on          an MQTT broker; it says which node serves",
+        "  kill -STOP PROCESS                pauses a node below, until kill -CONT",
         "  kill -9 PROCESS                   of any node below; nothing acknowledged is lost",
         "",
     ]

@@ -51,7 +51,7 @@ class Client:
     """Writes and reads the readings and keys of a cluster. Thread-safe. It connects when it is first used.
 
     nodes: `HOST`, `HOST:PORT` or `unix:PATH`. Any of them will do; name all. By default those of RAFTBERRY_ENDPOINTS,
-        or else the node on this machine.
+        or else the node on this machine, or all nodes of `raftberry dev`.
     token: as `raftberry token create` prints it. By default that of RAFTBERRY_TOKEN.
     spool: a file of at most `spool_bytes` that keeps readings through an outage and a restart of this program.
     on_error: gets the readings that are refused or dropped, in place of the log. Any thread may call it. It must

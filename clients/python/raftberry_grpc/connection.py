@@ -20,7 +20,7 @@ from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
 from raftberry_grpc.channels import Option, connect_timeout
 from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
-from raftberry_grpc.endpoints import DefaultEndpoint, default_endpoint
+from raftberry_grpc.endpoints import DefaultEndpoint, chosen_now
 from raftberry_grpc.forks import call_in_progress
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, reason_of
 from raftberry_grpc.refusals import Refusals
@@ -101,6 +101,9 @@ class Connection:
         self.waits_for_node = waits_for_node
         self.is_unattended = is_unattended
         self.is_aborted = False
+        self.preferred = endpoints[0]
+        """The node that has answered last, as a message names it."""
+
         self._channels: dict[str, grpc.Channel] = {}
         self._failures: dict[str, BaseException] = {}
         """Why an address that a round has offered could not be connected. Its call raises that."""
@@ -239,7 +242,7 @@ class Connection:
         name = _shown(endpoint, address)
         try:
             channel = self._channels.get(address) or self.credentials.channel(
-                default_endpoint() if isinstance(address, DefaultEndpoint) else address,
+                chosen_now(address),
                 (*_OPTIONS, connect_timeout(connect_s)),
             )
         except errors.RaftberryError as error:
@@ -269,12 +272,9 @@ class Connection:
         if channel is not None:
             channel.close()
 
-    def in_order(self) -> list[str]:
-        """Return the endpoints in the order in which they are tried, starting with the preferred one."""
-        return list(self._rounds.endpoints)
-
     def prefer(self, endpoint: str) -> None:
         """Try this endpoint, or this address of a round, first from now on."""
+        self.preferred = _shown(self._names.get(endpoint, endpoint), endpoint)
         if endpoint in self._names:
             self._rounds.prefer(self._names[endpoint], endpoint)
         else:

@@ -2,7 +2,7 @@
 
 Logins and alarm targets need a node's local socket, which lies in a data directory that the user chose. So `dev` keeps
 a symbolic link to it at a fixed place. It does that only for the node on the default port: a command then reaches the
-same node as without the link.
+same cluster as without the link. The other nodes have their directories beside that node's.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ DEV_LINK: Final = "~/.local/state/raftberry/dev.sock"
 class DefaultEndpoint(str):
     """The endpoint of the node on this machine, as it was when it was chosen.
 
-    Each new connection chooses again: at a boot, a program may start before its node has made the socket.
+    Without a socket, each new connection chooses again: at a boot, a program may start before its node. A socket stays
+    chosen, so that the sensor of a stopped service does not write into a trial. That of `dev` stands for all its nodes.
     """
 
     __slots__ = ()
@@ -46,8 +47,16 @@ class DefaultEndpoint(str):
 
 def default_endpoint() -> str:
     """Return the local service's socket if this user may use it, else that of `raftberry dev`, else loopback."""
-    path = LOCAL_SOCKET if os.access(LOCAL_SOCKET, os.W_OK) else _find_dev_socket()
-    return DefaultEndpoint(f"{UNIX_PREFIX}{path}" if path else DEFAULT_ENDPOINT)
+    if os.access(LOCAL_SOCKET, os.W_OK):
+        return DefaultEndpoint(f"{UNIX_PREFIX}{LOCAL_SOCKET}")
+    return DefaultEndpoint(_dev_endpoint() if _dev_nodes() else DEFAULT_ENDPOINT)
+
+
+def chosen_now(endpoint: str) -> str:
+    """Return the one node that an endpoint names now. Only a DefaultEndpoint may have changed."""
+    if isinstance(endpoint, DefaultEndpoint) and not endpoint.startswith(UNIX_PREFIX):
+        return str(default_endpoint())
+    return str(endpoint)
 
 
 def host_and_port(endpoint: str) -> tuple[str, int]:
@@ -73,7 +82,9 @@ def needs_lookup(endpoint: str) -> bool:
 def addresses_of(endpoint: str) -> list[str]:
     """Return the endpoints without a name for which this one stands now. May block, and raise NodeAbsent."""
     if isinstance(endpoint, DefaultEndpoint):
-        return [str(default_endpoint())]
+        chosen = chosen_now(endpoint)
+        dev_nodes = _dev_nodes() if chosen == _dev_endpoint() else []
+        return dev_nodes or [chosen]
     if not needs_lookup(endpoint):
         return [endpoint]
     try:
@@ -119,14 +130,24 @@ def dev_socket_linked(target: Path) -> Iterator[None]:
             link.unlink()
 
 
-def _find_dev_socket() -> str | None:
-    """Return the path of the symlink to `dev`'s socket if it accepts connections, else None.
+def _dev_endpoint() -> str:
+    return f"{UNIX_PREFIX}{os.path.expanduser(DEV_LINK)}"
 
-    Its existence proves nothing: a power cut leaves both link and socket behind.
-    """
-    path = os.path.expanduser(DEV_LINK)
+
+def _dev_nodes() -> list[str]:
+    """Return the endpoints of the nodes of `dev` that accept connections, as a paused one does too."""
+    link = Path(os.path.expanduser(DEV_LINK))
+    others: list[Path] = []
+    with suppress(OSError):
+        first = link.parent / link.readlink()
+        others = sorted(first.parent.parent.glob(f"node-[2-9]/{first.name}"))
+    return [f"{UNIX_PREFIX}{path}" for path in (link, *others) if _is_listening(path)]
+
+
+def _is_listening(path: Path) -> bool:
+    """Try a socket. Its existence proves nothing: a power cut leaves both link and socket behind."""
     with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
-        probe.connect(path)
-        return path
-    return None
+        probe.connect(str(path))
+        return True
+    return False

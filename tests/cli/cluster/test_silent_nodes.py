@@ -39,6 +39,7 @@ def peer(name: str, address: str, *, connected: bool = False) -> cluster_pb2.Pee
             [peer("pi-3", "pi-3.local:7441"), peer("pi-4", "pi-4.local:7441")],
             [None, None],
         ),
+        (["unix:/trial/node-2/raftberry.sock"], [peer("node-2", "127.0.0.1:7451")], ["node-2"]),
         (["/run/raftberry/socket"], [peer("pi-3", "pi-3.local:7441")], [None]),
     ],
 )
