@@ -76,6 +76,10 @@ class Acknowledged(Struct, frozen=True):
     writer: str
     sequence: int
 
+    @property
+    def sent_s(self) -> float:
+        return self.at_s - self.latency_s
+
 
 class StatusSample(Struct, frozen=True):
     """The status of one node. `at_s` is the time.monotonic() of the answer."""

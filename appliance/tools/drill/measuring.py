@@ -55,11 +55,13 @@ def cost_of(
 ) -> dict[str, float | None]:
     """Compute a fault's write gap, elections, catch-up time, rate and latencies, as the record has them.
 
-    The rate is that while the fault lasted. Both sequences are sorted by `at_s`.
+    The rate is that while the fault lasted. The latencies are those of the writes that were under way in that time,
+    even if they were answered later. Both sequences are sorted by `at_s`.
     """
-    during = between(acks, fault.began_s, max(fault.lifted_s, fault.began_s + STEP_S))
-    affected = [ack.latency_s for ack in between(acks, fault.began_s, fault.until_s)]
     seconds = max(fault.lifted_s - fault.began_s, STEP_S)
+    end_s = fault.began_s + seconds
+    during = between(acks, fault.began_s, end_s)
+    affected = [ack.latency_s for ack in between(acks, fault.began_s, fault.until_s) if ack.sent_s < end_s]
     catching = [catch_up_s(samples, node, fault.lifted_s) for node in fault.returned]
     known = [one for one in catching if one is not None]
     return {

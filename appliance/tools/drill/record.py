@@ -73,7 +73,8 @@ def make_record(
     writes: Tally,
 ) -> Record:
     """Assemble the JSON-serialisable result of a drill from its raw measurements, which may be in any order."""
-    acks = sorted(acks, key=lambda ack: ack.at_s)
+    # The first writes have waited for the nodes to start.
+    acks = sorted((ack for ack in acks if ack.sent_s >= span.began_s), key=lambda ack: ack.at_s)
     samples = sorted(samples, key=lambda sample: sample.at_s)
     steady = between(acks, span.began_s, span.steady_s)
     latencies = [ack.latency_s for ack in steady]

@@ -20,6 +20,7 @@ function bands(plot) {
     ctx.fillRect(from, top, Math.max(lifted - from, 2), height);
     ctx.fillStyle = colour("--soft");
     ctx.font = `600 ${12 * devicePixelRatio}px system-ui, sans-serif`;
+    ctx.textAlign = "left";
     ctx.textBaseline = "top";
     ctx.fillText(String(number + 1), from + 4 * devicePixelRatio, top + 3 * devicePixelRatio);
   });

@@ -26,8 +26,8 @@ _HEADS: Final = (
     "Elections",
     "Catch-up",
     "Writes/s during",
-    "p50",
-    "p99",
+    "p50 during",
+    "p99 during",
 )
 
 
@@ -81,8 +81,9 @@ part until the cluster had settled. Gaps in the lines: no write was acknowledged
 <div class="wide"><table><thead><tr><th scope="col">#</th>{_heads()}</tr></thead>
 <tbody>{"".join(_row(number, fault) for number, fault in enumerate(record["faults"], start=1))}</tbody></table></div>
 <p class="soft">Without writes: the longest time between two acknowledgements to any client, until the cluster had
-settled. Elections: terms that began. Catch-up: from the node's return until it had applied what was committed.
-p50 and p99 of all writes acknowledged until the cluster had settled, attempts included.</p></section>
+settled. Elections: terms that began. Catch-up: from the end of the fault until the node had applied what was
+committed, including its start. p50 and p99: of the writes that were under way in the dark band, retries included. A few
+slow writes make a peak in the curve, and may still lie above the p99.</p></section>
 <section class="card"><h2>Moments</h2><ul class="moments">{_moments(record)}</ul></section>
 <p class="soft">{_text(setting["machine"])}. raftberry {_text(setting["version"])}:
 <code>{_text(setting["command"])}</code></p>

@@ -21,6 +21,7 @@ from appliance.tools.drill.faults import FAULTS, TRANSFER
 from appliance.tools.drill.measuring import (
     Disturbance,
     catch_up_s,
+    cost_of,
     elections,
     leader_at,
     longest_gap_s,
@@ -132,6 +133,24 @@ def test_the_cost_of_a_fault_includes_gap_elections_and_catching_up() -> None:
     assert (fault["began_s"], fault["lifted_s"], fault["until_s"]) == (1.0, 3.0, 4.0)
     assert (fault["without_writes_ms"], fault["elections"], fault["catch_up_ms"]) == (1800, 1, 500)
     assert fault["writes_per_second"] == 1.5
+
+
+def test_the_latency_of_a_fault_leaves_out_the_recovery() -> None:
+    acks = [*acknowledged(2.5, 3.0, latency_s=0.25), *acknowledged(4.1, 4.2, 4.3, 4.4)]
+    assert cost_of(Disturbance("slow-disk", "", "node-1", 2.0, 4.0, 5.0), acks, [])["p50_ms"] == 250
+
+
+def test_the_latency_of_a_fault_includes_the_writes_that_waited_beyond_its_end() -> None:
+    acks = [*acknowledged(5.0, latency_s=3.0), *acknowledged(5.1, 5.2)]
+    cost = cost_of(Disturbance("all-restarted", "", "all", 2.0, 2.1, 6.0), acks, [])
+    assert (cost["writes_per_second"], cost["p50_ms"]) == (0, 3000)
+
+
+def test_a_write_that_waited_for_the_nodes_to_start_is_not_undisturbed() -> None:
+    acks = [*acknowledged(10.05, latency_s=9.0), *acknowledged(10.06, 10.5)]
+    setting = Setting("", "", "", "", 3, 1, 0, 10.0, 2.0, 1.0)
+    record = make_record(setting, Span(10.0, 11.0, 11.0), [], acks, [], tally(acks, {}, {}))
+    assert record["undisturbed"]["p99_ms"] == record["timeline"]["p99_ms"][0] == 10
 
 
 def test_every_column_of_the_table_has_its_figure() -> None:
