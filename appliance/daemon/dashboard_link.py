@@ -1,4 +1,4 @@
-"""Finds the URL under which a browser reaches the dashboard, for the links of `raftberry login`. Loop thread."""
+"""Finds the URL under which a browser reaches the dashboard, for login links and other nodes' pages. Loop thread."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from appliance.util.addresses import (
     is_loopback,
     join_address,
     public_url,
+    read_address,
     split_address,
 )
 from raftberry.v1 import login_pb2
@@ -56,15 +57,32 @@ def find_dashboard(
     else:
         host = trust.keyring.advertised_host or own_address or "localhost"
     tls = trust.web_tls()
-    scheme = "https" if tls and (not tls.is_optional or tls.is_owners(host)) else "http"
     return login_pb2.GetDashboardResponse(
-        url=url or f"{scheme}://{join_address(host, port)}/",
+        url=url or _url_at(serving, host, port),
         certificate_sha256=tls.fingerprint(host) if tls and host else b"",
         is_public=bool(url),
         loopback=is_local,
         can_open=is_local and _can_open(serving),
         node_address=published_host() or own_address,
     )
+
+
+def own_url(serving: Serving, peer_address: str) -> str:
+    """Return the URL of this node's own dashboard, at the host by which its peers know it.
+
+    It is empty if the dashboard is kept on loopback in a cluster of several machines.
+    """
+    host, port = read_address(serving.config.web.address)
+    peer_host, _ = read_address(peer_address)
+    if is_loopback(host) and not is_loopback(peer_host):
+        return ""
+    return _url_at(serving, peer_host if host in ("0.0.0.0", "::") else host, port)
+
+
+def _url_at(serving: Serving, host: str, port: int) -> str:
+    tls = serving.trust.web_tls()
+    scheme = "https" if tls and (not tls.is_optional or tls.is_owners(host)) else "http"
+    return f"{scheme}://{join_address(host, port)}/"
 
 
 def _can_open(serving: Serving) -> bool:

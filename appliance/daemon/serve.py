@@ -35,6 +35,7 @@ from appliance.daemon.background import background_task, joined_task
 from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
+from appliance.daemon.dashboard_link import own_url
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
 from appliance.daemon.founding.preparing import check_configuration_read, give_up_if_expendable, take_secret
@@ -413,6 +414,7 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
         ingest,
         parts.source,
         parts.broker,
+        partial(own_url, serving),
     )
     observing = make_observing(core, parts.node, parts.links, process_info)
     parts.upcalls.on_observing = observing.on_frame

@@ -37,15 +37,20 @@ class ProcessInfo(Struct, frozen=True):
     broker: BrokerServer | None = None
     """A node that stands by has neither a source nor a broker."""
 
+    own_url: Callable[[str], str] = lambda _: ""
+    """Returns the URL of this node's dashboard, given its peer address."""
+
     def resources(self) -> Resources:
         return read_resources(self.data_directory)
 
 
 def describe(status: NodeStatus, process_info: ProcessInfo) -> ObservedStatus:
     broker = process_info.broker
+    peer_address = next((peer.peer_address for peer in status.peers if peer.name == status.name), "")
     return ObservedStatus(
         **asdict(status),
         resources=process_info.resources(),
         certificates=process_info.certificates(),
         broker=broker.describe() if broker is not None and broker.is_on else None,
+        dashboard_url=process_info.own_url(peer_address) if peer_address else "",
     )

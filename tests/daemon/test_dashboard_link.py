@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from appliance.config.load import load
-from appliance.daemon.dashboard_link import find_dashboard
+from appliance.daemon.dashboard_link import find_dashboard, own_url
 from appliance.errors import ConfigurationError
 
 
@@ -48,3 +48,20 @@ def test_a_url_has_a_fingerprint_only_at_the_nodes_own_port(host: str, url: str,
 def test_a_url_that_no_link_can_begin_with_is_refused(rest: str) -> None:
     with pytest.raises(ConfigurationError, match=r"web\.url"):
         load(path=Path("/dev/null"), environment={}, flags={"web.url": f"https://{rest}"})
+
+
+@pytest.mark.parametrize(
+    ("web", "peer", "url"),
+    [
+        ("auto", "pi-2.local:7441", "https://pi-2.local:7442/"),
+        ("[::]:8443", "[2001:db8::2]:7441", "https://[2001:db8::2]:8443/"),
+        ("192.0.2.7:7442", "198.51.100.7:7441", "https://192.0.2.7:7442/"),
+        ("127.0.0.1:7452", "127.0.0.1:7451", "https://127.0.0.1:7452/"),
+        ("127.0.0.1:7442", "pi-2.local:7441", ""),
+    ],
+)
+def test_other_nodes_link_to_where_this_one_listens(web: str, peer: str, url: str) -> None:
+    config = load(path=Path("/dev/null"), environment={}, flags={"web.address": web}).listening("pi-2.local")
+    tls = SimpleNamespace(is_optional=False)
+    serving: Any = SimpleNamespace(config=config, trust=SimpleNamespace(web_tls=lambda: tls))
+    assert own_url(serving, peer) == url

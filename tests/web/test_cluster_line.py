@@ -58,9 +58,8 @@ def has(*problems: Problem) -> dict[str, Any]:
         ({"a": 30}, True, 30, "Asking the nodes"),
         (B_DEAD, True, 1, "b has been silent since 0:10. Readings are still stored."),
         ({"a": 30, "b": 10, "c": 20}, False, 1, "No majority since 0:20: nothing is stored."),
-        ({"a": 20, "b": 20, "c": 20}, True, 1, "a has not answered since 0:20."),
     ],
-    ids=["well", "just opened", "one fails", "a second fails later", "the page's node hangs"],
+    ids=["well", "just opened", "one fails", "a second fails later"],
 )
 def test_the_line_derives_the_state_from_when_each_node_was_last_heard(
     tmp_path: Path, heard: dict[str, int], has_quorum: bool, opened: int, text: str
@@ -161,6 +160,12 @@ def test_the_line_says_what_to_type_for_moved_cards(tmp_path: Path) -> None:
     moved = Problem("moved_cards", "moved cards wait: type this on b", node="a")
     line, _ = shown(tmp_path, {"a": 30}, a={"has_quorum": False, **has(moved)})
     assert line == "No majority: nothing is stored. The moved cards wait: type this on b."
+
+
+def test_a_page_whose_node_hangs_blames_no_other_node(tmp_path: Path) -> None:
+    line, problems = shown(tmp_path, {"a": 20, "b": 20, "c": 20})
+    assert line == ""
+    assert not [problem for problem in problems if problem.startswith(("b ", "c "))]
 
 
 AFTER_A_STEP = """

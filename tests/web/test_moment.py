@@ -76,6 +76,22 @@ def test_a_frozen_leader_is_not_shown_as_leading_even_before_an_election(tmp_pat
     assert seen(tmp_path, messages, 20_000)["leader"] == ""
 
 
+@pytest.mark.parametrize(("at_ms", "own_role"), [(13_000, "leader"), (20_000, "away")])
+def test_the_silence_of_the_pages_node_is_not_that_of_the_others(
+    tmp_path: Path, at_ms: int, own_role: str
+) -> None:
+    messages = [
+        said("node-2", 9_100, "follower", 4),
+        said("node-3", 9_200, "follower", 4),
+        said("node-1", 10_000, "leader", 4),
+    ]
+    assert seen(tmp_path, messages, at_ms)["roles"] == {
+        "node-1": own_role,
+        "node-2": "follower",
+        "node-3": "follower",
+    }
+
+
 def test_the_leader_of_the_higher_term_is_shown(tmp_path: Path) -> None:
     messages = [
         said("node-1", 20_000, "follower", 5),

@@ -1,6 +1,7 @@
 // What stands around every page: the links to the pages, the state of the connection, the menu with the theme, the foot.
 
 import { useRinging } from "./alarms/ringing.js";
+import * as format from "./format.js";
 import { Icon } from "./icons.js";
 import { useLive } from "./live.js";
 import { logOut } from "./login.js";
@@ -86,6 +87,22 @@ export function Header({ current, onRepeat }) {
       <//>
     </div>
   </header>`;
+}
+
+/**
+ * Say that the page's node is gone, and link to the same page on the others. Their state is unknown.
+ * @param {{ route: string }} props
+ */
+export function LostNode({ route }) {
+  const live = useLive();
+  if (!live.own || !live.isCutOff || isLocked()) return null;
+  const links = live
+    .otherDashboards()
+    .map(({ name, url }, place) => html`${place ? " or " : ""}<a href=${url + route}>${name}</a>`);
+  return html`<p class="notice lost-node" role="status">
+    <strong>${live.own} has not answered since ${format.since(live.heard_ms || live.opened_ms)}.</strong>
+    ${" This page is not up to date."}${links.length > 0 && html`${" Open it on "}${links}.`}
+  </p>`;
 }
 
 export function Footer() {

@@ -154,7 +154,24 @@ export class Live extends EventTarget {
   /** @param {string} name */
   isSilent(name) {
     const record = this.nodes.get(name);
-    return !record || this.now() - record.heard_ms > SILENT_MS;
+    return !record || this.knownUntil(name, this.now()) - record.heard_ms > SILENT_MS;
+  }
+
+  /**
+   * Return up to when the page can tell whether a node was silent. It hears the others only through its own node, so
+   * their time stops soon after that one's last status, before they would seem silent.
+   * @param {string} name @param {number} at_ms
+   */
+  knownUntil(name, at_ms) {
+    const own = name === this.own ? null : this.statusAt(this.own, at_ms);
+    return own ? Math.min(at_ms, own.at_ms + SILENT_MS / 2) : at_ms;
+  }
+
+  /** Return the other nodes that have named the address of their pages. */
+  otherDashboards() {
+    return this.names()
+      .map((name) => ({ name, url: this.statusOf(name)?.dashboard_url ?? "" }))
+      .filter(({ name, url }) => name !== this.own && /^https?:\/\//.test(url));
   }
 
   // The connection is so new that the first word of a node may still be on its way.

@@ -317,8 +317,10 @@ def node_of_the_page_down(tour: Tour) -> None:
     name = f"node-{leader}"
     with (
         tour.page(tour.dev.web(leader), troubles_allowed=True) as own,
+        tour.page(f"{tour.dev.web(leader)}/#/raft", troubles_allowed=True) as raft,
         tour.page(tour.dev.web(leader % 3 + 1)) as other,
     ):
+        expect(raft.locator(".caption")).to_contain_text("All is well")
         line = own.locator(".cluster-line")
         expect(line).to_have_text("All 3 nodes work.")
         expect(other.locator(".cluster-line")).to_have_text("All 3 nodes work.")
@@ -327,16 +329,24 @@ def node_of_the_page_down(tour: Tour) -> None:
             with tour.dev.no_restarts():
                 try:
                     harm(pid, number, other.locator(".cluster-line"), f"{name} has been silent since")
-                    expect(line).to_contain_text(f"{name} has not answered since")
+                    expect(own.locator(".lost-node")).to_contain_text(f"{name} has not answered since")
                     expect(own.locator("#link.bad")).to_be_visible()
                     expect(own.locator(".unheard .num").first).not_to_be_empty()
                     tour.shoot(own, f"home-own-node-{number.name}")
+                    for peer in {1, 2, 3} - {leader}:
+                        link = raft.get_by_role("link", name=f"node-{peer}")
+                        expect(link).to_have_attribute("href", f"{tour.dev.web(peer)}/#/raft")
+                    expect(raft.locator("main")).not_to_contain_text(
+                        re.compile("unreachable|nothing is stored")
+                    )
+                    tour.inspect(raft, f"raft-own-node-{number.name}")
                 finally:
                     os.kill(pid, signal.SIGCONT)
             expect(own.locator("#link")).to_have_text(f"connected to {name}")
             for page in (own, other):
                 expect(page.locator(".cluster-line")).to_have_text("All 3 nodes work.")
-            expect(own.locator(".unheard")).to_have_count(0)
+            expect(own.locator(".unheard, .lost-node")).to_have_count(0)
+            expect(raft.locator(".stage .lead")).to_have_count(1)
 
 
 def all_pages(tour: Tour) -> None:

@@ -78,7 +78,7 @@ class Owner:
     def sees(self, pattern: str, picture: str = "") -> None:
         """Wait until Home's line about the cluster matches. The page is never reloaded."""
         self.phone.go("Home")
-        line = self.phone.page.locator(".cluster-line")
+        line = self.phone.page.locator(".cluster-line, .lost-node").first
         expect(line).to_contain_text(re.compile(pattern))
         self.note("Home", line.inner_text())
         if picture:

@@ -52,7 +52,7 @@ const hasFigures = (status) => !["founding", "joining", "quarantined", "removed"
 export default function ClusterPage() {
   useLive();
   const own = live.statusOf(live.own);
-  if (!own) return html`<h1 class="sr">Cluster</h1>`;
+  if (!own || live.isCutOff) return html`<h1 class="sr">Cluster</h1>`;
   const best = leaderStatus(live) ?? own;
   const names = live.names();
   return html`<h1 class="sr">Cluster</h1>
@@ -111,7 +111,7 @@ function NodeCard({ name, best }) {
   const role = isCopy && status?.role === "learner" ? "replica" : status?.role;
   const look = isSilent ? (isCopy ? "warn" : "bad") : role && (ROLE_LOOKS[role] ?? "warn");
   // A change of the members needs a majority.
-  const mayChange = isSilent && isOwner() && !live.isNew && !live.isCutOff && live.statusOf(live.own)?.has_quorum;
+  const mayChange = isSilent && isOwner() && !live.isNew && live.statusOf(live.own)?.has_quorum;
   const facts = status && hasFigures(status) ? factsOf(status, best) : [];
   const why = status
     ? `Last seen ${format.ago(live.silentSince(name))}. What follows is from then.`

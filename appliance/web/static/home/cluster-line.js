@@ -13,6 +13,7 @@ import { html } from "../ui/preact.js";
 /** @param {{ onlyProblems?: boolean }} props */
 export function ClusterLine({ onlyProblems }) {
   const { text, look = "", link = "#/cluster" } = clusterLine(useLive());
+  if (!text) return null;
   if (onlyProblems && look !== "warn" && look !== "bad") return null;
   return html`<a href=${link} class="cluster-line ${look}">${text}</a>`;
 }
@@ -20,10 +21,8 @@ export function ClusterLine({ onlyProblems }) {
 /** @param {Live} live @returns {{ text: string, look?: "good" | "warn" | "bad", link?: string }} */
 export function clusterLine(live) {
   if (!live.own) return { text: "Connecting …" };
-  if (live.isCutOff) {
-    const since = format.since(live.heard_ms);
-    return { text: `${live.own} has not answered since ${since}. You see what it had then.`, look: "bad" };
-  }
+  // The frame says that, on every page.
+  if (live.isCutOff) return { text: "" };
   const own = live.statusOf(live.own);
   const names = live.names();
   const silent = names.filter((name) => live.isSilent(name));

@@ -58,9 +58,10 @@ export class Moment {
         state.last = Math.max(state.last, event.index);
       if (event.kind === "stopped") heard_ms = 0;
     }
-    state.isAway = this.time - heard_ms > SILENT_MS;
+    const known_ms = live.knownUntil(name, this.time);
+    state.isAway = known_ms - heard_ms > SILENT_MS;
     const others = this.names.filter((each) => each !== name);
-    if (others.length && name !== live.own && others.every((each) => !linkUp(live, each, name, this.time)))
+    if (others.length && name !== live.own && others.every((each) => !linkUp(live, each, name, known_ms)))
       state.isAway = true;
     if (state.isAway) state.role = "";
     return state;

@@ -1,7 +1,7 @@
 // Raft, live: the cluster's consensus as it happens, slowly enough to follow, with the last minutes to step back into.
 
 import * as format from "../format.js";
-import { live } from "../live.js";
+import { live, useLive } from "../live.js";
 import { useRedraw } from "../ui/hooks.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 import { ElectionSteps } from "./election.js";
@@ -28,6 +28,7 @@ const COLOURS = [
 
 export default function RaftPage() {
   const [player] = useState(() => new Player(live));
+  if (useLive().isCutOff) return html`<h1 class="sr">Raft, live</h1>`;
   return html`<h1>Raft, live</h1>
     <div class="grid raft">
       <${Stage} player=${player} />

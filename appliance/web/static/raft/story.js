@@ -38,6 +38,7 @@ export function Caption({ player, moment }) {
 /** Return what there is to see while nothing happens. @param {Moment} moment @param {string[]} away */
 function situation({ names, leader }, away) {
   if (!names.length) return "Asking the nodes …";
+  if (away.includes(live.own)) return `${live.own} did not answer, so this page cannot tell what the others did.`;
   const gone = away.length ? `${format.list(away)} ${away.length === 1 ? "is" : "are"} unreachable. ` : "";
   if (!leader)
     return `${gone}No node leads, as far as ${live.own} can see: nothing is stored until more than half of the nodes reach each other.`;
@@ -46,7 +47,7 @@ function situation({ names, leader }, away) {
   const verdict = isStoring ? "All is well: " : "";
   if (rolesOf(live).voters.length === 1)
     return `${verdict}${leader} leads, as the only node that votes. With three, another would take over if it failed.`;
-  return `${verdict}${leader} leads, and its Raft heartbeats (grey) tell the others that it lives. End its process, or type “raftberry transfer”, and watch them elect a new one.`;
+  return `${verdict}${leader} leads, and its Raft heartbeats (grey) tell the others that it lives. Pause or end its process, or type “raftberry transfer”, and watch them elect a new one.`;
 }
 
 /** Return who voted, and how long there was no leader since the first sign of its loss. @param {LiveEvent} event */
