@@ -24,7 +24,8 @@ def main(packages):
         first, *others = house.boot(*PIS)
         for pi in house.pis:
             folder = pi.root / "home/pi/dist"
-            folder.mkdir()
+            shutil.copytree(ROOT / "dist/current", folder / "current", symlinks=True)
+            (folder / "raftberry_0.1.0_riscv64.deb").write_text("left by another build")
             for package in packages:
                 shutil.copy(package, folder)
             pi.write(f"/home/pi/{re.search(r'as `(.*)`:', before)[1]}", program)
