@@ -27,10 +27,10 @@ wait_for screen_has 'load_1m\|ended with'
 screen_has 'leads in term' || fail "there is no live view"
 
 say "the README's commands"
-commands=$(sed -n '/^## Try it/,/^## Install/s/^    \(\. \|raftberry \)/\1/p' clone/README.md)
-[[ $commands == *"alarm set"* ]] || fail "the README has no commands to try"
-(cd clone && bash -euxc "$commands" && .venv/bin/raftberry alarm target set phone http://127.0.0.1:9/house)
-screen_has 'The dashboard:  http://127.0.0.1:7442/' && screen_has '/#login=' || fail "the address has left the screen"
+commands=$(sed -n '/second terminal/,/Ctrl-C/s/^    //p' clone/README.md)
+output=$(cd clone && bash -euxc "$commands" && .venv/bin/raftberry alarm target set phone http://127.0.0.1:9/house)
+[[ $output == *" is paused"*" 0 missing"* ]] || fail "the trial has printed: $output"
+screen_has 'dashboard http://127.0.0.1:7442/' && screen_has '/#login=' || fail "the address has left the screen"
 tmux capture-pane -p
 tmux send-keys C-c
 wait_for screen_has 'ended with'

@@ -1,0 +1,102 @@
+"""Types the README's trial once with each node as the leader. Run by script/check readme."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.process.support.nodes import ROOT, wait_for
+from tests.system.cluster.sandbox import find_sandbox
+
+NODES = ("node-1", "node-2", "node-3")
+
+
+class Terminal:
+    """A user's shell in a clone that has never run a trial."""
+
+    def __init__(self, home: Path) -> None:
+        self._clone = home / "a clone"
+        (self._clone / "script").mkdir(parents=True)
+        for name in (".venv", "docs", "script/run"):
+            (self._clone / name).symlink_to(ROOT / name)
+        # The checkout is set up, and there is no network here. script/check first-minute has the real setup.
+        (self._clone / "script/setup").symlink_to("/bin/true")
+        self._environment = {"HOME": str(home), "PATH": os.defpath, "LANG": "C.UTF-8"}
+
+    def start(self, command: str, screen: Path) -> subprocess.Popen[bytes]:
+        with screen.open("w") as file:
+            return subprocess.Popen(command, cwd=self._clone, env=self._environment, stdout=file)
+
+    def type(self, *lines: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        command = ["bash", "-ec", "\n".join(lines)]
+        done = subprocess.run(
+            command,
+            cwd=self._clone,
+            env=self._environment,
+            capture_output=True,
+            text=True,
+            timeout=600,
+            check=False,
+        )
+        assert done.returncode == 0 or not check, done
+        return done
+
+    def is_well(self) -> bool:
+        rows = json.loads(self.type(".venv/bin/raftberry status -o json", check=False).stdout or "[]")
+        roles = sorted(row["role"] for row in rows if row.get("has_quorum"))
+        return roles == ["follower", "follower", "leader"]
+
+
+def try_with(leader: str, home: Path) -> None:
+    text = (ROOT / "README.md").read_text("utf-8").partition("\n## Try it\n")[2].partition("Ctrl-C")[0]
+    start, *commands = re.findall(r"(?m)^    (.*)", text)
+    (promised,) = re.findall(r"```text\n(.*)\n", text)
+    terminal, screen = Terminal(home), home / "screen"
+    trial = terminal.start(start, screen)
+    try:
+        wait_for("the live view", lambda: "leads in term" in screen.read_text() or trial.poll() is not None)
+        processes = dict(re.findall(r"(?m)^(node-\d)  process (\d+)", screen.read_text()))
+        assert tuple(processes) == NODES, screen.read_text()
+        assert "runs in" in terminal.type(start, check=False).stderr
+        wait_for("all nodes", terminal.is_well)
+        terminal.type(f".venv/bin/raftberry transfer {leader}")
+        seen = len(screen.read_text())
+
+        output = terminal.type(*commands).stdout
+        print(f"With {leader} as the leader:\n{output}", flush=True)
+        assert f"{leader} is paused: kill -STOP {processes[leader]}\n{promised}\n" in output
+        assert re.search(r"(?m) counter +n +count +2000$", output)
+        assert re.search(rf"(?m)^{leader} +unreachable", screen.read_text()[seen:])
+
+        wait_for("the paused node", terminal.is_well)
+        own_copy = (
+            f".venv/bin/raftberry latest counter --local -e unix:.run/nodes/{leader}/raftberry.sock -o json"
+        )
+        wait_for(
+            "its catch-up",
+            lambda: [row["value"] for row in json.loads(terminal.type(own_copy).stdout)] == [1999],
+        )
+    finally:
+        trial.terminate()
+        trial.wait()
+    assert trial.returncode == 0
+    assert "no trial runs" in terminal.type(f"{start} --pause node-1", check=False).stderr
+
+
+def main() -> None:
+    sandbox, reason = find_sandbox()
+    assert sandbox, reason
+    for leader in NODES:
+        with tempfile.TemporaryDirectory() as home:
+            subprocess.run([*sandbox, sys.executable, "-m", __spec__.name, leader, home], check=True)
+
+
+if __name__ == "__main__":
+    if sys.argv[1:]:
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        try_with(sys.argv[1], Path(sys.argv[2]))
+    else:
+        main()
