@@ -72,9 +72,7 @@ def try_with(leader: str, home: Path) -> None:
         assert re.search(rf"(?m)^{leader} +unreachable", screen.read_text()[seen:])
 
         wait_for("the paused node", terminal.is_well)
-        own_copy = (
-            f".venv/bin/raftberry latest counter --local -e unix:.run/nodes/{leader}/raftberry.sock -o json"
-        )
+        own_copy = f".venv/bin/raftberry latest counter -e unix:.run/nodes/{leader}/raftberry.sock -o json"
         wait_for(
             "its catch-up",
             lambda: [row["value"] for row in json.loads(terminal.type(own_copy).stdout)] == [1999],

@@ -8,17 +8,18 @@ from __future__ import annotations
 import io
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 from typing import Final
 
 from PIL import Image
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, expect, sync_playwright
 
-from tests.process.support.nodes import ROOT
+from tests.process.support.nodes import ROOT, Program
 from tests.system.browser.connect import row, run, shown
 from tests.system.browser.house import write_house
-from tests.system.browser.tour import Tour, card_of, field, press, sheet, touring
+from tests.system.browser.tour import Tour, card_of, field, launch, press, sheet, touring
 
 PICTURES: Final = ROOT / "docs" / "pictures"
 COLOURS: Final = 256
@@ -43,11 +44,27 @@ CURVES_DRAWN: Final = """() => [...document.querySelectorAll(".curve")]
   .every((curve) => curve.nextElementSibling.textContent || curve.parentElement.querySelector(".text"))"""
 
 
-def main(build: Path) -> int:
+def main(build: Path, is_drill_only: bool) -> int:
+    take_drill(build)
+    if is_drill_only:
+        return 0
     troubles = take_first_steps(build) + take_house(build) + take_cluster(build)
     for trouble in troubles:
         print(f"TROUBLE {trouble}")
     return 1 if troubles else 0
+
+
+def take_drill(build: Path) -> None:
+    """Run a drill, which needs an idle machine, and keep its report down to the table."""
+    report = build / "drill.html"
+    subprocess.run([*Program().command, "drill", "--report", report], check=True)
+    with sync_playwright() as playwright:
+        page = launch(playwright).new_page(viewport={"width": 1216, "height": 1600})
+        page.goto(report.resolve().as_uri())
+        page.wait_for_timeout(DRAWING_MS)
+        bottom = page.locator(".card:has(table)").evaluate("(card) => card.getBoundingClientRect().bottom")
+        screen = shot(page)
+        keep("drill", screen.crop((0, 0, screen.width, int(bottom) + GAP_PX)))
 
 
 def take_first_steps(build: Path) -> list[str]:
@@ -188,4 +205,4 @@ def keep(name: str, *screens: Image.Image) -> None:
 
 
 if __name__ == "__main__":
-    raise SystemExit(main(Path(sys.argv[1])))
+    raise SystemExit(main(Path(sys.argv[1]), sys.argv[2:] == ["drill"]))
