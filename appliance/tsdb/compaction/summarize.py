@@ -6,10 +6,9 @@ cut no row, and nothing is decoded for them, however large the blocks are. No re
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -25,7 +24,6 @@ from appliance.tsdb.format.summaries import (
     decode_summaries,
     decode_summary_key,
     first_block_time,
-    summaries_of,
 )
 from appliance.tsdb.query.iterator import merged_runs, rechunk
 from appliance.tsdb.query.pieces import Indexes, changes
@@ -66,19 +64,14 @@ class BlockReadings:
         merged = merged_runs(
             runs, self._value_type, where, first=first, last=last, at_once=SUMMARIZED_READINGS
         )
-        return rechunk(merged, SUMMARIZED_READINGS)
+        return _joined(merged)
 
     def summarize(self, readings: Columns, begins: Indexes) -> Summaries:
         """Return the rows of some readings from `pieces`. begins: the index of each row's first reading."""
         reached = np.maximum.accumulate(np.array(self._ends, np.int64))
         reaches = np.array(self._begins, np.int64)[reached.searchsorted(readings.times[begins])]
-        bounds = pairwise([*begins.tolist(), len(readings.times)])
         with np.errstate(all="ignore"):
-            rows = [
-                _row(readings.times[begin:end], readings.values[begin:end], reach)
-                for (begin, end), reach in zip(bounds, reaches.tolist(), strict=True)
-            ]
-        return summaries_of(rows, self._value_type)
+            return _rows(readings, begins, reaches)
 
     def _blocks(self) -> Iterator[Block]:
         for key, record in self._records:
@@ -105,44 +98,82 @@ def row_begins(times: Times, readings_min: int) -> Indexes:
     return found
 
 
-def _row(times: Times, values: Values, reach: int) -> dict[str, Any]:
-    """Return the fields of one row.
-
-    A row at a time is three times as fast as whole columns, whose large temporary arrays cause page faults.
-    """
-    intervals = (times[1:] - times[:-1]).view(np.uint64)
-    row = {"begin": times[0], "end": times[-1], "reach": reach, "longest_ns": intervals.max(initial=0)}
-    held = values[:-1].astype(np.float64, copy=False)
-    nan_count = nan_ns = 0
+def _rows(readings: Columns, begins: Indexes, reaches: Times) -> Summaries:
+    """Compute the rows that begin at these indexes."""
+    times, values = readings.times, readings.values
+    ends = np.append(begins[1:], len(times))
+    # One large array only: with more, the C library returns their pages, and each piece faults them in again.
+    intervals = np.empty(len(times), np.uint64)
+    np.subtract(times[1:], times[:-1], out=intervals[:-1].view(np.int64))
+    intervals[ends - 1] = 0
+    longest_ns = np.maximum.reduceat(intervals, begins)
+    places = _Places.of(values, begins, ends)
+    nan_count, nan_ns = np.zeros(len(begins), np.int64), np.zeros(len(begins), np.uint64)
     # A NaN is found as the minimum.
-    lowest = values.argmin()
-    if math.isnan(values[lowest]):
-        is_valid = ~np.isnan(values)
-        nan_count = len(values) - int(np.count_nonzero(is_valid))
-        nan_ns = intervals[~is_valid[:-1]].sum()
-        held = np.where(is_valid[:-1], held, 0)
-        if is_valid.any():
-            times, values = times[is_valid], values[is_valid]
-        else:
-            times, values = times[:1], np.zeros(1)
-        lowest = values.argmin()
-    highest = values.argmax()
-    return row | {
-        "first_time": times[0],
-        "last_time": times[-1],
-        "min_time": times[lowest],
-        "max_time": times[highest],
-        "first": values[0],
-        "last": values[-1],
-        "min": values[lowest],
-        "max": values[highest],
-        "integer_sum": values.sum() if values.dtype == np.int64 else 0,
-        "float_sum": values.sum(dtype=np.float64),
-        "valid_count": len(intervals) + 1 - nan_count,
-        "nan_count": nan_count,
-        "area": (held * intervals).sum(),
-        "nan_ns": nan_ns,
-    }
+    if np.isnan(values[places.min]).any():
+        is_nan = np.isnan(values)
+        nan_count = np.add.reduceat(is_nan, begins, dtype=np.int64)
+        nan_ns = np.add.reduceat(np.where(is_nan, intervals, np.uint64(0)), begins)
+        values = np.where(is_nan, 0, values)
+        # A row of only NaN keeps its first reading, which is 0 now.
+        is_nan[begins[nan_count == ends - begins]] = False
+        valid = np.flatnonzero(~is_nan)
+        among_valid = _Places.of(values[valid], valid.searchsorted(begins), valid.searchsorted(ends))
+        places = _Places._make(valid[one] for one in among_valid)
+    areas = intervals.view(np.float64)
+    areas[:] = intervals
+    areas *= values
+    # An infinity that lasts no time would give NaN.
+    areas[ends - 1] = 0
+    is_integer = values.dtype == np.int64
+    return Summaries(
+        begin=times[begins],
+        end=times[ends - 1],
+        reach=reaches,
+        first_time=times[places.first],
+        last_time=times[places.last],
+        min_time=times[places.min],
+        max_time=times[places.max],
+        first=values[places.first],
+        last=values[places.last],
+        min=values[places.min],
+        max=values[places.max],
+        integer_sum=np.add.reduceat(values, begins) if is_integer else np.zeros(len(begins), np.int64),
+        float_sum=np.add.reduceat(values, begins, dtype=np.float64),
+        valid_count=ends - begins - nan_count,
+        nan_count=nan_count,
+        area=np.add.reduceat(areas, begins),
+        nan_ns=nan_ns,
+        longest_ns=longest_ns,
+    )
+
+
+class _Places(NamedTuple):
+    """The indexes of four readings of each row."""
+
+    first: Indexes
+    last: Indexes
+    min: Indexes
+    max: Indexes
+
+    @classmethod
+    def of(cls, values: Values, begins: Indexes, ends: Indexes) -> _Places:
+        rows = [values[begin:end] for begin, end in zip(begins.tolist(), ends.tolist(), strict=True)]
+        lowest, highest = np.array([(row.argmin(), row.argmax()) for row in rows]).T
+        return cls(begins, ends - 1, begins + lowest, begins + highest)
+
+
+def _joined(pieces: Iterator[Columns]) -> Iterator[Columns]:
+    """Yield the readings in pieces of up to SUMMARIZED_READINGS. Unlike `rechunk`, it does not copy large ones."""
+    waiting: list[Columns] = []
+    count = 0
+    for piece in pieces:
+        waiting.append(piece)
+        count += len(piece.times)
+        if 2 * count > SUMMARIZED_READINGS:
+            yield from rechunk(iter(waiting), SUMMARIZED_READINGS)
+            waiting, count = [], 0
+    yield from rechunk(iter(waiting), SUMMARIZED_READINGS)
 
 
 class Checked(NamedTuple):

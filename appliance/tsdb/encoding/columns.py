@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from itertools import groupby
+from itertools import groupby, pairwise
 from operator import itemgetter
 from typing import Any, Final
 
@@ -44,6 +44,9 @@ _QUICK: Final = ChunkConfig(
 )
 """The configuration for readings that are encoded again when they go into a block. 128 readings take 12 us instead of
 90, and 7.4 bytes each instead of 4."""
+
+_JITTERED: Final = ChunkConfig(compression_level=4, delta_spec=DeltaSpec.try_consecutive(1))
+"""The configuration for the times of a clock. pcodec's own search finds the same, in up to three times as long."""
 
 _EVEN_TIMES_PER_BYTE: Final = 4
 """Times count as evenly spaced if the quick configuration gets this many into a byte. pcodec's own search then takes
@@ -113,11 +116,17 @@ def pack(times: Times, values: Values, *, is_quick: bool = False) -> tuple[int, 
 
 
 def _pack_times(times: Times, *, is_quick: bool) -> bytes:
-    quick: bytes = standalone.simple_compress(times, _QUICK)
-    if is_quick or len(quick) * _EVEN_TIMES_PER_BYTE <= len(times):
-        return quick
-    searched: bytes = standalone.simple_compress(times, _CONFIG)
-    return min(quick, searched, key=len)
+    """Compress times. Their first intervals tell which configurations are worth a try."""
+    intervals = [later - earlier for earlier, later in pairwise(times[:_COMPRESSED_MIN].tolist())]
+    may_be_even = len(set(intervals)) < len(intervals)
+    tried: list[bytes] = []
+    if is_quick or may_be_even:
+        tried.append(standalone.simple_compress(times, _QUICK))
+        if is_quick or len(tried[0]) * _EVEN_TIMES_PER_BYTE <= len(times):
+            return tried[0]
+    is_jittered = not may_be_even and min(intervals) > 0
+    tried.append(standalone.simple_compress(times, _JITTERED if is_jittered else _CONFIG))
+    return min(tried, key=len)
 
 
 def pack_column(column: NDArray[Any], config: ChunkConfig = _QUICK) -> tuple[int, bytes]:

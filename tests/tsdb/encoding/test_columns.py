@@ -114,3 +114,10 @@ def test_the_last_reading_of_a_time_wins(written: list[tuple[int, int]]) -> None
     kept = sort_keep_last(Columns(times, np.arange(len(written))))
     expected = {time: index for index, (time, _) in enumerate(written)}
     assert list(zip(kept.times.tolist(), kept.values.tolist(), strict=True)) == sorted(expected.items())
+
+
+@pytest.mark.parametrize(("unit_ns", "bytes_max"), [(0, 50), (1, 2_400), (1_000, 1_200)])
+def test_times_take_little_more_than_the_jitter_of_their_clock(unit_ns: int, bytes_max: int) -> None:
+    jitter = np.random.default_rng(1).integers(0, 200_000 // max(unit_ns, 1), 1_000) * unit_ns
+    times = 10**18 + np.arange(1_000) * 10**7 + jitter
+    assert len(pack_chunk(Columns(times, np.zeros(1_000))).times) <= bytes_max
