@@ -92,7 +92,7 @@ def check_data_file(directory: Path, *, is_suspect: bool = False) -> None:
     where = f"{directory.name}/{DATA_FILE}"
     with file_errors(f"reading {path}"), open(path, "rb") as file:
         file_bytes = file.seek(0, 2)
-        meta = _read_metas(file, where=where, file_bytes=file_bytes)
+        meta = read_metas(file, where=where, file_bytes=file_bytes)
         if is_walked := is_suspect or file_bytes <= WALK_BYTES_MAX:
             _read_whole(file, where=where)
         expected_bytes = (meta.last_page + 1) * meta.page_bytes
@@ -102,7 +102,8 @@ def check_data_file(directory: Path, *, is_suspect: bool = False) -> None:
             _check_reach(file, meta, where=where, file_bytes=file_bytes)
 
 
-def _read_metas(file: BinaryIO, *, where: str, file_bytes: int) -> MetaPage:
+def read_metas(file: BinaryIO, *, where: str, file_bytes: int) -> MetaPage:
+    """Check both meta pages, and return the newer one. Raises as `parse_meta` does."""
     first = parse_meta(file, 0, where=where, file_bytes=file_bytes)
     second = parse_meta(file, first.page_bytes, where=where, file_bytes=file_bytes)
     if first.page_bytes != second.page_bytes:

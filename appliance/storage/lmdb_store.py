@@ -34,7 +34,8 @@ from appliance.storage.lmdb_environment import (
     used_bytes,
     write_transaction,
 )
-from appliance.storage.lmdb_files import check_data_file
+from appliance.storage.lmdb_files import DATA_FILE, check_data_file
+from appliance.storage.lmdb_prefetch import Prefetcher
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record, sound_payload
 from appliance.storage.store import (
     DERIVED_TABLES,
@@ -101,6 +102,7 @@ class LmdbStore:
     def __init__(self, parent: Path, *, number: int, environment: lmdb.Environment, map_bytes: int) -> None:
         self._parent = parent
         self._number = number
+        self._data_path = _directory(parent, number) / DATA_FILE
         self._map_bytes = map_bytes
         self._environment: lmdb.Environment | None = environment
         self._free_pages = _FreePages(environment)
@@ -152,7 +154,7 @@ class LmdbStore:
 
     def snapshot(self) -> LmdbReader:
         with lmdb_errors("store"):
-            return LmdbReader(self._opened().begin(buffers=True), self._free_pages)
+            return LmdbReader(self._opened().begin(buffers=True), self._free_pages, self._data_path)
 
     def begin_install(self, position: Position) -> LmdbInstaller:
         return LmdbInstaller(
@@ -180,7 +182,8 @@ class LmdbStore:
 class LmdbReader:
     """A StoreReader over a read transaction, which keeps its environment open."""
 
-    def __init__(self, transaction: _Transaction, free_pages: _FreePages) -> None:
+    def __init__(self, transaction: _Transaction, free_pages: _FreePages, data_path: Path) -> None:
+        self._prefetcher = Prefetcher(data_path)
         self._transaction: _Transaction | None = transaction
         # The transaction also ends with the reader's last reference.
         self._release_pages = weakref.finalize(self, free_pages.hold())
@@ -217,6 +220,15 @@ class LmdbReader:
                 if payload is None:
                     payload = bytes(decode_record(stored, record, where=f"store {table} {stored[1:].hex()}"))
                 yield stored[1:], payload
+
+    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        requests = self._prefetcher.records_from(TABLE_BYTES[table] + start)
+        # A scan also reads the records before and after its range.
+        next(requests, None)
+        next(requests, None)
+        for item in self.scan(table, start, stop):
+            next(requests, None)
+            yield item
 
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         table_byte = TABLE_BYTES[table]
@@ -266,6 +278,7 @@ class LmdbReader:
             self._transaction.abort()
             self._transaction = None
             self._release_pages()
+            self._prefetcher.close()
 
     def __enter__(self) -> Self:
         return self

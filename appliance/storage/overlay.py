@@ -79,6 +79,9 @@ class Overlay:
         )
         return iter(heapq.merge(kept, put))
 
+    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self.scan(table, start, stop)
+
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         return (key for key, _ in self.scan(table, start, stop))
 

@@ -100,6 +100,9 @@ class StoreReader(Protocol):
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield verified (key, value) with start <= key < stop in byte order. With stop None, scan to the end."""
 
+    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Do as `scan`, for records that are few or lie far apart. The disk reads nothing around them."""
+
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         """Yield the keys of `scan`. The values are neither read nor verified."""
 

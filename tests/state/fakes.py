@@ -58,6 +58,9 @@ class FakeReader:
     def _keys(self) -> list[tuple[str, bytes]]:
         return sorted(self._tables)
 
+    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self.scan(table, start, stop)
+
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         for key, _ in self.scan(table, start, stop):
             yield key

@@ -258,6 +258,9 @@ class MemoryReader:
             where = f"store {table} {stored[1:].hex()}"
             yield stored[1:], bytes(decode_record(stored, self._image.records[stored], where=where))
 
+    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self.scan(table, start, stop)
+
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         table_byte = TABLE_BYTES[table]
         end = prefix_stop(table_byte) if stop is None else table_byte + stop

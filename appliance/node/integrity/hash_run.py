@@ -78,6 +78,9 @@ class _StoppableReader:
             yield item
             self._check()
 
+    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self.scan(table, start, stop)
+
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         return self._reader.keys(table, start, stop)
 

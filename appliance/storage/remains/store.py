@@ -124,6 +124,9 @@ class StoreRemains:
     ) -> Iterator[tuple[bytes, bytes]]:
         return ((key[1:], self._value(key, self._records[key])) for key in self._keys_in(table, start, stop))
 
+    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self.scan(table, start, stop)
+
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         return (key[1:] for key in self._keys_in(table, start, stop))
 

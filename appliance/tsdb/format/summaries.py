@@ -194,7 +194,8 @@ def scan_summaries(
     reader: StoreReader, ref: int, first: int, last: int
 ) -> Iterator[tuple[Span, bytes, bytes]]:
     """Yield span, key and value of a series' records that overlap first <= time <= last. Raises CorruptData."""
-    for key, record in reader.scan("summaries", summary_key(ref, Span(TIME_MIN, first)), encode_id(ref + 1)):
+    start = summary_key(ref, Span(TIME_MIN, first))
+    for key, record in reader.scan_scattered("summaries", start, encode_id(ref + 1)):
         _, span = decode_summary_key(key)
         if span.first > last:
             return

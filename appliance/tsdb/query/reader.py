@@ -136,7 +136,7 @@ class StoredReadings:
             stop = b""
             for reach, last in zip(reaches.tolist(), ends, strict=True):
                 start, stop = max(block_key(ref, reach, 0), stop), key_behind(ref, last)
-                yield from self._reader.scan("blocks", start, stop)
+                yield from self._reader.scan_scattered("blocks", start, stop)
 
         for run in runs_of_blocks(starmap(decode_block, records()), view.dropped, self.tombstones.of(ref)):
             index = bisect_left(ends, run.chunk.min_time)

@@ -1,0 +1,102 @@
+"""Has the kernel read exactly the pages that a scan of a few records will touch.
+
+LMDB reads through a map, and for each missing page the kernel reads 128 KiB or more around it. That suits long scans.
+For records all over the file, most of it is waste. A page that is cached or on its way causes no such read.
+
+Invariant: this is only advice. It follows the newest tree in the file, which need not be the reader's, and gives up at
+anything unexpected. Layout: see lmdb_extents.py. One thread at a time.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import weakref
+from bisect import bisect_left
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from appliance.errors import CorruptData, DataDirectoryRefused
+from appliance.limits import KIB
+from appliance.storage.lmdb_extents import BIG_DATA, BRANCH, LEAF, NODE, PAGE_HEADER, PAGE_NUMBER
+from appliance.storage.lmdb_files import read_metas
+
+DEPTH_MAX: Final = 32
+"""LMDB's own limit."""
+
+ADVICE_BYTES: Final = 128 * KIB
+"""Linux cuts an advice down to the disk's read-ahead, which is this by default."""
+
+
+class Prefetcher:
+    """Serves one reader of a data.mdb. It opens the file at its first use."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._file: _File | None = None
+
+    def records_from(self, start: bytes) -> Iterator[None]:
+        """Request one more record at each step, beginning with the last one before the key `start`."""
+        with suppress(OSError, ValueError, OverflowError, struct.error, CorruptData, DataDirectoryRefused):
+            self._file = self._file or _File(self._path)
+            yield from self._file.walk(self._file.root, start, 0)
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.close()
+
+
+class _File:
+    def __init__(self, path: Path) -> None:
+        self._file = path.open("rb", buffering=0)
+        self.close = weakref.finalize(self, self._file.close)
+        os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        meta = read_metas(self._file, where=path.name, file_bytes=0)
+        self._page_bytes = meta.page_bytes
+        _, self.root = meta.roots
+        self._last_at_depth: dict[int, bytes] = {}
+
+    def walk(self, number: int, start: bytes, depth: int) -> Iterator[None]:
+        page = self._page(number, depth)
+        own_number, _, flags, lower, _ = PAGE_HEADER.unpack_from(page)
+        if (
+            own_number != number
+            or flags not in (BRANCH, LEAF)
+            or lower <= PAGE_HEADER.size
+            or depth > DEPTH_MAX
+        ):
+            raise ValueError("the page is damaged, or was used again")
+        offsets = struct.unpack_from(f"<{(lower - PAGE_HEADER.size) // 2}H", page, PAGE_HEADER.size)
+        # The first key of a branch means nothing.
+        first = bisect_left(offsets, start, lo=1, key=partial(_key_at, page)) - 1
+        for offset in offsets[first:]:
+            low, high, node_flags, key_bytes = NODE.unpack_from(page, offset)
+            if flags == BRANCH:
+                yield from self.walk(low | high << 16 | node_flags << 32, start, depth + 1)
+                continue
+            if node_flags & BIG_DATA:
+                (value_page,) = PAGE_NUMBER.unpack_from(page, offset + NODE.size + key_bytes)
+                self._request(value_page * self._page_bytes, PAGE_HEADER.size + (low | high << 16))
+            yield
+
+    def _page(self, number: int, depth: int) -> bytes:
+        page = self._last_at_depth.get(depth, b"")
+        if not page.startswith(PAGE_NUMBER.pack(number)):
+            page = os.pread(self._file.fileno(), self._page_bytes, number * self._page_bytes)
+            self._last_at_depth[depth] = page
+        return page
+
+    def _request(self, begin: int, size_bytes: int) -> None:
+        end = begin + size_bytes
+        for offset in range(begin, end, ADVICE_BYTES):
+            os.posix_fadvise(
+                self._file.fileno(), offset, min(ADVICE_BYTES, end - offset), os.POSIX_FADV_WILLNEED
+            )
+
+
+def _key_at(page: bytes, offset: int) -> bytes:
+    _, _, _, key_bytes = NODE.unpack_from(page, offset)
+    return page[offset + NODE.size : offset + NODE.size + key_bytes]
