@@ -24,8 +24,11 @@ Result = TypeVar("Result")
 
 SLOTS: Final = 2
 
-LEVELS_NS: Final = (10 * MILLISECOND_NS, 100 * MILLISECOND_NS, 1_000 * MILLISECOND_NS)
-"""The running times at which a query sinks by a level: beyond a lookup, beyond a chart, and beyond one on a Pi."""
+LEVELS_NS: Final = tuple(10 * MILLISECOND_NS << level for level in range(8))
+"""The running times at which a query sinks by a level, from beyond a lookup to beyond a chart on a Pi.
+
+Each is twice the one before, so a query waits only for those that have run less than twice as long.
+"""
 
 
 class QueryPool:
@@ -39,9 +42,8 @@ class QueryPool:
         self._waiting: dict[QueryTask, Callable[[], object]] = {}
         """The queries that want a slot, each with the function that lets it go on."""
 
-    def new_task(self, *, is_large: bool = False) -> QueryTask:
-        """Return the task of a new query. is_large: it may hold tens of megabytes while it sleeps."""
-        return QueryTask(self, next(self._numbers), is_large=is_large)
+    def new_task(self) -> QueryTask:
+        return QueryTask(self, next(self._numbers))
 
     def stop(self) -> None:
         """Finish the submitted work, then end the threads."""
@@ -83,10 +85,10 @@ class QueryPool:
 class QueryTask:
     """One query's place in the pool. It runs one piece of work at a time."""
 
-    def __init__(self, pool: QueryPool, number: int, *, is_large: bool) -> None:
+    def __init__(self, pool: QueryPool, number: int) -> None:
         self._pool = pool
         self._number = number
-        self._is_large = is_large
+        self._is_large = False
         self._is_ending = False
         self._used_ns = 0
         """The time for which it has had a slot. Waiting for the disk counts, because that holds the slot too."""
@@ -110,6 +112,10 @@ class QueryTask:
         self._count_time()
         self._pool.give_way(self)
         self._since_ns = self._pool.monotonic_ns()
+
+    def mark_large(self) -> None:
+        """Note that the query has begun to collect what may become tens of megabytes."""
+        self._is_large = True
 
     def end_soon(self) -> None:
         """Move the task of an abandoned query to the highest level, so that it soon frees what it holds."""

@@ -66,7 +66,9 @@ from appliance.state.retention.policies import PolicyTable
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.query.spec import PERCENTILES, QueryChunk, QuerySpec
+from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from appliance.tsdb.series.view import SeriesView
 from appliance.util.capture import CAPTURED_PER_STEP
 from raftberry.internal.v1 import backup_pb2, command_pb2
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
@@ -425,9 +427,9 @@ class Node:
             give_back = held.pop_all().close
         # Reading ahead takes some megabytes, and several queries use several cores without it.
         is_alone = self._scan_capacity.taken_count == 1
-        task = self._workers.queries.new_task(is_large=not PERCENTILES.isdisjoint(spec.aggregations))
+        task = self._workers.queries.new_task()
         return RunningScan(
-            prepared.run(self._workers.begin_beside if is_alone else None, task.check),
+            prepared.run(self._workers.begin_beside if is_alone else None, task.check, task.mark_large),
             prepared.reader,
             self._workers,
             position=prepared.position,
@@ -449,17 +451,18 @@ class Node:
             with self._core.store.snapshot() as reader, self._workers.reporting_damage():
                 yield reader
 
-    async def _read_stored(self, work: Callable[[StoredReadings], object]) -> object:
-        """Run a short read in the pool, on the store as it is in this event-loop iteration."""
+    async def _read_stored(self, view: SeriesView, work: Callable[[SeriesReader], object]) -> object:
+        """Read a series in the pool, on the store as it is in this event-loop iteration."""
         self.check_in_service()
         reader = self._core.store.snapshot()
+        task = self._workers.queries.new_task()
 
         def read() -> object:
             with reader:
-                return work(StoredReadings(reader))
+                return work(SeriesReader(view, StoredReadings(reader), task.check))
 
         # If the caller leaves, the thread must still close the reader.
-        return await asyncio.shield(self._workers.in_pool(read))
+        return await asyncio.shield(self._workers.in_pool(read, task))
 
     def _outages(self) -> set[str]:
         problems = self._problems() if self.state.alarms.rules else ()

@@ -10,6 +10,7 @@ from contextlib import ExitStack
 import pytest
 
 from appliance.node.query_pool import LEVELS_NS, SLOTS, QueryPool
+from appliance.times.nanoseconds import MILLISECOND_NS
 
 PATIENCE_S = 60
 
@@ -18,7 +19,9 @@ class Endless:
     """A query that uses `used_ns` of time, and then computes until it is told to end."""
 
     def __init__(self, pool: QueryPool, used_ns: int, *, is_large: bool = False) -> None:
-        self.task = pool.new_task(is_large=is_large)
+        self.task = pool.new_task()
+        if is_large:
+            self.task.mark_large()
         self.may_end = threading.Event()
         self.is_begun = threading.Event()
         self.future = self.task.submit(lambda: self._compute(used_ns))
@@ -66,6 +69,15 @@ def test_a_query_of_medium_length_ends_before_long_ones(begin) -> None:
     medium.may_end.set()
     medium.future.result(PATIENCE_S)
     assert not any(one.future.done() for one in long)
+
+
+@pytest.mark.parametrize("used_ms", [15, 110, 450])
+def test_a_query_goes_before_older_ones_that_have_run_twice_as_long(begin, used_ms) -> None:
+    older = [begin(2 * used_ms * MILLISECOND_NS) for _ in range(SLOTS)]
+    younger = begin(used_ms * MILLISECOND_NS)
+    younger.may_end.set()
+    younger.future.result(PATIENCE_S)
+    assert not any(one.future.done() for one in older)
 
 
 @pytest.mark.parametrize(("used_ns", "is_large"), [(LEVELS_NS[-1], False), (LEVELS_NS[0], True)])

@@ -34,7 +34,6 @@ from appliance.tsdb.query.gaps.pauses import (
     read_pauses,
 )
 from appliance.tsdb.query.iterator import mean_distance
-from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.reporting_intervals import TICK_NS
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.series.row import Series
@@ -97,7 +96,7 @@ def stopped_after_ns(view: SeriesView) -> int:
 
 class Liveness:
     def __init__(
-        self, node: NodeParts, read: Callable[[Callable[[StoredReadings], Any]], Awaitable[Any]]
+        self, node: NodeParts, read: Callable[[SeriesView, Callable[[SeriesReader], Any]], Awaitable[Any]]
     ) -> None:
         """Begin with empty caches. read: runs a function in the pool, on a snapshot that it takes at once."""
         self._node = node
@@ -353,5 +352,5 @@ class Liveness:
 
     async def _read(self, last: _Last, work: Callable[[SeriesReader], Result]) -> Result:
         view = self._view(last)
-        result: Result = await self._read_stored(lambda store: work(SeriesReader(view, store)))
+        result: Result = await self._read_stored(view, work)
         return result

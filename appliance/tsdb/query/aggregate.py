@@ -17,7 +17,7 @@ INCREASE is not computed here: it is the SUM of a meter's amounts (totals.py). N
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Final
 
@@ -105,7 +105,8 @@ class Aggregator:
     """Computes the aggregates of each window from a stream of readings in order of time.
 
     A grid without steps has one window. Its label is `label`, or the time of its first reading. previous: the last
-    reading before the first piece, for RATE, or None if there is none.
+    reading before the first piece, for RATE, or None if there is none. on_large: called while a percentile collects a
+    window that is longer than a piece.
     """
 
     def __init__(
@@ -116,7 +117,9 @@ class Aggregator:
         quantile: float = 0.5,
         label: int | None = None,
         previous: Columns | None = None,
+        on_large: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_large = on_large
         self._aggregations = aggregations
         self._needed = frozenset[str]().union(*(_NEEDED[one] for one in aggregations))
         self._grid = grid
@@ -189,6 +192,8 @@ class Aggregator:
                 complete_values = [*self._open_values, piece.values[: begins[-1]]]
                 self._open_values = []
             self._open_values.append(piece.values[begins[-1] :])
+            if len(self._open_values) > 2:
+                self._on_large()
         if count > 1:
             yield self._results(_rows(windows, 0, count - 1), complete_values)
 
@@ -261,10 +266,11 @@ class Aggregator:
 def _sorted_within(values: list[Values], counts: Values) -> NDArray[np.float64]:
     """Join the values of consecutive windows as floats, sorted within each window. counts: the windows' sizes."""
     column = np.concatenate(values, dtype=np.float64)
-    if len(counts) == 1:
-        column.sort()
-        return column
-    return column[np.lexsort((column, np.arange(len(counts)).repeat(counts)))]
+    # Only the first window can be longer than a piece. `lexsort` would take seconds for it, without giving way.
+    first, others = column[: counts[0]], column[counts[0] :]
+    first.sort()
+    others[:] = others[np.lexsort((others, np.arange(len(counts) - 1).repeat(counts[1:])))]
+    return column
 
 
 def _percentiles(ordered: NDArray[np.float64], counts: Values, quantile: float) -> NDArray[np.float64]:

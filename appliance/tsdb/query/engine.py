@@ -98,21 +98,26 @@ class PreparedQuery(Struct, eq=False):
 
     _is_abandoned: bool = False
     _give_way: Callable[[], None] = lambda: None
+    on_large: Callable[[], None] = lambda: None
 
     def capture_some(self) -> bool:
         """Copy the stats of another slice of the series. Return True when all are copied, and the query can run."""
         return self.views.capture_some()
 
     def run(
-        self, helper: Helper | None = None, give_way: Callable[[], None] = lambda: None
+        self,
+        helper: Helper | None = None,
+        give_way: Callable[[], None] = lambda: None,
+        on_large: Callable[[], None] = lambda: None,
     ) -> Iterator[QueryChunk]:
         """Yield chunks in order of (sensor, metric), and for each aggregation in order of time (or reverse).
 
         A series' aggregations are interleaved. Closes the reader at the end, or if the query is closed or abandoned.
         helper: decodes the next readings of long series meanwhile. give_way: called some milliseconds apart. It may
-        block while other queries run.
+        block while other queries run. on_large: as for `Aggregator`.
         """
         self._give_way = give_way
+        self.on_large = on_large
         if self.spec.descending or not (self.spec.aggregations and self.spec.has_steps):
             helper = None
         try:
@@ -251,6 +256,7 @@ class _Batch:
         self._grid = WindowGrid(spec.step_ns, spec.calendar)
         self._reader = query.reader
         self._check = query.check_wanted
+        self._on_large = query.on_large
         self._chosen = chosen
         self._helper = helper
         self._store = StoredReadings(query.reader)
@@ -304,7 +310,7 @@ class _Batch:
             yield position, self._alone(position, view)
 
     def _alone(self, position: int, view: SeriesView) -> Results:
-        readings = SeriesReader(view, self._store, self._check, helper=self._helper)
+        readings = SeriesReader(view, self._store, self._check, helper=self._helper, on_large=self._on_large)
         if view.value_type is TEXT_TYPE:
             query = SeriesQuery(readings, self._text_spec, self._grid, None)
         else:

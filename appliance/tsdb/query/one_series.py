@@ -275,7 +275,12 @@ class SeriesQuery:
         earlier = readings.last_before(first, 1, without_nan) if Aggregation.RATE in aggregations else None
         previous = earlier if earlier is not None and len(earlier.times) else None
         aggregator = Aggregator(
-            aggregations, self.grid, quantile=self.spec.quantile, label=self.spec.start, previous=previous
+            aggregations,
+            self.grid,
+            quantile=self.spec.quantile,
+            label=self.spec.start,
+            previous=previous,
+            on_large=self.readings.on_large,
         )
         is_levelled = earlier is not None and bool(self._new_meters)
         if FROM_SUMMARIES.issuperset(aggregations) and not is_levelled:

@@ -73,6 +73,9 @@ class SeriesReader(Struct, frozen=True, eq=False):
     offline_signs: tuple[OfflineSign, ...] = ()
     """Where the device of a power says that it is offline."""
 
+    on_large: Callable[[], None] = lambda: None
+    """As for `Aggregator`."""
+
     def of(self, view: SeriesView) -> SeriesReader:
         """Return a reader of another series, with the same store and settings."""
         return replace(self, view=view, decoded=None, offline_signs=())

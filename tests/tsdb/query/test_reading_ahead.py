@@ -60,3 +60,11 @@ def test_only_a_few_large_batches_are_decoded_ahead(sensor, ahead_max):
     list(hourly_sums(sensor, helper))
     assert max(counts) == ahead_max
     assert not waiting
+
+
+@pytest.mark.parametrize(("step_s", "is_large"), [(600, False), (0, True)])
+def test_a_median_counts_as_large_only_if_it_collects_a_long_window(step_s, is_large):
+    spec = QuerySpec("c", "m", aggregations=(Aggregation.MEDIAN,), step_ns=step_s * SECOND_NS)
+    marks = []
+    list(filled().state.prepare_query(spec, filled().store.reader()).run(on_large=lambda: marks.append(True)))
+    assert bool(marks) == is_large
