@@ -50,13 +50,13 @@ class SummarySizes(Struct, frozen=True):
     """The least readings of an average row: about a block's worth, so that summaries add about 1% to the store."""
 
     record_rows_max: int = 4_096
-    """The most rows of a record: 250 KB. The kernel reads up to 512 KB around each, and a late block rewrites one."""
+    """The most rows of a record: 250 KB. A late block rewrites one."""
 
     due_blocks: int = 16
     """The newest blocks that wait for one record. A record for each block would add half to what it writes."""
 
     backfill_readings_max: int = 1 << 21
-    """The readings that one step of the backfill decodes. A checkpoint that becomes due waits for it."""
+    """The readings that one step of the backfill, or of a purge of texts, decodes. A checkpoint waits for it."""
 
     @property
     def due_readings(self) -> int:

@@ -13,7 +13,7 @@ from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction import text_writer
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.format.texts import TextReader, TextRecord, decode_texts, encode_texts
-from appliance.tsdb.options import SegmentSizes
+from appliance.tsdb.options import SegmentSizes, SummarySizes
 from appliance.tsdb.query.iterator import read_ascending
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.view import view_series
@@ -332,3 +332,21 @@ def test_any_history_gives_the_texts_of_a_dictionary_and_the_hash_of_a_node_with
     assert {sensor: read(node, sensor) for sensor in model} == model
     long_texts = {text for held in model.values() for text in held.values()} - {"on"}
     assert stored_texts(node) >= long_texts if was_overwritten else stored_texts(node) == long_texts
+
+
+@pytest.mark.parametrize(("readings_max", "is_purged"), [(50, False), (250, True)])
+def test_retention_reads_a_bounded_number_of_readings_for_unused_texts(readings_max, is_purged):
+    node = Cluster(StateOptions(summaries=SummarySizes(backfill_readings_max=readings_max)))
+    for sensor in "abcd":
+        node.apply(write_texts(node, enumerate(["a rare and long text", *["on"] * 100]), sensor))
+    node.checkpoint()
+    node.apply(drop_readings([Drop(sensor, "m", 1, is_text=True) for sensor in "abcd"]))
+    node.checkpoint()
+    node.compact_some()
+    assert len(records(node)) == (2 if is_purged else 4)
+    purge(node)
+    assert len(records(node)) == (0 if is_purged else 4)
+    node.apply(*(delete_span(node, 5, 5, sensor) for sensor in "abcd"))
+    node.checkpoint()
+    purge(node)
+    assert not records(node)

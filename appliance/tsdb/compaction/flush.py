@@ -260,7 +260,9 @@ class SeriesCapture:
         rows = np.flatnonzero(is_own)
         rewritten_bytes = array[WAITING_BYTES, rows] + READING_BYTES * array[SEGMENT_COUNT, rows]
         order = (rewritten_bytes / counts[rows]).argsort(kind="stable")
-        is_own[rows[order]] = rewritten_bytes[order].cumsum() <= self._sizes.rewritten_bytes_max
+        # The last one may pass the limit. A series above it would otherwise grow in segments until a compaction.
+        bytes_before = rewritten_bytes[order].cumsum() - rewritten_bytes[order]
+        is_own[rows[order]] = bytes_before < self._sizes.rewritten_bytes_max
         if self._level < features.V0_6:
             is_own[list(self._cut_rows)] = True
         own: Rows = self._changed[is_own[self._changed]]

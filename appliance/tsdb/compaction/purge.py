@@ -22,7 +22,7 @@ class Purged(Struct):
     """Changes of a series' stored blocks or texts. removed_bytes: by how much they shrink.
 
     spans: where the table `blocks` loses readings. has_spared: a block keeps hidden readings, because they are too few.
-    is_complete: no further block is to purge.
+    is_complete: no further block is to purge. read_count: the readings that were decoded to find unused texts.
     """
 
     puts: list[Record] = field(default_factory=list)
@@ -31,6 +31,7 @@ class Purged(Struct):
     spans: list[Span] = field(default_factory=list)
     has_spared: bool = False
     is_complete: bool = True
+    read_count: int = 0
 
 
 def purge(

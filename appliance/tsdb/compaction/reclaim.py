@@ -111,6 +111,8 @@ class _Reclaim:
         self._reader = reader
         self._segments = segments
         self._sizes = options.segments
+        self._readings_max = options.summaries.backfill_readings_max
+        self._read_count = 0
         self._wanted_state = wanted_state
         self._store = StoredReadings(reader)
         self._writer = TailWriter(reader, options)
@@ -125,7 +127,7 @@ class _Reclaim:
             if all(one.purge_state >= self._wanted_state for one in tombstones):
                 continue
             by_ref[ref] = self._purge_series(columns[:, stats.index_of(ref)], tombstones)
-            if self._blocks_left <= 0 or self._writer.put_bytes >= self._sizes.slice_bytes:
+            if self._is_full:
                 break
         puts, deletes, prefixes = self._writer.finish()
         store_tombstones(group, by_ref, puts, deletes)
@@ -134,6 +136,11 @@ class _Reclaim:
             puts.append(stats_record(group, columns, stats.roll_ups))
         changes = StoreBatch(self._reader.position, puts, deletes, prefixes)
         return CompactionBatch(changes, stats.refs[is_moved], columns[PLACEMENT, is_moved])
+
+    @property
+    def _is_full(self) -> bool:
+        has_read_enough = self._blocks_left <= 0 or self._read_count >= self._readings_max
+        return has_read_enough or self._writer.put_bytes >= self._sizes.slice_bytes
 
     @property
     def _blocks_left(self) -> int:
@@ -177,7 +184,9 @@ class _Reclaim:
             [one.span for one in tombstones],
             spared_bytes_max=spared_bytes_max,
             bytes_max=self._sizes.slice_bytes,
+            readings_max=self._readings_max,
         )
+        self._read_count += purged.read_count
         self._writer.add_purged(column, purged, tombstones)
         return purged
 

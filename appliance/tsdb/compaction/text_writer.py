@@ -7,6 +7,7 @@ series has. Any thread may call this, while nothing else writes to the store.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
@@ -157,19 +158,24 @@ def purge_texts(
     *,
     spared_bytes_max: float,
     bytes_max: int,
+    readings_max: int,
 ) -> Purged:
     """Return the changes that remove a series' unused texts in these spans, from records of about `bytes_max`.
 
-    column: its stored stats. As with blocks, a record stays until half of it is unused, or `spared_bytes_max`.
+    column: its stored stats. As with blocks, a record stays until half of it is unused, or `spared_bytes_max`. It also
+    stays if `readings_max` readings do not decide that. A delete spares nothing, so it reads each record's span whole.
     """
     view = view_stored(column[REF], (str(column[REF]), "texts"), TEXT_TYPE, column[SEGMENT_COUNT])
     texts = _SeriesTexts(reader, store, view, column[LAST_TIME], column[LAST_BITS])
     purged = texts.changes
     for record in texts.meeting(spans):
-        if bytes_max <= 0:
+        # The next call begins at the first record again, so this one must have changed something.
+        has_read_enough = purged.read_count >= readings_max and (purged.puts or purged.deletes)
+        if bytes_max <= 0 or has_read_enough:
             purged.is_complete = False
             break
-        if texts.has_unused(record, max(min(record.size_bytes / 2, spared_bytes_max), 1)):
+        bytes_min = max(min(record.size_bytes / 2, spared_bytes_max), 1)
+        if texts.has_unused(record, bytes_min, readings_max if spared_bytes_max else math.inf):
             texts.replace(record, texts.rebuilt(record))
             bytes_max -= record.size_bytes
         elif spared_bytes_max:
@@ -211,14 +217,15 @@ class _SeriesTexts:
                     seen.add(key)
                     yield record
 
-    def has_unused(self, record: TextRecord, bytes_min: float) -> bool:
-        """Return whether so many bytes of a record are texts of no reading. It reads only until that is decided."""
+    def has_unused(self, record: TextRecord, bytes_min: float, readings_max: float) -> bool:
+        """Return whether at most `readings_max` readings show that so many bytes of a record are texts of none."""
         unused = record.by_id()
         unused_bytes = record.size_bytes
-        for piece in self._long_readings(record):
+        for piece in self._readings(record):
+            readings_max -= len(piece.times)
             used = unused.keys() & np.unique(piece.values).tolist()
             unused_bytes -= sum(len(unused.pop(one)) + 1 for one in used)
-            if unused_bytes < bytes_min:
+            if unused_bytes < bytes_min or readings_max < 0:
                 return False
         return True
 
@@ -265,12 +272,17 @@ class _SeriesTexts:
 
     def _long_readings(self, record: TextRecord) -> Iterator[Columns]:
         """Yield the readings in the span of a record that have long texts, in order of time."""
-        for piece in read_ascending(
-            self._view, self._store, first=record.first_time, last=record.last_time, at_once=_READINGS_AT_ONCE
-        ):
+        for piece in self._readings(record):
             is_long = piece.values < 0
             if is_long.any():
                 yield Columns(piece.times[is_long], piece.values[is_long])
+
+    def _readings(self, record: TextRecord) -> Iterator[Columns]:
+        for piece in read_ascending(
+            self._view, self._store, first=record.first_time, last=record.last_time, at_once=_READINGS_AT_ONCE
+        ):
+            self.changes.read_count += len(piece.times)
+            yield piece
         if record.first_time <= self._last_time <= record.last_time and self._last_id < 0:
             yield self.last_reading
 

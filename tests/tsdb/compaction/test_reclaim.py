@@ -241,3 +241,11 @@ def test_tombstones_have_golden_bytes() -> None:
     )
     assert puts == [("tombstones", key, record)]
     assert decode_tombstones(key, record).by_ref() == {1_025: [tombstone]}
+
+
+def test_a_series_with_more_than_a_checkpoint_may_rewrite_still_gets_blocks() -> None:
+    cluster = Cluster(StateOptions(segments=SegmentSizes(rewritten_bytes_max=100)))
+    for times in (range(400), range(400, 4_000)):
+        cluster.commit(write_readings([columns(list(times), np.sin(times).tolist())]))
+        cluster.checkpoint()
+    assert any(table == "blocks" for table, _ in cluster.store.tables)
