@@ -1,12 +1,13 @@
 """Charts, aggregates and Home of series at 100 Hz, with up to a billion readings: the node's CPU and what it reads.
 
-It needs 10 GB of disk. With --against, that version writes the older days, and this tree upgrades a copy.
-The table has medians, and says whether all versions gave the same means.
+It needs 6 GB of disk. A version without summaries decodes every reading, so it gets only the shorter history and the
+first questions. The table has medians, and says whether all versions gave the same means.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import os
 import shutil
 import statistics
@@ -14,12 +15,12 @@ import subprocess
 import tempfile
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import islice, starmap
 from pathlib import Path
 from typing import Any, Final
-from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
@@ -29,20 +30,15 @@ import psutil
 from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS, SECOND_NS
+from appliance.util.batched import batched
 from benchmarks.harness import checkouts, machine, packages
+from benchmarks.harness.history import BATCH_NS, STEP_NS, batches, extend
 from benchmarks.harness.installed import Service
 from benchmarks.loads.large_queries import fill_once
+from benchmarks.loads.versions import in_turns
 from benchmarks.systems.victoriametrics import VictoriaMetrics
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import Node, Program
-
-STEP_NS: Final = 10 * MILLISECOND_NS
-JITTER_NS: Final = 200_000
-"""How late a reading may be, as a loop with a sleep dates it."""
-
-BATCH_READINGS: Final = 4_000
-BACKLOG_READINGS: Final = 30_000
-"""The readings in a request for the older days. Smaller ones would take three times as long to write."""
 
 END: Final = 20_000 * DAY_NS + 12_345 * SECOND_NS
 """The end of the long series. It is fixed, so that kept stores have the same readings."""
@@ -54,27 +50,13 @@ TIMEOUT_S: Final = 900
 IDLE_S: Final = 5
 IDLE_CPU_MS: Final = 40
 REPEATED_MS_MAX: Final = 3_000
+WRITTEN_READINGS: Final = 12_800_000
+"""Enough for six checkpoints."""
+
+WRITE_TURNS: Final = 20
 
 Table = dict[str, dict[str, float]]
 """The figure of each row and system."""
-
-
-class Filled(msgspec.Struct):
-    """What it cost to write a store. start_cpu_s: before that, as for the summaries of an older version's blocks."""
-
-    start_cpu_s: float
-    cpu_ns_each: float
-    written_bytes_each: float
-    store_bytes_each: float
-
-
-def batches(start: int, end: int, count: int) -> Iterator[tuple[NDArray[np.int64], NDArray[np.float64]]]:
-    """Yield the readings of a 16-bit converter. They are the same for every system."""
-    random = np.random.default_rng(1)
-    for begin in range(start, end, count * STEP_NS):
-        times = np.arange(begin, min(begin + count * STEP_NS, end), STEP_NS)
-        values = np.rint(12_000 + 3_000 * np.sin(times / 9e12) + random.normal(0, 8, len(times)))
-        yield times + random.integers(0, JITTER_NS, len(times)), values
 
 
 def _field(tag: int, content: bytes) -> bytes:
@@ -94,11 +76,11 @@ def running(program: Program, folder: Path) -> Iterator[Node]:
         node.terminate()
 
 
-def write(node: Node, sensors: Sequence[str], start: int, end: int, count: int) -> None:
+def write(node: Node, sensors: Sequence[str], start: int, end: int) -> None:
     """Write a batch of each series in each request. A stream keeps several on their way, in order."""
 
     def requests() -> Iterator[bytes]:
-        for times, values in batches(start, end, count):
+        for times, values in batches(start, end):
             columns = _field(2, METRIC.encode()) + _field(4, times.tobytes()) + _field(5, values.tobytes())
             yield b"".join(_field(1, _field(1, sensor.encode()) + columns) for sensor in sensors)
 
@@ -117,42 +99,14 @@ def wait_until_idle(node: Node) -> None:
         pass
 
 
-def fill(program: Program, folder: Path, sensors: Sequence[str], start: int, end: int) -> Filled:
-    """Let a node finish what its start brings, write the series to it, and return the costs."""
+def has_summaries(program: Program) -> bool:
+    return (program.root / "appliance/tsdb/format/summaries.py").exists()
+
+
+def fill(program: Program, folder: Path, sensors: Sequence[str], start: int, end: int) -> None:
     with running(program, folder) as node:
-        started_s = machine.cpu_of([node.pid])
-        wait_until_idle(node)
-        before = machine.cpu_of([node.pid]), machine.written_by(node.pid), store_bytes(node)
-        write(node, sensors, start, end, BATCH_READINGS)
-        wait_until_idle(node)
-        after = machine.cpu_of([node.pid]), machine.written_by(node.pid), store_bytes(node)
-    count = len(sensors) * (end - start) // STEP_NS
-    cpu_s, written_bytes, stored_bytes = (
-        (late - early) / count for early, late in zip(before, after, strict=True)
-    )
-    return Filled(before[0] - started_s, cpu_s * 1e9, written_bytes, stored_bytes)
-
-
-def fill_long_series(
-    programs: Sequence[Program], folder: Path, days: float, long_days: float
-) -> list[Filled]:
-    """Give each version a store in `folder`, unless it has one. The last version writes the older days for all."""
-    start, middle = END - int(long_days * DAY_NS), END - int(days * DAY_NS)
-
-    def fill_older() -> None:
-        with running(programs[-1], folder / "older") as node:
-            write(node, HOME_SENSORS[:1], start, middle, BACKLOG_READINGS)
-
-    found = []
-    for program in programs:
-        own = folder / program.name
-        if not (note := own / "filled.json").exists():
-            fill_once(folder / "older", fill_older)
-            shutil.rmtree(own, ignore_errors=True)
-            shutil.copytree(folder / "older" / "n1", own / "n1")
-            note.write_bytes(msgspec.json.encode(fill(program, own, HOME_SENSORS[:1], middle, END)))
-        found.append(msgspec.json.decode(note.read_bytes(), type=Filled))
-    return found
+        write(node, sensors, start, start + BATCH_NS)
+    extend(node.data, start + BATCH_NS, end, series_count=len(sensors), has_summaries=has_summaries(program))
 
 
 def get(address: str, path: str, **parameters: object) -> Any:
@@ -237,49 +191,51 @@ def cold_bytes(program: Program, folder: Path, ask: Callable[[Node], object]) ->
         return int(process.io_counters().read_bytes - before)
 
 
-def median_ms(pid: int, work: Callable[[], object], rounds: int) -> float:
-    """Return the median CPU time of some rounds. One that takes seconds varies little, and is not repeated."""
-    found = [cpu_ms(pid, work)]
-    while len(found) < rounds and found[-1] < REPEATED_MS_MAX:
-        found.append(cpu_ms(pid, work))
-    return statistics.median(found)
+def medians_ms(pid: int, works: Mapping[str, Callable[[], object]], rounds: int) -> dict[str, float]:
+    """Do the works in turns, and return their median CPU times. One that takes seconds is not repeated."""
+    found: dict[str, list[float]] = {title: [] for title in works}
+    for _ in range(rounds):
+        for title, work in works.items():
+            if min(found[title], default=0) < REPEATED_MS_MAX:
+                found[title].append(cpu_ms(pid, work))
+    return {title: statistics.median(times) for title, times in found.items()}
 
 
 def measure_one_series(
-    program: Program, folder: Path, filled: Filled, options: argparse.Namespace, table: Table
+    program: Program, folder: Path, options: argparse.Namespace, table: Table
 ) -> dict[str, list[float]]:
     """Add the figures of one long series to the table, and return the answers."""
     asked = questions(END, options.days, options.long_days)
+    cold = dict(zip(("chart", "InfluxQL", "gRPC", "odd windows"), asked.values(), strict=False))
+    days = options.long_days
+    if not has_summaries(program):
+        asked, cold, days = dict(islice(asked.items(), 3)), {"gRPC": cold["gRPC"]}, options.days
+    folder /= f"{program.name}-{days:g}"
+    start = END - math.ceil(days * DAY_NS / BATCH_NS) * BATCH_NS
+    fill_once(folder, partial(fill, program, folder, HOME_SENSORS[:1], start, END))
     answers: dict[str, list[float]] = {}
 
     def answer(node: Node, title: str) -> None:
         answers[title] = asked[title](node)
 
     with running(program, folder) as node:
+        series_bytes = store_bytes(node) * options.days / days
         for path in node.data.glob("store.*/data.mdb"):
             subprocess.run(["cat", path], stdout=subprocess.DEVNULL, check=True)
-        for title in asked:
-            try:
-                table[f"{title}, ms"][program.name] = median_ms(
-                    node.pid, partial(answer, node, title), options.rounds
-                )
-            except HTTPError as error:
-                # A version that decodes every reading may pass InfluxQL's limits.
-                print(f"{program.name} has refused {title}: {error.read().decode()}", flush=True)
-    table["after the start with the older days, until idle, s"][program.name] = filled.start_cpu_s
-    series_bytes = filled.store_bytes_each * options.days * DAY_NS / STEP_NS
-    for title, ask in zip(("chart", "InfluxQL", "gRPC", "odd windows"), asked.values(), strict=False):
+        works = {title: partial(answer, node, title) for title in asked}
+        for title, median in medians_ms(node.pid, works, options.rounds).items():
+            table[f"{title}, ms"][program.name] = median
+    for title, ask in cold.items():
         share = cold_bytes(program, folder, ask) / series_bytes
         table[f"read from a cold cache, % of the {options.days:g} days: {title}"][program.name] = 100 * share
-    _add_costs(table, "one series", program, filled)
     return answers
 
 
 def measure_home(program: Program, folder: Path, rounds: int, table: Table) -> None:
     """Add the figures of 20 series with a day of readings up to now."""
     shutil.rmtree(folder, ignore_errors=True)
-    now = time.time_ns()
-    filled = fill(program, folder, HOME_SENSORS, now - DAY_NS, now)
+    now = END + (time.time_ns() - END) // BATCH_NS * BATCH_NS
+    fill(program, folder, HOME_SENSORS, now - DAY_NS, now)
     found: list[float] = []
     while len(found) < rounds and sum(found) < REPEATED_MS_MAX:
         # A node keeps its curves for five minutes.
@@ -287,14 +243,40 @@ def measure_home(program: Program, folder: Path, rounds: int, table: Table) -> N
             curves(node, ["unknown"])
             found.append(cpu_ms(node.pid, lambda: curves(node, HOME_SENSORS)))
     table["Home's curves of 20 series, ms"][program.name] = statistics.median(found)
-    _add_costs(table, "20 series", program, filled)
     shutil.rmtree(folder)
 
 
-def _add_costs(table: Table, load: str, program: Program, filled: Filled) -> None:
-    table[f"writing {load}: CPU for a reading, ns"][program.name] = filled.cpu_ns_each
-    table[f"writing {load}: bytes written for a reading"][program.name] = filled.written_bytes_each
-    table[f"writing {load}: bytes in the store for a reading"][program.name] = filled.store_bytes_each
+def _costs(node: Node) -> NDArray[np.float64]:
+    """Return the CPU in ns, and the bytes written. The kernel's `write_bytes` would count whole folios."""
+    return np.array([machine.cpu_of([node.pid]) * 1e9, psutil.Process(node.pid).io_counters().write_chars])
+
+
+def measure_writes(programs: Sequence[Program], folder: Path, sensors: Sequence[str], table: Table) -> None:
+    """Add the costs of bulk writes. The versions take short turns, because the machine's speed changes."""
+    shutil.rmtree(folder, ignore_errors=True)
+    turn_ns = WRITTEN_READINGS // WRITE_TURNS // len(sensors) * STEP_NS
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(running(program, folder / program.name)) for program in programs]
+        for node in nodes:
+            wait_until_idle(node)
+        before = np.array([_costs(node) for node in nodes])
+        for turn, node in in_turns(nodes, WRITE_TURNS):
+            write(node, sensors, END + turn * turn_ns, END + (turn + 1) * turn_ns)
+        for node in nodes:
+            wait_until_idle(node)
+        costs = np.array([_costs(node) for node in nodes]) - before
+    for program, node, (cpu_ns, written_bytes) in zip(programs, nodes, costs, strict=True):
+        totals = {"CPU, ns": cpu_ns, "bytes written": written_bytes, "bytes in the store": store_bytes(node)}
+        for title, total in totals.items():
+            table[f"writing {len(sensors)} series, for a reading: {title}"][program.name] = (
+                total / WRITTEN_READINGS
+            )
+    shutil.rmtree(folder)
+
+
+def _json_line(times: NDArray[np.int64], values: NDArray[np.float64]) -> bytes:
+    columns = {"values": values.astype(np.int64).tolist(), "timestamps": (times // MILLISECOND_NS).tolist()}
+    return msgspec.json.encode({"metric": {"__name__": METRIC}, **columns})
 
 
 def measure_victoriametrics(folder: Path, options: argparse.Namespace, table: Table) -> None:
@@ -305,13 +287,9 @@ def measure_victoriametrics(folder: Path, options: argparse.Namespace, table: Ta
     system = VictoriaMetrics(folder, ["-search.maxSamplesPerSeries=0", "-search.maxQueryDuration=15m"])
     try:
         system.start()
-        for times, values in batches(start, end, BACKLOG_READINGS):
-            line = {
-                "metric": {"__name__": METRIC},
-                "values": values.tolist(),
-                "timestamps": (times // MILLISECOND_NS).tolist(),
-            }
-            urlopen(f"http://{system.address}/api/v1/import", msgspec.json.encode(line), TIMEOUT_S).close()
+        for some in batched(batches(start, end), 100):
+            lines = b"\n".join(starmap(_json_line, some))
+            urlopen(f"http://{system.address}/api/v1/import", lines, TIMEOUT_S).close()
         system.flush()
         query = f'aggr_over_time(("avg_over_time", "max_over_time"), {METRIC}[{width_s}s])'
         span = {"start": start // SECOND_NS, "end": end // SECOND_NS, "step": width_s}
@@ -320,9 +298,8 @@ def measure_victoriametrics(folder: Path, options: argparse.Namespace, table: Ta
             mean, _ = get(system.address, "/api/v1/query_range", query=query, **span)["data"]["result"]
             assert len(mean["values"]) >= (end - start) // SECOND_NS // width_s - 1, "it has lost readings"
 
-        ask()
         title = f"mean and maximum of {options.days:g} days, InfluxQL, ms"
-        table[title]["VictoriaMetrics"] = median_ms(system.pids()[0], ask, options.rounds)
+        table[title]["VictoriaMetrics"] = min(cpu_ms(system.pids()[0], ask) for _ in range(2))
     finally:
         system.stop()
         shutil.rmtree(folder)
@@ -350,7 +327,7 @@ def main() -> int:
         "--long-days", type=float, default=116, help="the whole series; the default has a billion"
     )
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--only", default="series,home,victoriametrics", help="the parts to run")
+    parser.add_argument("--only", default="series,home,writes,victoriametrics", help="the parts to run")
     parser.add_argument(
         "--keep", type=Path, metavar="FOLDER", help="keep the long series there for the next run"
     )
@@ -365,14 +342,11 @@ def main() -> int:
         )
         programs = checkouts.programs_of(options.against, is_source=options.source)
         if "series" in parts:
-            stores = folder / f"{options.days:g}-of-{options.long_days:g}"
-            filled = fill_long_series(programs, stores, options.days, options.long_days)
-            answers = [
-                measure_one_series(program, stores / program.name, costs, options, table)
-                for program, costs in zip(programs, filled, strict=True)
-            ]
+            answers = [measure_one_series(program, folder, options, table) for program in programs]
         for program in programs if "home" in parts else ():
             measure_home(program, folder / "home", options.rounds, table)
+        for sensors in (HOME_SENSORS[:1], HOME_SENSORS) if "writes" in parts else ():
+            measure_writes(programs, folder / "writes", sensors, table)
         if "victoriametrics" in parts:
             measure_victoriametrics(folder / "victoriametrics", options, table)
     print(f"Measured on {machine.description()}\n")

@@ -108,14 +108,14 @@ def pack(times: Times, values: Values, *, is_quick: bool = False) -> tuple[int, 
     """
     if len(times) >= limits.ENCODE_READINGS_MIN:
         config = _QUICK if is_quick else _CONFIG
-        packed_times = _pack_times(np.ascontiguousarray(times), is_quick=is_quick)
+        packed_times = pack_times(np.ascontiguousarray(times), is_quick=is_quick)
         packed_values: bytes = standalone.simple_compress(np.ascontiguousarray(values), config)
         if len(packed_times) + len(packed_values) < RAW_BYTES_PER_READING * len(times):
             return CODEC_PCODEC, packed_times, packed_values
     return CODEC_RAW, times.tobytes(), values.tobytes()
 
 
-def _pack_times(times: Times, *, is_quick: bool) -> bytes:
+def pack_times(times: Times, *, is_quick: bool = False) -> bytes:
     """Compress times. Their first intervals tell which configurations are worth a try."""
     intervals = [later - earlier for earlier, later in pairwise(times[:_COMPRESSED_MIN].tolist())]
     may_be_even = len(set(intervals)) < len(intervals)
