@@ -15,7 +15,7 @@ import subprocess
 import tempfile
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import islice, starmap
@@ -30,6 +30,7 @@ import psutil
 from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS, SECOND_NS
+from appliance.tsdb.encoding.columns import Times, Values
 from appliance.util.batched import batched
 from benchmarks.harness import checkouts, machine, packages
 from benchmarks.harness.history import BATCH_NS, STEP_NS, batches, extend
@@ -45,6 +46,9 @@ END: Final = 20_000 * DAY_NS + 12_345 * SECOND_NS
 
 WINDOW_COUNT: Final = 800
 HOME_SENSORS: Final = [f"press{number}" for number in range(20)]
+KINDS: Final = ("chart", "InfluxQL", "gRPC", "odd windows")
+"""Short names of the first `questions`."""
+
 METRIC: Final = "force"
 TIMEOUT_S: Final = 900
 IDLE_S: Final = 5
@@ -76,11 +80,11 @@ def running(program: Program, folder: Path) -> Iterator[Node]:
         node.terminate()
 
 
-def write(node: Node, sensors: Sequence[str], start: int, end: int) -> None:
+def write(node: Node, sensors: Sequence[str], readings: Iterable[tuple[Times, Values]]) -> None:
     """Write a batch of each series in each request. A stream keeps several on their way, in order."""
 
     def requests() -> Iterator[bytes]:
-        for times, values in batches(start, end):
+        for times, values in readings:
             columns = _field(2, METRIC.encode()) + _field(4, times.tobytes()) + _field(5, values.tobytes())
             yield b"".join(_field(1, _field(1, sensor.encode()) + columns) for sensor in sensors)
 
@@ -105,7 +109,7 @@ def has_summaries(program: Program) -> bool:
 
 def fill(program: Program, folder: Path, sensors: Sequence[str], start: int, end: int) -> None:
     with running(program, folder) as node:
-        write(node, sensors, start, start + BATCH_NS)
+        write(node, sensors, batches(start, start + BATCH_NS))
     extend(node.data, start + BATCH_NS, end, series_count=len(sensors), has_summaries=has_summaries(program))
 
 
@@ -206,7 +210,7 @@ def measure_one_series(
 ) -> dict[str, list[float]]:
     """Add the figures of one long series to the table, and return the answers."""
     asked = questions(END, options.days, options.long_days)
-    cold = dict(zip(("chart", "InfluxQL", "gRPC", "odd windows"), asked.values(), strict=False))
+    cold = dict(zip(KINDS, asked.values(), strict=False))
     days = options.long_days
     if not has_summaries(program):
         asked, cold, days = dict(islice(asked.items(), 3)), {"gRPC": cold["gRPC"]}, options.days
@@ -246,6 +250,28 @@ def measure_home(program: Program, folder: Path, rounds: int, table: Table) -> N
     shutil.rmtree(folder)
 
 
+def measure_house(programs: Sequence[Program], folder: Path, rounds: int, table: Table) -> None:
+    """Add the figures of a series with one reading a minute, which must not pay for the summaries of fast ones."""
+    shutil.rmtree(folder, ignore_errors=True)
+    random = np.random.default_rng(1)
+    times = np.arange(END - 365 * DAY_NS, END, 60 * SECOND_NS)
+    times += random.integers(0, SECOND_NS, len(times))
+    values = (20 + random.normal(0, 0.02, len(times)).cumsum()).round(1)
+    for program in programs:
+        with running(program, folder / program.name) as node:
+            write(node, HOME_SENSORS[:1], zip(np.split(times, 365), np.split(values, 365), strict=True))
+    with ExitStack() as stack:
+        nodes = {one.name: stack.enter_context(running(one, folder / one.name)) for one in programs}
+        for span, days in {"day": 1, "week": 7, "year": 365}.items():
+            for kind, ask in zip(KINDS[:3], questions(END, days, days).values(), strict=False):
+                found = defaultdict(list)
+                for _, (name, node) in in_turns(list(nodes.items()), rounds):
+                    found[name].append(cpu_ms(node.pid, partial(ask, node)))
+                medians = {name: statistics.median(some) for name, some in found.items()}
+                table[f"a {span} of a house's series, {kind}, ms"] = medians
+    shutil.rmtree(folder)
+
+
 def _costs(node: Node) -> NDArray[np.float64]:
     """Return the CPU in ns, and the bytes written. The kernel's `write_bytes` would count whole folios."""
     return np.array([machine.cpu_of([node.pid]) * 1e9, psutil.Process(node.pid).io_counters().write_chars])
@@ -261,7 +287,7 @@ def measure_writes(programs: Sequence[Program], folder: Path, sensors: Sequence[
             wait_until_idle(node)
         before = np.array([_costs(node) for node in nodes])
         for turn, node in in_turns(nodes, WRITE_TURNS):
-            write(node, sensors, END + turn * turn_ns, END + (turn + 1) * turn_ns)
+            write(node, sensors, batches(END + turn * turn_ns, END + (turn + 1) * turn_ns))
         for node in nodes:
             wait_until_idle(node)
         costs = np.array([_costs(node) for node in nodes]) - before
@@ -274,7 +300,7 @@ def measure_writes(programs: Sequence[Program], folder: Path, sensors: Sequence[
     shutil.rmtree(folder)
 
 
-def _json_line(times: NDArray[np.int64], values: NDArray[np.float64]) -> bytes:
+def _json_line(times: Times, values: Values) -> bytes:
     columns = {"values": values.astype(np.int64).tolist(), "timestamps": (times // MILLISECOND_NS).tolist()}
     return msgspec.json.encode({"metric": {"__name__": METRIC}, **columns})
 
@@ -327,7 +353,7 @@ def main() -> int:
         "--long-days", type=float, default=116, help="the whole series; the default has a billion"
     )
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--only", default="series,home,writes,victoriametrics", help="the parts to run")
+    parser.add_argument("--only", default="series,home,house,writes,victoriametrics", help="the parts to run")
     parser.add_argument(
         "--keep", type=Path, metavar="FOLDER", help="keep the long series there for the next run"
     )
@@ -345,6 +371,8 @@ def main() -> int:
             answers = [measure_one_series(program, folder, options, table) for program in programs]
         for program in programs if "home" in parts else ():
             measure_home(program, folder / "home", options.rounds, table)
+        if "house" in parts:
+            measure_house(programs, folder / "house", 3 * options.rounds, table)
         for sensors in (HOME_SENSORS[:1], HOME_SENSORS) if "writes" in parts else ():
             measure_writes(programs, folder / "writes", sensors, table)
         if "victoriametrics" in parts:
