@@ -213,7 +213,9 @@ def measure_one_series(
     cold = dict(zip(KINDS, asked.values(), strict=False))
     days = options.long_days
     if not has_summaries(program):
-        asked, cold, days = dict(islice(asked.items(), 3)), {"gRPC": cold["gRPC"]}, options.days
+        asked, cold = dict(islice(asked.items(), 3)), {"gRPC": cold["gRPC"]}
+        # A chart's first window also depends on readings before its range.
+        days = min(days, options.days + 1)
     folder /= f"{program.name}-{days:g}"
     start = END - math.ceil(days * DAY_NS / BATCH_NS) * BATCH_NS
     fill_once(folder, partial(fill, program, folder, HOME_SENSORS[:1], start, END))
