@@ -48,7 +48,7 @@ from appliance.ingest.wired.carried import holds_only_wired
 from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.model import ClusterId, MemberId, hex_id
 from appliance.node.access.tokens import Secret, parse_invite
-from appliance.node.advice import data_option, salvage_advice, save_advice
+from appliance.node.advice import END_OTHER_CLUSTER, data_option, salvage_advice, save_advice
 from appliance.node.integrity.old_log import DAMAGED_FILE, trim_damaged_log
 from appliance.node.membership.hints import Hints
 from appliance.node.recovery.moved_card import adopt_if_alone
@@ -77,8 +77,7 @@ BOARD_CHANGE_SHOWN_NS: Final = 3_600 * SECOND_NS
 
 BOARD_CHANGED: Final = (
     "the board changed: this node goes on with the readings of its card, under a new cluster id; if the card is a "
-    "clone and its original still runs, bring their new readings together: "
-    f"{save_advice('on one', 'on the other', option='')}. Then stop the first"
+    f"clone and its original still runs, keep one cluster: {END_OTHER_CLUSTER}"
 )
 
 _SAVE_FIRST: Final = (

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.host.shared_name import Rival
-from appliance.node.advice import save_advice
+from appliance.node.advice import END_OTHER_CLUSTER
 from appliance.node.status.status import Problem
 
 LISTEN_S: Final = 1.0
@@ -89,8 +89,7 @@ class NameClash:
         # Neither cluster knows which one the owner wants. After a takeover, the older one is the stale one.
         text = (
             f"name: another cluster, at {addresses}, also wants {self._name}.local; {outcome}. To keep both, give one "
-            "another node.shared_name. To keep one, first save the readings of the other: "
-            f"{save_advice('there', 'on the one that stays', option='')}. Then the other's machine may join"
+            f"another node.shared_name. To keep one, {END_OTHER_CLUSTER}. Then the other's machine may join"
         )
         return [Problem("name_clash", text)]
 

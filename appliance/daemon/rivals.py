@@ -94,5 +94,6 @@ class Rivals:
         self._met = Problem(
             "two_clusters",
             f"{name} runs in another cluster with this one's CA ({hex_id(cluster_id)}): there are two now, sensors "
-            f"may write to either, and each lacks the other's new readings; {END_ONE}",
+            f"may write to either, and each lacks the other's new readings. If one is the trial of a backup, stop "
+            f"it; otherwise, {END_ONE}",
         )

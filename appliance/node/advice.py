@@ -13,14 +13,20 @@ SET_CLOCK: Final = "timedatectl set-ntp false, then set-time, then set-ntp true"
 OR_BY_SECRET: Final = "with the cluster's secret, `sudo raftberry join HOST --discard-data` is enough"
 """Follows the advice to join anew by an invite."""
 
+END_OTHER_CLUSTER: Final = (
+    "first stop all nodes of the other, so that it takes no more readings. Then type "
+    "`sudo raftberry backup --data DIRECTORY FILE` on each of them, usually with /var/lib/raftberry, and "
+    "`sudo raftberry import FILE` on the one that stays"
+)
+"""A backup of a running cluster would lack what that acknowledges afterwards. A follower may lack the last writes."""
+
 
 def save_advice(backup_on: str = "here", import_on: str = "on a member", *, option: str = "--local") -> str:
     """Return advice to run `backup` and then `import`, with the machine on which to type each command.
 
-    option: what to back up. The default is one node's own data, which needs no majority. Empty: its whole cluster.
+    option: what to back up. The default is one node's own data, which needs no majority.
     """
-    backup = " ".join(filter(None, ("sudo raftberry backup", option, "FILE")))
-    return f"`{backup}` {backup_on}, and `sudo raftberry import FILE` {import_on}"
+    return f"`sudo raftberry backup {option} FILE` {backup_on}, and `sudo raftberry import FILE` {import_on}"
 
 
 def data_option(path: Path) -> str:

@@ -154,7 +154,7 @@ def test_a_restore_over_a_member_supersedes_its_cluster(cluster: Cluster, tmp_pa
     first.command("import", str(tmp_path / "late"), "--yes")
     follow(second, "join", HOST="n1")
     served_count = third.log.count("serving name=")
-    raftberry("join", "n1", "-e", third.socket, status=3)
+    assert "see that the node runs" not in raftberry("join", "n1", "-e", third.socket, status=3).stderr
     raftberry("join", "n1", "--discard-data", "-e", third.socket)
     third.start()
     member_id = third.wait_voters(3).member_id
@@ -227,9 +227,16 @@ def test_a_trial_over_a_copy_stops_nobody_and_both_clusters_report_it(
     for node in cluster:
         node.wait_problem("runs in another cluster with this one's CA")
         node.command("write", node.name, "bar", "1")
-    follow(second, "backup", on=first, FILE=str(tmp_path / "other"))
+    (advised,) = re.findall(r"first stop all nodes.*?`sudo raftberry (backup[^`]*)`", second.problems())
+    first.kill()
+    refused = raftberry("backup", "--local", str(tmp_path / "other"), "-e", first.socket, status=3)
+    assert f"backup --data {first.data} FILE" in refused.stderr
+    placeholders = {"DIRECTORY": str(first.data), "FILE": str(tmp_path / "other")}
+    raftberry(*(placeholders.get(word, word) for word in advised.split()))
     second.command("import", str(tmp_path / "other"), "--yes")
-    first.command("join", second.client_address, "--discard-data")
+    raftberry("join", second.client_address, "--discard-data", "-e", first.socket)
+    first.start()
+    first.wait_voters(3)
     assert sensors(first) == {"n1", "n2", "n3"}
     wait_for("the problem to end", lambda: "another cluster" not in second.problems())
 

@@ -18,6 +18,7 @@ from appliance.cli.arguments import OutputFile
 from appliance.cli.cluster.login import other_cluster, print_link
 from appliance.cli.cluster.own_service import OwnService
 from appliance.cli.cluster.salvage import salvaged
+from appliance.cli.cluster.stopped_join import stopped_directory
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection, with_connection
 from appliance.cli.output import emit_one
@@ -49,6 +50,7 @@ from appliance.util.addresses import is_loopback, split_address
 from appliance.util.shell import shell_command
 from raftberry.v1 import cluster_pb2, login_pb2, maintenance_pb2, reading_pb2
 from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import Unreachable
 
 
 class _TeeReader:
@@ -181,7 +183,14 @@ def _chunks_from_stdin() -> Generator[bytes, None, None]:
 def _chunks_from_node(
     connection: Connection, request: maintenance_pb2.BackupRequest
 ) -> Generator[bytes, None, None]:
-    yield from (response.data for response in connection.stream(BACKUP, request))
+    try:
+        yield from (response.data for response in connection.stream(BACKUP, request))
+    except Unreachable as error:
+        if (data := stopped_directory(connection)) is None:
+            raise
+        # The usual advice is to start the node, which could revive a cluster that was given up.
+        backup = shell_command("sudo raftberry backup --data", data, "FILE")
+        raise Unreachable(f"this node is stopped: nothing was saved; `{backup}` reads its disk") from error
 
 
 def _chunks_from_directory(data: Path) -> Generator[bytes, None, None]:
@@ -238,14 +247,17 @@ def restore_command(
         authority = _authority_to_keep(config.data, reader) if keep_ca else secret_authority(config)
         keeps_ca = not _had_other_authority(config.data, reader, authority)
         superseded = _member_to_supersede(config.data, authority)
+        if authority and keeps_ca:
+            note(
+                "old members with this CA take the same tokens. Unless this is a trial, stop them first, and keep "
+                "them stopped: `sudo raftberry join` with --discard-data works on a stopped node"
+            )
         status = service.status()
         if is_at_terminal():
             _confirm_restore(config, service, status, reader, replace=replace)
             replace = True
         member_id = MemberId(system_random().getrandbits(64) or 1)
-        aside = discarded_name(
-            member_id, is_empty=status is not None and not (status.reading_count or status.key_count)
-        )
+        aside = discarded_name(member_id, is_empty=_is_empty(config.data, status))
         with service.stopped():
             node = _new_node(config, member_id, authority, superseded)
             restored = restore(
@@ -259,6 +271,14 @@ def restore_command(
         _print_login(service)
     else:
         note("start the node now; `sudo raftberry login` then logs a phone in")
+
+
+def _is_empty(data: Path, status: cluster_pb2.GetStatusResponse | None) -> bool:
+    """Return whether the node certainly has no readings or keys. One that waits for its first cluster has none."""
+    if status is not None:
+        return not (status.reading_count or status.key_count)
+    stored = stored_identity(data)
+    return stored is not None and not stored.cluster_id
 
 
 def _member_to_supersede(data: Path, authority: Authority | None) -> Identity | None:
@@ -341,11 +361,6 @@ def _note_access(restored: Restored, kept: Authority | None) -> None:
     elif restored.is_opened:
         note(
             "its CA is new: programs need its certificate, or a new token if they find the CA by their token"
-        )
-    if kept:
-        note(
-            "old members with this CA take the same tokens. Unless this is a trial, keep them stopped: "
-            "`sudo raftberry join` with --discard-data works on a stopped node"
         )
     if restored.token_names:
         note(

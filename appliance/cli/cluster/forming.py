@@ -6,11 +6,10 @@ import time
 from typing import Final
 
 import click
-from click.core import ParameterSource
 
 from appliance import errors
 from appliance.cli.cluster.own_service import START_TIMEOUT_S, service_config
-from appliance.cli.cluster.stopped_join import stopped_directory, store_join
+from appliance.cli.cluster.stopped_join import asks_own_service, stopped_directory, store_join
 from appliance.cli.cluster.survey import copy_line
 from appliance.cli.common import DurationType, note, whole_seconds
 from appliance.cli.connecting import pass_connection
@@ -193,17 +192,18 @@ def _join(connection: Connection, request: local_pb2.StartJoinRequest, deadline_
     try:
         started = connection.call(START_JOIN, request)
     except Unreachable as error:
-        is_default = click.get_current_context().get_parameter_source("endpoints") is ParameterSource.DEFAULT
-        data = stopped_directory(None if is_default else connection.endpoints[0])
-        if data is None:
+        if (data := stopped_directory(connection)) is None:
             raise
         if not request.discard_data:
-            raise Unreachable(f"{error}; a stopped node joins only with --discard-data") from error
+            raise Unreachable(
+                "this node is stopped, and joins only with --discard-data, which sets its data aside: nothing was "
+                "changed. Do not start it if its cluster was restored or recovered elsewhere"
+            ) from error
         store_join(data, request)
         note(
             f"the stopped node joins before it serves again; the data that it gives up stays in a folder in {data}"
         )
-        if is_default and service.is_installed():
+        if asks_own_service() and service.is_installed():
             _start_service(deadline_s)
         else:
             note("start the node now; `raftberry join` then shows how far it is")

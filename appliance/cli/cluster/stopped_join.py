@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import click
+from click.core import ParameterSource
 from msgspec.structs import asdict, replace
 
 from appliance.cli.cluster.own_service import service_config
@@ -17,14 +19,21 @@ from appliance.storage.directory import finish_restore, kept_from_others, stored
 from appliance.times.clock import system_random
 from appliance.util.addresses import check_host
 from raftberry.v1 import local_pb2
+from raftberry_grpc.connection import Connection
 from raftberry_grpc.endpoints import UNIX_PREFIX
 
 
-def stopped_directory(endpoint: str | None) -> Path | None:
+def asks_own_service() -> bool:
+    """Return whether the running command was given no endpoint."""
+    return click.get_current_context().get_parameter_source("endpoints") is ParameterSource.DEFAULT
+
+
+def stopped_directory(connection: Connection) -> Path | None:
     """Return the data directory of a silent node that was open to the network, if this user can read it.
 
-    `endpoint` may name a socket in that directory. None stands for this machine's service.
+    The node is this machine's service, or the connection names a socket in its directory.
     """
+    endpoint = None if asks_own_service() else connection.endpoints[0]
     if endpoint is None and not service.is_running():
         data = service_config().data
     elif endpoint is not None and endpoint.startswith(UNIX_PREFIX):

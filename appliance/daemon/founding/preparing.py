@@ -98,7 +98,8 @@ def list_problems(config: Config, members: Iterable[Member]) -> Iterator[Problem
         yield Problem(
             "members_differ",
             f"listed in cluster.initial_members, but no member: {absent}. To add a device, type `{join}` on it. "
-            "Otherwise take it off the list, and restart this node",
+            "A member of an earlier cluster stays stopped for that, and needs --discard-data. If a device is gone for "
+            "good, take it off the list, and restart this node",
         )
     if unlisted := ", ".join(sorted(names - listed)):
         yield Problem(

@@ -16,7 +16,7 @@ from typing import Final
 
 from appliance.limits import MEMBERS_MAX, OUTLIVED_AFTER_NS
 from appliance.model import ClusterId, MemberId, ReturnedMember, hex_id
-from appliance.node.advice import save_advice
+from appliance.node.advice import END_OTHER_CLUSTER, save_advice
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.parts import NodeParts
@@ -33,10 +33,7 @@ RETURNED_SHOWN_DAYS: Final = 7
 RETURNED_SHOWN_NS: Final = RETURNED_SHOWN_DAYS * 86_400_000_000_000
 """The time for which an old member with more entries is reported, if it does not join anew."""
 
-END_ONE: Final = (
-    f"keep one of them: {save_advice('on the other', 'on the one that stays', option='')} "
-    "bring the readings together. Only then stop the other's nodes, or let them join anew"
-)
+END_ONE: Final = f"to keep one of them, {END_OTHER_CLUSTER}. The stopped nodes can then join anew"
 
 
 class Superseding:

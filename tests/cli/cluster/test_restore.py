@@ -209,6 +209,11 @@ def test_only_a_restore_over_the_own_member_with_its_ca_supersedes(restore_over,
         assert stored_identity(data).member_id_in(old.cluster_id) == old.member_id
 
 
+def test_a_restore_with_the_ca_says_to_stop_the_old_members_before_it_changes_anything(restore_over):
+    said = restore_over("--keep-ca").err
+    assert said.index("keep them stopped") < said.index("the data that was there is now in")
+
+
 def test_a_started_copy_is_no_own_member_while_its_original_exists(restore_over, tmp_path):
     def is_own_after_start(data: Path) -> bool:
         with DataDirectory.open_as_found(data) as directory:

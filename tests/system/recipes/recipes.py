@@ -223,12 +223,11 @@ class Recipes:
         house.await_devices(count=300)
         house.mend("pi-3")
         self._await_problem(self._first, "while a majority works here")
-        house.cut("devices")
-        self._type(apart, "sudo raftberry backup FILE", FILE="apart.backup")
+        apart.sh("systemctl", "stop", "raftberry")
+        self._type(apart, f"sudo raftberry backup --data {DATA} FILE", FILE="apart.backup")
         self._type(self._first, "sudo raftberry import FILE", FILE="apart.backup")
         invite = self._type(self._first, "sudo raftberry invite --replace NAME", NAME="pi-3")
         self._join(apart, invite, "--discard-data")
-        house.mend("devices")
 
     def recovery_undone(self) -> None:
         house, (*old, last) = self._house, self._house.pis
@@ -237,10 +236,9 @@ class Recipes:
         for pi in old:
             house.switch_on(pi.name)
             self._await_problem(pi, "superseded")
-        house.cut("devices")
-        self._type(last, "sudo raftberry backup FILE", FILE="recovered.backup")
+        last.sh("systemctl", "stop", "raftberry")
+        self._type(last, f"sudo raftberry backup --data {DATA} FILE", FILE="recovered.backup")
         house.cut_power("pi-3")
-        house.mend("devices")
         for pi in old:
             self._type(pi, f"sudo rm {DATA}/REMOVED && sudo systemctl restart raftberry")
         self._type(self._first, "sudo raftberry import FILE", FILE="recovered.backup")
