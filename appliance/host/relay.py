@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import psutil
@@ -162,11 +163,46 @@ async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lin
 
 def holds_port(process: int, port: int) -> bool:
     """Return whether this process, or a child of it, has a TCP connection from this local port."""
-    with suppress(psutil.Error):
-        family = psutil.Process(process)
-        return any(
-            connection.laddr and connection.laddr.port == port
-            for one in (family, *family.children(recursive=True))
-            for connection in one.net_connections("tcp")
-        )
-    return False
+    return bool(holder_of(port, {"it": process}))
+
+
+def holder_of(port: int, processes: Mapping[str, int]) -> str:
+    """Return the name of the process that has a TCP connection from this local port, itself or by a child, or "".
+
+    Finding children reads all of /proc, so it comes last. On a busy machine, diallers would otherwise give up and
+    return faster than they are looked up.
+    """
+    sockets = _sockets_at(port)
+    if not sockets:
+        return ""
+    for name, process in processes.items():
+        if sockets & _open_files(process):
+            return name
+    for name, process in processes.items():
+        with suppress(psutil.Error):
+            children = psutil.Process(process).children(recursive=True)
+            if any(sockets & _open_files(child.pid) for child in children):
+                return name
+    return ""
+
+
+def _sockets_at(port: int) -> set[str]:
+    """Return the open TCP sockets with this local port, as /proc/PID/fd names them."""
+    found = set()
+    for table in Path("/proc/net").glob("tcp*"):
+        for line in table.read_text("ascii").splitlines()[1:]:
+            fields = line.split()
+            address, inode = fields[1], fields[9]
+            if address.endswith(f":{port:04X}") and inode != "0":
+                found.add(f"socket:[{inode}]")
+    return found
+
+
+def _open_files(process: int) -> set[str]:
+    found = set()
+    # The process may end, or close a file, at any time.
+    with suppress(OSError):
+        for link in Path(f"/proc/{process}/fd").iterdir():
+            with suppress(OSError):
+                found.add(str(link.readlink()))
+    return found

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import pytest
 
-from appliance.host.relay import Relay, holds_port
+from appliance.host.relay import Relay, holder_of, holds_port
 from appliance.util.addresses import split_address
 
 PATIENCE_S = 60.0
@@ -106,3 +106,17 @@ def test_a_reset_ends_the_connection_of_a_silent_other_side(relay: Relay, resett
             leaving.close()
             with suppress(ConnectionResetError):
                 assert staying.recv(1) == b""
+
+
+def test_all_processes_are_searched_only_for_the_connection_of_a_child(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    family = {"parent": os.getppid(), "own": os.getpid()}
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as dialler,
+    ):
+        port = dialler.getsockname()[1]
+        assert holds_port(os.getppid(), port)
+        monkeypatch.delattr("psutil.Process.children")
+        assert holder_of(port, family) == "own"

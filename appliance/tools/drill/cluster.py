@@ -20,7 +20,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from appliance.errors import RaftberryError
-from appliance.host.relay import Relay, holds_port
+from appliance.host.relay import Relay, holder_of
 from appliance.tools.supervisor import NodePlan, die_with_parent_prefix, node_arguments, own_executable
 from appliance.util.addresses import split_address
 
@@ -143,7 +143,7 @@ class DrillCluster:
         return self._folder / f"{name}.log"
 
     def _node_with_port(self, port: int) -> str:
-        return next((name for name, one in self._processes.items() if holds_port(one.pid, port)), "")
+        return holder_of(port, {name: one.pid for name, one in self._processes.items()})
 
 
 def free_ports(count: int) -> list[int]:
