@@ -103,12 +103,11 @@ class BlockBuilder:
 
         Readings that fill none stay for the tail.
         """
-        as_is, others = _sift(chunks)
+        apart, others = _sift(chunks)
+        as_is = [chunk if _is_large(chunk) else pack_chunk(self._merged([chunk])) for chunk in apart]
         rests = [rest for run in _runs(as_is) if (rest := self._store_as_is(run))]
         if others:
-            where = f"readings of series {self._series_ref}"
-            columns = [load_chunk(chunk, value_type=self._value_type, where=where) for chunk in others]
-            self._encode(sort_keep_last(concatenate(columns)))
+            self._encode(self._merged(others))
         self._keep_or_share(rests)
         self._built.kept.sort(key=lambda chunk: chunk.min_time)
         assert len(self._built.kept) <= KEPT_CHUNKS_MAX + 2 * AS_IS_CHUNKS_MAX
@@ -117,6 +116,11 @@ class BlockBuilder:
     @property
     def next_sequence(self) -> int:
         return self._sequence
+
+    def _merged(self, chunks: list[Chunk]) -> Columns:
+        where = f"readings of series {self._series_ref}"
+        columns = [load_chunk(chunk, value_type=self._value_type, where=where) for chunk in chunks]
+        return sort_keep_last(concatenate(columns))
 
     def _store_as_is(self, chunks: list[Chunk]) -> list[Chunk]:
         """Make blocks of consecutive chunks without encoding them again.
@@ -275,22 +279,39 @@ def block_target(page_bytes: int) -> int:
 
 
 def _sift(chunks: Sequence[Chunk]) -> tuple[list[Chunk], list[Chunk]]:
-    """Separate the large, compressed chunks that overlap no other, in order of time, from the rest, in write order."""
+    """Separate the large chunks that overlap no other, in order of time, from the rest, in write order.
+
+    A small chunk just before a large one stays beside it, as the rest of a bulk request does. Merged with each other,
+    such rests would lie scattered over the blocks, and each would keep a summary from being used.
+    """
     order = sorted(range(len(chunks)), key=lambda index: chunks[index].min_time)
-    as_is: set[int] = set()
+    apart: set[int] = set()
     reach: int | None = None
     for rank, index in enumerate(order):
         chunk = chunks[index]
         following = chunks[order[rank + 1]].min_time if rank + 1 < len(order) else None
-        is_apart = (reach is None or reach < chunk.min_time) and (
-            following is None or chunk.max_time < following
-        )
-        is_large = AS_IS_READINGS_MIN <= chunk.count <= limits.BLOCK_READINGS_MAX
-        if is_apart and is_large and chunk.codec == CODEC_PCODEC:
-            as_is.add(index)
+        if (reach is None or reach < chunk.min_time) and (following is None or chunk.max_time < following):
+            apart.add(index)
         reach = chunk.max_time if reach is None else max(reach, chunk.max_time)
+    as_is = _with_rests(chunks, [index for index in order if index in apart])
     others = [chunk for index, chunk in enumerate(chunks) if index not in as_is]
     return [chunks[index] for index in order if index in as_is], others
+
+
+def _with_rests(chunks: Sequence[Chunk], order: list[int]) -> set[int]:
+    """Return the indexes of the large chunks, and of each small one that lies within a large one's length before it."""
+    large = {index for index in order if _is_large(chunks[index])}
+    rests = set()
+    for index, following in pairwise(order):
+        chunk, after = chunks[index], chunks[following]
+        is_near = after.min_time - chunk.min_time <= after.max_time - after.min_time
+        if following in large and is_near and chunk.count < AS_IS_READINGS_MIN:
+            rests.add(index)
+    return large | rests
+
+
+def _is_large(chunk: Chunk) -> bool:
+    return chunk.codec == CODEC_PCODEC and AS_IS_READINGS_MIN <= chunk.count <= limits.BLOCK_READINGS_MAX
 
 
 def _runs(chunks: list[Chunk]) -> list[list[Chunk]]:

@@ -8,7 +8,8 @@ the store.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from itertools import islice
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,7 +24,7 @@ from appliance.tsdb.compaction.summary_writer import ALL_SUMMARIES, BlockChanges
 from appliance.tsdb.encoding.chunks import Span, chunks_without
 from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
-from appliance.tsdb.format.blocks import encode_block
+from appliance.tsdb.format.blocks import Block, block_key, encode_block, key_behind
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.tails import (
     TailStats,
@@ -54,6 +55,9 @@ from appliance.tsdb.series.stats import (
     WRITTEN_FROM,
     RollUpProgress,
 )
+
+COVERED_BLOCKS_MAX: Final = 16
+"""The most stored blocks within the span of a new one in `blocks`. An overwrite that packs better covers a few."""
 
 
 class StoredSeries(NamedTuple):
@@ -244,6 +248,17 @@ class TailWriter:
         self._put_tail(key, encode_tail(stats, chunks))
         return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting_of(chunks))
 
+    def _lies_over_many(self, block: Block, span_max: int) -> bool:
+        """Return whether a new longest block spans many stored ones, as one of scattered late readings does.
+
+        Beside them, it would lengthen every search of the series for good, and void all their summaries.
+        """
+        if block.max_time - block.min_time <= span_max:
+            return False
+        ref = block.series_ref
+        keys = self._reader.keys("blocks", block_key(ref, block.min_time, 0), key_behind(ref, block.max_time))
+        return any(islice(keys, COVERED_BLOCKS_MAX, None))
+
     def _build(
         self, series: StoredSeries, stats: TailStats, chunks: list[Chunk]
     ) -> tuple[TailStats, list[Chunk]]:
@@ -253,6 +268,9 @@ class TailWriter:
         """
         builder = BlockBuilder(series.ref, stats, value_type=series.value_type, page_bytes=self._page_bytes)
         built = builder.build(chunks)
+        for block in [one for one in built.blocks if self._lies_over_many(one, stats.span_max)]:
+            built.blocks.remove(block)
+            built.late.append(block)
         records = [
             (table, *encode_block(block))
             for table, blocks in (("blocks", built.blocks), ("late", built.late))

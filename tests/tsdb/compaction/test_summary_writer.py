@@ -15,7 +15,7 @@ from appliance import features
 from appliance.errors import CorruptData
 from appliance.state.operations import delete_series
 from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS, SECOND_NS, TIME_MAX, TIME_MIN
-from appliance.tsdb.compaction import summary_writer
+from appliance.tsdb.compaction import summary_writer, tail_writer
 from appliance.tsdb.compaction.summarize import check_summaries, row_begins
 from appliance.tsdb.corrections import Correction, CorrectionKind, Corrections
 from appliance.tsdb.encoding.series_keys import key_of
@@ -228,7 +228,9 @@ def test_summaries_go_with_their_blocks_and_with_their_series() -> None:
     assert not summary_keys(node)
 
 
-def test_a_sparse_block_over_a_dense_history_leaves_the_rest_to_the_backfill() -> None:
+def test_a_sparse_block_over_a_dense_history_leaves_the_rest_to_the_backfill(monkeypatch) -> None:
+    # As in a series that has a longer block already.
+    monkeypatch.setattr(tail_writer, "COVERED_BLOCKS_MAX", 1_000)
     node = an_hour()
     append(node, 1, 3_000, step_ns=SECOND_NS + 1)
     node.checkpoint()
@@ -320,3 +322,27 @@ def test_the_check_finds_a_wrong_number_in_any_column_and_a_missing_row() -> Non
         assert not is_right(rows._replace(**{name: changed})), name
     for missing in (0, 5, rows.row_count - 1):
         assert not is_right(rows.part(np.arange(rows.row_count) != missing))
+
+
+def test_the_small_rests_of_large_requests_are_stored_and_summarized_with_their_neighbours() -> None:
+    node = Cluster()
+    request = 3 * BATCH + 300
+    for number in range(30):
+        append(node, number * request, request)
+        if number % 10 == 9:
+            settle(node)
+    assert decoded_for_means(node) <= FEW
+
+
+def test_late_readings_all_over_a_series_cost_no_summaries_and_lengthen_no_search() -> None:
+    node = an_hour()
+    append(node, HOUR_READINGS, 2 * HOUR_READINGS)
+    settle(node)
+    summarized = rows_of(node).valid_count.sum()
+    times = BEGIN + 1 + np.arange(600) * 15 * SECOND_NS
+    node.apply(write(times, np.arange(600)))
+    append(node, 3 * HOUR_READINGS, 8 * BATCH)
+    settle(node)
+    assert node.the_series().span_max < HOUR_NS
+    assert rows_of(node).valid_count.sum() >= summarized
+    assert decoded_for_means(node, start=BEGIN + 160 * 60 * SECOND_NS) <= 3 * FEW
