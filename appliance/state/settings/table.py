@@ -112,9 +112,9 @@ class SettingsTable:
         It tries the change on a copy, so that a new setting needs no comparison of its own.
         """
         trial = SettingsTable()
-        vars(trial).update(
-            {name: copy(value) for name, value in vars(self).items() if value is not self.record_set}
-        )
+        # The listener changes the live tables, which only `apply` may do.
+        own = ("record_set", "_on_prefixes")
+        vars(trial).update({name: copy(value) for name, value in vars(self).items() if name not in own})
         trial.record_set.values.update(self.record_set.values)
         trial.apply(change)
         return trial.version == self.version

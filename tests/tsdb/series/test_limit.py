@@ -139,6 +139,14 @@ def test_a_prefix_does_not_make_one_family_of_all_hosts(level: int, prefix: str,
     assert create(node, f"{prefix}hall")
 
 
+def test_the_search_for_a_repeated_request_changes_no_family() -> None:
+    node = make_node(100, features.V0_6)
+    node.result(write_readings([columns([1], [1.0], "db:lab/shed", f"m{n}") for n in range(100)]))
+    change = ChangeSettings(set_database=SeparatedDatabase(name="lab", prefix="db:lab/"))
+    assert not node.state.settings.has(change)
+    assert create(node, "db:lab/attic"), "refused, as on the nodes that were not asked"
+
+
 def test_families_are_the_same_after_an_upgrade_as_after_a_start() -> None:
     keys = [key_of(f"db:lab/{host}", "load") for host in ("shed", "attic", "gone")]
     upgraded, started = SeriesLimit(100), SeriesLimit(100)
