@@ -124,9 +124,15 @@ def pack_times(times: Times, *, is_quick: bool = False) -> bytes:
         tried.append(standalone.simple_compress(times, _QUICK))
         if is_quick or len(tried[0]) * _EVEN_TIMES_PER_BYTE <= len(times):
             return tried[0]
-    is_jittered = not may_be_even and min(intervals) > 0
+    is_jittered = not may_be_even and min(intervals) > 0 and not _change_smoothly(times)
     tried.append(standalone.simple_compress(times, _JITTERED if is_jittered else _CONFIG))
     return min(tried, key=len)
+
+
+def _change_smoothly(times: Times) -> bool:
+    """Return whether each interval is nearer to the one before than to their mean, as those of a shaft's turns are."""
+    intervals = np.diff(times).astype(np.float64)
+    return bool(np.diff(intervals).var() < intervals.var())
 
 
 def pack_column(column: NDArray[Any], config: ChunkConfig = _QUICK) -> tuple[int, bytes]:

@@ -121,3 +121,8 @@ def test_times_take_little_more_than_the_jitter_of_their_clock(unit_ns: int, byt
     jitter = np.random.default_rng(1).integers(0, 200_000 // max(unit_ns, 1), 1_000) * unit_ns
     times = 10**18 + np.arange(1_000) * 10**7 + jitter
     assert len(pack_chunk(Columns(times, np.zeros(1_000))).times) <= bytes_max
+
+
+def test_intervals_that_change_smoothly_are_not_taken_for_jitter() -> None:
+    times = 10**18 + (10**7 + 37 * np.arange(8_000)).cumsum()
+    assert len(pack_chunk(Columns(times, np.zeros(len(times)))).times) <= 4_000
