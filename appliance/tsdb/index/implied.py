@@ -53,11 +53,21 @@ class ComparedNames:
         The one that the query names wins. Otherwise only `sensor`, the name of the series, has the prefix.
         """
         literals = self._literals.get(key, ())
-        if whole in literals:
+        if whole in literals or self._spells_prefix(key, whole, bare):
             return whole
         if key != "sensor" or (bare and bare in literals):
             return bare
         return bare if bare and self.has(key, bare) and not self.has(key, whole) else whole
+
+    def _spells_prefix(self, key: str, whole: str, bare: str) -> bool:
+        """Return whether a pattern needs the prefix to match. One that meets only a part of it, as /^db/, does not."""
+        prefix = whole.removesuffix(bare)
+        for pattern, test in self._patterns.get(key, {}).items():
+            if isinstance(pattern, Pattern) and test(whole) and not test(bare):
+                is_named = prefix.rstrip("/") in pattern.text.replace("\\", "")
+                if is_named or not test(prefix):
+                    return True
+        return False
 
     def has_any(self, key: str) -> bool:
         return key in self._literals or key in self._patterns

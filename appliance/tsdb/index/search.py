@@ -339,7 +339,7 @@ class Plan:
         bare = without_prefix(self._series.prefixes, sensor)
         return self._search.compared.spelling(key, implied_value(sensor, key), implied_value(bare, key))
 
-    def _mind_prefix(self, source: FieldSource, form: SeriesForm) -> None:
+    def _use_unprefixed_tags(self, source: FieldSource, form: SeriesForm) -> None:
         """Let a source of a separated database take its implied tags from the name behind the prefix."""
         source.value_in_name = self._value_in_separated
         if not (form.is_derived or form.is_renamed):
@@ -387,7 +387,7 @@ class Plan:
                 self._is_hidden if form.is_derived or form.is_renamed else self._is_hidden_in_written,
             )
             if series.prefixes and source.sensor.startswith(series.prefixes):
-                self._mind_prefix(source, form)
+                self._use_unprefixed_tags(source, form)
             if len(forms) > 1 and not each_origin:
                 names = form.measurement, form.field
                 if any((other.measurement, other.field) == names for other in sources):
