@@ -56,7 +56,7 @@ class SummarySizes(Struct, frozen=True):
     """The newest blocks that wait for one record. A record for each block would add half to what it writes."""
 
     backfill_readings_max: int = 1 << 21
-    """The readings that one step of the backfill, or of a purge of texts, decodes. A checkpoint waits for it."""
+    """The readings that one step of the backfill, or of retention in a record of texts, decodes. Checkpoints wait."""
 
     @property
     def due_readings(self) -> int:

@@ -116,7 +116,7 @@ class Liveness:
             return Silence("offline", offline.reading.seen_ns, last.seen_ns)
         if is_age_enough and self._has_stopped(last):
             return Silence("old", last.seen_ns, last.seen_ns)
-        return await self._without_readings(last, self._unexamined_ns(last))
+        return await self._without_readings(last, self._fresh_age_ns(last))
 
     async def outage_of(self, sensor: str, metric: str) -> Silence | None:
         """Return a series' silence if it is certain and out of turn, and so worth a message. Raises NotApplied."""
@@ -175,7 +175,7 @@ class Liveness:
         upload_limit_ns = limit_after(self.upload_interval_ns(*last.names))
         return self._age_ns(last.seen_ns) > max(stopped_after_ns(self._view(last)), upload_limit_ns)
 
-    def _unexamined_ns(self, last: _Last) -> int:
+    def _fresh_age_ns(self, last: _Last) -> int:
         """Return the age up to which a page takes a value as current, so that Home reads hardly any series.
 
         A sparse past raises the mean interval. Hence the cap, and the exact rule where an alarm has applied it anyway.
@@ -184,11 +184,11 @@ class Liveness:
             return SILENT_NS_MIN
         return max(min(2 * mean_distance(self._view(last)), HOUR_NS), SILENT_NS_MIN)
 
-    async def _without_readings(self, last: _Last, current_ns: int) -> Silence | None:
-        """Return the silence of a series whose device is not offline. current_ns: the age that needs no look."""
+    async def _without_readings(self, last: _Last, fresh_age_ns: int) -> Silence | None:
+        """Return the silence of a series whose device is not offline. fresh_age_ns: the age that needs no look."""
         if math.isnan(last.value) and (invalid := await self._invalid(last)):
             return invalid
-        if self._age_ns(last.seen_ns) <= current_ns:
+        if self._age_ns(last.seen_ns) <= fresh_age_ns:
             return None
         witness, limit_ns = await self._witness(last)
         if math.isinf(limit_ns) and self._age_ns(last.seen_ns) > DAY_NS:

@@ -107,10 +107,10 @@ def _rows(readings: Columns, begins: Indexes, reaches: Times) -> Summaries:
     np.subtract(times[1:], times[:-1], out=intervals[:-1].view(np.int64))
     intervals[ends - 1] = 0
     longest_ns = np.maximum.reduceat(intervals, begins)
-    places = _Places.of(values, begins, ends)
+    indexes = _RowIndexes.of(values, begins, ends)
     nan_count, nan_ns = np.zeros(len(begins), np.int64), np.zeros(len(begins), np.uint64)
     # A NaN is found as the minimum.
-    if np.isnan(values[places.min]).any():
+    if np.isnan(values[indexes.min]).any():
         is_nan = np.isnan(values)
         nan_count = np.add.reduceat(is_nan, begins, dtype=np.int64)
         nan_ns = np.add.reduceat(np.where(is_nan, intervals, np.uint64(0)), begins)
@@ -118,8 +118,8 @@ def _rows(readings: Columns, begins: Indexes, reaches: Times) -> Summaries:
         # A row of only NaN keeps its first reading, which is 0 now.
         is_nan[begins[nan_count == ends - begins]] = False
         valid = np.flatnonzero(~is_nan)
-        among_valid = _Places.of(values[valid], valid.searchsorted(begins), valid.searchsorted(ends))
-        places = _Places._make(valid[one] for one in among_valid)
+        among_valid = _RowIndexes.of(values[valid], valid.searchsorted(begins), valid.searchsorted(ends))
+        indexes = _RowIndexes._make(valid[one] for one in among_valid)
     areas = intervals.view(np.float64)
     areas[:] = intervals
     areas *= values
@@ -130,14 +130,14 @@ def _rows(readings: Columns, begins: Indexes, reaches: Times) -> Summaries:
         begin=times[begins],
         end=times[ends - 1],
         reach=reaches,
-        first_time=times[places.first],
-        last_time=times[places.last],
-        min_time=times[places.min],
-        max_time=times[places.max],
-        first=values[places.first],
-        last=values[places.last],
-        min=values[places.min],
-        max=values[places.max],
+        first_time=times[indexes.first],
+        last_time=times[indexes.last],
+        min_time=times[indexes.min],
+        max_time=times[indexes.max],
+        first=values[indexes.first],
+        last=values[indexes.last],
+        min=values[indexes.min],
+        max=values[indexes.max],
         integer_sum=np.add.reduceat(values, begins) if is_integer else np.zeros(len(begins), np.int64),
         float_sum=np.add.reduceat(values, begins, dtype=np.float64),
         valid_count=ends - begins - nan_count,
@@ -148,7 +148,7 @@ def _rows(readings: Columns, begins: Indexes, reaches: Times) -> Summaries:
     )
 
 
-class _Places(NamedTuple):
+class _RowIndexes(NamedTuple):
     """The indexes of four readings of each row."""
 
     first: Indexes
@@ -157,7 +157,7 @@ class _Places(NamedTuple):
     max: Indexes
 
     @classmethod
-    def of(cls, values: Values, begins: Indexes, ends: Indexes) -> _Places:
+    def of(cls, values: Values, begins: Indexes, ends: Indexes) -> _RowIndexes:
         rows = [values[begin:end] for begin, end in zip(begins.tolist(), ends.tolist(), strict=True)]
         lowest, highest = np.array([(row.argmin(), row.argmax()) for row in rows]).T
         return cls(begins, ends - 1, begins + lowest, begins + highest)
