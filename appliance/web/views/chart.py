@@ -565,7 +565,9 @@ async def _add_points(
             if is_missing[bisect(measured_ms, time_ms)]:
                 del points[time_ms]
     if weighted:
-        begins = (round(time_ms) * MILLISECOND_NS for time_ms in list(points)[:-1])
+        step_ms = step_ns / MILLISECOND_NS
+        apart_ms = (time_ms for time_ms, next_ms in pairwise(points) if next_ms - time_ms != step_ms)
+        begins = (round(time_ms) * MILLISECOND_NS for time_ms in apart_ms)
         ends_ms = ((begin + grid.width_at(begin)) / MILLISECOND_NS for begin in begins)
         answer.gaps_ms = [end_ms for end_ms in ends_ms if end_ms not in points]
     answer.step_ms = step_ns / MILLISECOND_NS

@@ -14,7 +14,13 @@ from msgspec.structs import replace
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.encoding.columns import Times
-from appliance.tsdb.query.gaps.outages import HELD_NS, RARE_PAUSES, SAMPLE_READINGS, longest_pause_ns
+from appliance.tsdb.query.gaps.outages import (
+    HELD_NS,
+    OUTAGE_FACTOR,
+    RARE_PAUSES,
+    SAMPLE_READINGS,
+    longest_pause_ns,
+)
 from appliance.tsdb.query.silences import BUSY_NS
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.web.views.store_reads import read_chunks
@@ -27,6 +33,8 @@ async def dropouts(
 
     times_ms: the readings in the span, or the windows of `width_ms` that have some.
     """
+    if not width_ms and _are_all_far_apart(times_ms):
+        return [False] * (len(times_ms) + 1)
     before = await _sample(node, replace(span, start=None, end=span.start, descending=True))
     after = await _sample(node, replace(span, start=span.end, end=None))
     samples = [before, await _sample(node, span), after]
@@ -45,6 +53,13 @@ async def dropouts(
     # A longer pause may be a plug at rest, which the rules for silences tell.
     found: list[bool] = (is_long & ~is_slower & (lengths <= BUSY_NS)).tolist()
     return found
+
+
+def _are_all_far_apart(times_ms: Sequence[float]) -> bool:
+    """Return whether the readings themselves show a slow sensor, which spares most charts of a house three reads."""
+    return len(times_ms) > RARE_PAUSES and bool(
+        np.diff(times_ms).min() * MILLISECOND_NS > HELD_NS / OUTAGE_FACTOR
+    )
 
 
 async def _sample(node: AnyNode, spec: QuerySpec) -> Times:

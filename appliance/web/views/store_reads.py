@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from typing import Final
 
+import numpy as np
 from msgspec.structs import replace
 
 from appliance.errors import Overloaded
@@ -102,7 +102,9 @@ async def read_reported(node: AnyNode, spec: QuerySpec) -> tuple[Columns, Report
             continue
         times, values = found[chunk.aggregation]
         times.extend(in_milliseconds(chunk.times).tolist())
-        values.extend(value if math.isfinite(value) else None for value in chunk.values.tolist())
+        column = chunk.values.astype(object)
+        column[~np.isfinite(chunk.values)] = None
+        values.extend(column.tolist())
     return found, report
 
 
