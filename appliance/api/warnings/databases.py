@@ -5,25 +5,27 @@ A series does not record which database wrote it. So each one that a line wrote 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Iterator
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from itertools import count
 
 from msgspec import Struct, field
 
 from appliance import limits
+from appliance.api.warnings.copy_commands import correction_command, policy_command
 from appliance.api.warnings.series import NAMED_MAX, some_names
 from appliance.errors import InvalidArgument
 from appliance.names.buckets import Bucket, names_test, prefix_of, prefixed
 from appliance.names.from_tags import sensor_name
-from appliance.names.globs import literal_prefix, matcher
+from appliance.names.globs import is_pattern, literal_prefix, matcher
 from appliance.names.spelling import composed
 from appliance.node.access.access import whole_scope
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.alarms.patterns import options_of
+from appliance.state.retention.policies import Policy
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
-from appliance.tsdb.encoding.series_keys import Names, names_of
+from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
 from appliance.util.shell import shell_command
 from raftberry.v1.database_pb2 import Database
 from raftberry.v1.policy_pb2 import ChangeWarning
@@ -37,12 +39,22 @@ class _Move(Struct, frozen=True):
     def renamed(self, sensor: str) -> str:
         return prefixed(self.new_prefix, sensor.removeprefix(self.old_prefix))
 
+    def renamed_glob(self, glob: str) -> str:
+        return self.new_prefix + glob.removeprefix(self.old_prefix)
+
 
 class _Stored(Struct):
     """The series under the old prefix. All but the count is about those that lines wrote."""
 
     series_count: int = 0
     sensors: set[str] = field(default_factory=set)
+    policies: set[Policy] = field(default_factory=set)
+    left_policies: set[Policy] = field(default_factory=set)
+    """Those of `policies` that do not apply to the new name of a series."""
+
+    retired_sensors: set[str] = field(default_factory=set)
+    """The new names that belong to a replaced device."""
+
     example: Names | None = None
     shorter_keeping: list[str] = field(default_factory=list)
 
@@ -66,8 +78,14 @@ async def database_warnings(node: AnyNode, wanted: Database) -> AsyncIterator[Ch
     is_hidden = bool(move.new_prefix) or move.old_prefix in after.values()
     if stored.example or (stored.series_count and is_hidden):
         yield ChangeWarning(code="history_left", text=_history_text(move, stored, is_hidden=is_hidden))
-    if blind := await _blind_alarms(node, move, stored.sensors):
-        yield ChangeWarning(code="alarms_unwatched", text=_alarms_text(node.state, move, blind))
+    async for text in _alarm_texts(node, move, stored, is_hidden=is_hidden):
+        yield ChangeWarning(code="alarms_unwatched", text=text)
+    async for text in _correction_texts(node, move, stored.sensors):
+        yield ChangeWarning(code="corrections_left", text=text)
+    if stored.left_policies:
+        yield ChangeWarning(
+            code="policies_left", text=_policies_text(move, stored, has_own_prefix=bool(wanted.prefix))
+        )
     for text in stored.shorter_keeping:
         yield ChangeWarning(code="shorter_keeping", text=text)
     tokens = [
@@ -95,12 +113,74 @@ async def _find_stored(node: AnyNode, move: _Move) -> _Stored:
             continue
         stored.series_count += 1
         if series.packed_origins:
-            stored.sensors.add(sensor)
-            stored.example = stored.example or names
-            if not stored.shorter_keeping:
-                pair = names, (move.renamed(sensor), metric)
-                stored.shorter_keeping = describe_shorter_keeping(node.state.retention.policies, [pair])
+            _add_written(stored, node.state, move, names)
     return stored
+
+
+def _add_written(stored: _Stored, state: StateMachine, move: _Move, names: Names) -> None:
+    sensor, metric = names
+    new_names = move.renamed(sensor), metric
+    stored.sensors.add(sensor)
+    stored.example = stored.example or names
+    if new_names in state.descriptions.changes.retired:
+        stored.retired_sensors.add(new_names[0])
+    policies = state.retention.policies
+    if not stored.shorter_keeping:
+        stored.shorter_keeping = describe_shorter_keeping(policies, [(names, new_names)])
+    old, new = policies.find(*names), policies.find(*new_names)
+    if old is None or (move.renamed_glob(old.sensor), old.metric) in policies.policies:
+        return
+    stored.policies.add(old)
+    if new is None or (new.keep_ns, new.roll_ups) != (old.keep_ns, old.roll_ups):
+        stored.left_policies.add(old)
+
+
+def _policies_text(move: _Move, stored: _Stored, *, has_own_prefix: bool) -> str:
+    left = some_names([f"{one.sensor}/{one.metric}" for one in stored.left_policies])
+    text = f"these policies will not apply to new readings of {move.bucket}: {left}"
+    if not has_own_prefix:
+        return f"{text}. One for the new names may match other databases too: try `policy set` with --dry-run"
+
+    def length(policy: Policy) -> int:
+        return len(policy.sensor + policy.metric)
+
+    # The longest glob wins, and a copy is longer than its original. So those that outrank it are copied before it.
+    shortest = min(map(length, stored.left_policies))
+    ranked = sorted(stored.policies, key=lambda one: (-length(one), one.sensor, one.metric))
+    commands = [
+        policy_command(one, move.renamed_glob(one.sensor)) for one in ranked if length(one) >= shortest
+    ]
+    return f"{text}. To take them along, in this order: {_some_commands(commands, 'policy list')}"
+
+
+async def _correction_texts(node: AnyNode, move: _Move, sensors: Collection[str]) -> AsyncIterator[str]:
+    """Yield the commands that copy corrections, but for those that the new name has: a `convert` would apply twice."""
+    present = node.state.corrections.present
+    lasting: list[str] = []
+    past: list[str] = []
+    async for one in yielding(list(node.state.corrections.by_id.values())):
+        if one.sensor not in sensors:
+            continue
+        sensor = move.renamed(one.sensor)
+        command = correction_command(one, sensor)
+        there = present.of_series((sensor, one.metric)).corrections
+        if any(other.span == one.span and correction_command(other, sensor) == command for other in there):
+            continue
+        series = node.state.series_by_key(key_of(*one.names))
+        (lasting if series and one.span.last > series.last_time else past).append(command)
+    if lasting:
+        yield (
+            f"new readings of {move.bucket} will not be corrected. For each series that it writes, type once after "
+            f"the next reading: {_some_commands(lasting, 'correction list')}"
+        )
+    if past and not move.old_prefix:
+        yield f"a history that you copy by export and import also needs: {_some_commands(past, 'correction list')}"
+
+
+def _some_commands(commands: Sequence[str], listing: str) -> str:
+    shown = ", ".join(f"`{one}`" for one in commands[:NAMED_MAX])
+    more = len(commands) - NAMED_MAX
+    return f"{shown}, and likewise for {more} more in `sudo raftberry {listing}`" if more > 0 else shown
 
 
 def _history_text(move: _Move, stored: _Stored, *, is_hidden: bool) -> str:
@@ -125,7 +205,38 @@ def _history_text(move: _Move, stored: _Stored, *, is_hidden: bool) -> str:
     if move.old_prefix:
         return text
     copy = shell_command("sudo raftberry import old.csv", options=["--prefix", move.new_prefix])
-    return f"{text}. To copy many: `sudo raftberry export old.csv --text --sensor GLOB`, then `{copy}`"
+    return f"{text}. To copy many: `sudo raftberry export old.csv --raw --text --sensor GLOB`, then `{copy}`"
+
+
+async def _alarm_texts(node: AnyNode, move: _Move, stored: _Stored, *, is_hidden: bool) -> AsyncIterator[str]:
+    if blind := await _blind_alarms(node, move, stored.sensors):
+        yield _alarms_text(node.state, move, blind)
+    if stored.retired_sensors:
+        yield (
+            f"no alarm will watch {some_names(stored.retired_sensors)}, which you have replaced. Look up the number in "
+            "`sudo raftberry device changes`, and type `sudo raftberry device undo NUMBER`"
+        )
+    # An alarm with a wildcard cannot just be deleted, since it watches other sensors too.
+    wide = {name for name, one in node.state.alarms.rules.items() if is_pattern(one.rule.sensor)}
+    watched = {
+        name
+        async for name, sensor, _ in yielding(list(node.state.alarms.instances))
+        if name in wide and sensor in stored.sensors
+    }
+    if not watched:
+        return
+    text = f"these alarms will report the old names as silent: {some_names(watched)}"
+    if is_hidden:
+        # An example might name a device that another database writes too. No alarm would watch it there afterwards.
+        old, new = f"{move.old_prefix}DEVICE", f"{move.new_prefix}DEVICE"
+        command = shell_command("sudo raftberry device replace", old, new, options=["--same-meter"])
+        yield (
+            f"{text}. For each device that writes only to {move.bucket}, type after its next reading: `{command}`. "
+            "That keeps its history too. If you have copied the history, add --at with the time of the separation"
+        )
+    else:
+        # After a replacement, InfluxQL would count the history twice.
+        yield f"{text}. When one fires: `sudo raftberry alarm mute NAME --sensor OLD_SENSOR`"
 
 
 async def _blind_alarms(node: AnyNode, move: _Move, sensors: Collection[str]) -> set[str]:
@@ -154,7 +265,7 @@ def _alarm_copies(state: StateMachine, move: _Move, names: Collection[str]) -> I
         rule = state.alarms.rules[name].rule
         numbered = (sensor_name(f"{name}-{number}") for number in count(2))
         taken.add(copy := next(one for one in numbered if one not in taken))
-        sensor = move.new_prefix + rule.sensor.removeprefix(move.old_prefix)
+        sensor = move.renamed_glob(rule.sensor)
         pattern = f"{sensor}/{rule.metric.replace('/', '?')}"
         yield shell_command("sudo raftberry alarm set", copy, pattern, options=options_of(rule))
 
