@@ -15,10 +15,12 @@ from appliance.cli.data.import_channels import Parsed, settling_channels
 from appliance.cli.data.import_source import OpenFile, OpenSource, read_source, source_name
 from appliance.names.buckets import Separated
 from appliance.tools.importer.advice import Outcome, advise, advise_keeping_all
+from appliance.tools.importer.bad_cells import LISTED_MAX
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import Conflicting, check_conflicts
 from appliance.tools.importer.refusal import FileRefused, Remedy
 from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.importer.table.zones import UTC_ZONE
 
 
@@ -78,6 +80,12 @@ class Adviser(Struct, frozen=True):
                 read_source(one, collected, self.options, self.policy)
         return refusal.explanation()
 
+    def _unread_rows(self, tables: Sequence[TablePlan], tried: ImportOptions) -> list[str]:
+        """Return the data rows that are skipped like titles because of the form of times that is tried."""
+        if (tried.time_format, tried.time_unit) == (self.options.time_format, self.options.time_unit):
+            return []
+        return [row for plan in tables if not plan.channel_number for row in plan.layout.unread_rows]
+
     def _dry_run(self, sources: Sequence[OpenSource], options: ImportOptions) -> Outcome:
         with self._collecting() as first, ExitStack() as buffers:
             summaries = [read_source(one, first, options, self.policy) for one in sources]
@@ -90,9 +98,11 @@ class Adviser(Struct, frozen=True):
             series = collected.present()
             bad = [one for summary in summaries for one in summary.bad if one.count]
             untimed = [plan.untimed for plan in tables if plan.untimed]
+            unread = self._unread_rows(tables, options)
             # What the user's own options leave out is not the advice's loss.
             loses_readings = not self.options.skips_bad_cells and (
                 any(one.count > one.without_reading_count for one in bad)
+                or bool(unread)
                 or bool(untimed and options.skips_bad_cells)
             )
             return Outcome(
@@ -104,11 +114,13 @@ class Adviser(Struct, frozen=True):
                 ),
                 collected.conflicts.total
                 + sum(one.count for one in bad)
+                + len(unread)
                 + sum(count for _, count in untimed),
                 options.zone is UTC_ZONE and any(plan.times.zone_source == "--timezone" for plan in tables),
                 tuple(one for plan in tables for one in plan.remedies),
                 loses_readings,
                 (
+                    *unread[:LISTED_MAX],
                     *(line for one in bad for line in one.listed),
                     *(f"line {line}, numbers without a time" for line, _ in untimed),
                 ),

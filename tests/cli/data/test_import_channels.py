@@ -91,6 +91,10 @@ def _any_blocks(request, monkeypatch):
         ("time,a,Read on,b", days("2020-01", 29, 22, 15, 8, 1), "2020-01-29"),
         ("time,a,Read on,b", days("2024-03", 2, 3, 4), "2024-03-04"),
         ("time,a,Read on,b", days("2024-03", 2, 3, 4, 5, 6, 7), "2024-03-07"),
+        ("time,a,Read at,b", days("2024-03", 11, 12, 13, 14, 15), "2024-03-15"),
+        ("time,a,Measured at,b", [f"{day} 00:30" for day in WEEK], "2024-03-05T00:30"),
+        ("time,a,Odczyt,b", [f"2024-03-1{day} 00:30" for day in range(1, 6)], "2024-03-15"),
+        ("time,a,b date,b", days("2020-01", 1, 2, 3, 4, 5), "2020-01-05"),
         ("time,a,Datum,b", days("2020-01", 1, 2, 3, 4, 5), "2020-01-05"),
         ("time,a,Read on,b", days("2020-01", 1, 8, 8, 22, 29), "2020-01-29"),
         ("time,a,time 2,b", days("2024-03", 2, 3, 3, 5, 6), "2024-03-06"),
@@ -110,6 +114,7 @@ def test_a_second_table_keeps_its_times(tmp_path, header, seconds, last):
         ("Time of max", [f"{day} 1{hour}:00" for hour, day in enumerate(WEEK)]),
         ("End", [f"{day} 10:00" for day in WEEK[:-1]]),
         ("Last strike", ["2024-03-01 10:00", "", "2024-03-03 10:00"]),
+        ("Read at", [f"{day} 10:00" for day in WEEK[:-1]]),
         ("Device clock", [f"2000-01-0{day} 10:00:0{day}" for day in range(1, 6)]),
         ("Due", days("2024-03", 15, 16, 17, 18, 19)),
         ("Record", [f"{year}-03-01" for year in (1990, 1985, 2003, 1999, 2010)]),
@@ -121,7 +126,7 @@ def test_a_note_about_each_row_moves_no_reading(tmp_path, name, seconds):
     assert "2024-03-01T00:00:00Z to" in series
 
 
-@pytest.mark.parametrize("header", ["time,a,time 2,b", "time,a,,Read on,b", "time,a,Read on,b"])
+@pytest.mark.parametrize("header", ["time,a,time 2,b", "time,a,,Read on,b"])
 def test_the_doubtful_dates_of_a_second_table_need_their_order(tmp_path, header):
     lines = beside(header, WEEK, [f"02/{one:02}/2020" for one in (1, 3, 5, 8, 11)])
     with pytest.raises(FileRefused, match="--dates mdy"):
@@ -142,3 +147,9 @@ def test_a_note_is_compared_with_the_times_as_the_options_read_them(tmp_path, fo
 def test_dates_filled_in_ahead_and_totals_end_no_table(tmp_path, end):
     lines = beside("time,a,max at,b", WEEK, [f"{day} 10:30" for day in WEEK])
     assert ":30" not in dry_run(tmp_path, lines + end)[1]
+
+
+def test_doubtful_dates_refuse_no_file_whose_header_shows_one_table(tmp_path):
+    lines = beside("time,a,Read on,b", WEEK, [f"02/{one:02}/2020" for one in (1, 3, 5, 8, 11)])
+    assert "--dates decides that" in dry_run(tmp_path, lines)[0]
+    assert "to 2020-02-11" in dry_run(tmp_path, lines, flags=["--dates=mdy"])[1]

@@ -5,8 +5,9 @@ Invariant: a row that looks like a reading is read, refused, or named in a note.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from appliance.names.from_tags import switch_value
 from appliance.tools.importer.cells import shapes_of
@@ -15,6 +16,9 @@ from appliance.tools.importer.refusal import another_table, quoted
 from appliance.tools.importer.table.blocks import Row
 from appliance.tools.importer.table.number_times import is_epoch
 from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
+
+_ANY_TIME: Final = re.compile(r"\d:\d\d|\d[-./]\d\d?[-./]\d|(?<!\d)(?:19|20)\d\d")
+"""A time of day, a date or a year, in a text of any form."""
 
 
 class _RowProfile(NamedTuple):
@@ -53,12 +57,45 @@ def first_reading(rows: Sequence[Row], header: int) -> int | None:
 def note_left_out(above: Sequence[Row], below: Sequence[Row], separator: str) -> str:
     """Return a note if skipped rows above a table look like whole or truncated data rows, else ""."""
     reading = next((cells for _, cells in below if _profile(cells).times), [])
-    found = [(line, cells) for line, cells in above if is_fragment(cells) or _is_reading(cells, reading)]
+    found = [
+        (line, cells)
+        for line, cells in above
+        if is_fragment(cells) or _is_reading(cells, reading) or _differs_in_time(cells, reading)
+    ]
     if not found:
         return ""
     line, cells = found[0]
     more = f"; so are {len(found) - 1} more" if len(found) > 1 else ""
     return f"line {line} is left out because it does not fit the table: {quoted(separator.join(cells))}{more}"
+
+
+def unread_rows(above: Sequence[Row], below: Sequence[Row], separator: str) -> tuple[str, ...]:
+    """Describe each skipped row above a table that is like its data rows, but for the form of its time."""
+    reading = next((cells for _, cells in below if _profile(cells).times), [])
+    return tuple(
+        f"line {line}, {quoted(separator.join(cells))} has its time in another form"
+        for line, cells in above
+        if _differs_in_time(cells, reading)
+    )
+
+
+def _differs_in_time(cells: Sequence[str], reading: Sequence[str]) -> bool:
+    if len(cells) != len(reading) or cells[0].startswith("#"):
+        return False
+    time_index = _profile(reading).times[0][0]
+    return may_hold_time(cells[time_index]) and has_number([*cells[:time_index], *cells[time_index + 1 :]])
+
+
+def may_hold_time(text: str) -> bool:
+    return _ANY_TIME.search(text) is not None
+
+
+def has_number(cells: list[str]) -> bool:
+    return bool(cells) and any(value_shape(shape).kind is Kind.NUMBER for shape in shapes_of(cells))
+
+
+def title_text(cells: Sequence[str]) -> str:
+    return ",".join(filter(None, cells))
 
 
 def is_title(cells: Sequence[str]) -> bool:

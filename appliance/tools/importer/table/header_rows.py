@@ -21,6 +21,8 @@ TIME_WORDS: Final = frozenset(_TIME_WORDS_TEXT.split())
 _ALSO_TITLES: Final = frozenset(("created", "updated", "changed", "recorded", "measured"))
 """Words of times that may as well describe the whole file, as in `Date created`."""
 
+_MEASURING_WORDS: Final = frozenset(("read", "reading", "measured", "sampled", "abgelesen", "gemessen"))
+
 _WORDS: Final = re.compile(r"[^\W\d_]+")
 _CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 _DATE_FORMAT: Final = re.compile(r"yyyy|mm[-./]yy", re.IGNORECASE)
@@ -47,6 +49,17 @@ def names_time(name: str) -> bool:
 def is_plain_time_name(name: str) -> bool:
     """Return whether a name says that its column holds times, and not of what: `Date`, but not `Date created`."""
     return names_time(name) and words_of(name) <= TIME_WORDS - _ALSO_TITLES
+
+
+def names_time_of_reading(name: str) -> bool:
+    """Return whether a name says that readings were taken at its times: `Read at`, but not `Last read`."""
+    words = words_of(name)
+    return bool(words & _MEASURING_WORDS) and words <= _MEASURING_WORDS | TIME_WORDS | {
+        "at",
+        "on",
+        "of",
+        "am",
+    }
 
 
 def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:

@@ -20,10 +20,13 @@ from appliance.tools.importer.numbers import Kind, value_shape
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table.above_header import (
     first_reading,
+    has_number,
     has_time,
     is_fragment,
     is_title,
     note_left_out,
+    title_text,
+    unread_rows,
 )
 from appliance.tools.importer.table.blocks import Row, read_rows
 from appliance.tools.importer.table.header_rows import (
@@ -114,6 +117,12 @@ class Layout(Struct, frozen=True):
     header_width: int = 0
     """The number of cells in the header's line, with the empty ones at its end."""
 
+    titles: frozenset[str] = frozenset()
+    """The texts of the skipped rows around the header."""
+
+    unread_rows: tuple[str, ...] = ()
+    """Descriptions of those rows above the table that hold readings."""
+
     def __post_init__(self) -> None:
         if len(self.names) > COLUMNS_MAX:
             raise FileRefused(f"it has {len(self.names)} columns, more than a cluster has series")
@@ -162,9 +171,13 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
         layout = _with_chosen_header(filled, separator, options) or layout
     skipped = [row for row in filled if row[0] <= layout.skipped_lines and row[0] != layout.header_line]
     above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
+    # A data row whose time cannot be read may even have been taken for the header.
+    not_read = [row for row in filled if row[0] <= layout.skipped_lines]
     return replace(
         layout,
         header_width=len(dict(filled).get(layout.header_line, ())),
+        titles=frozenset(title_text(cells) for _, cells in skipped),
+        unread_rows=unread_rows(not_read, filled[len(not_read) :], separator),
         stated_zone=find_stated_zone(above, skipped[len(above) :]),
         note=layout.note or note_left_out(above, filled[len(above) :], separator),
     )
@@ -179,7 +192,7 @@ def _instead_of_legend(rows: Sequence[Row], found: Layout, options: ImportOption
         if (
             line > found.skipped_lines
             and (has_time(reading) or any(map(_DATE_IN_DIGITS.fullmatch, reading)))
-            and _has_number(reading)
+            and has_number(reading)
             and not is_title(reading)
         ):
             break
@@ -188,11 +201,11 @@ def _instead_of_legend(rows: Sequence[Row], found: Layout, options: ImportOption
 
     def fits(names: Sequence[str]) -> bool:
         has_chosen = not options.time_column or bool(options.time_columns(names))
-        return has_chosen and not _has_number(reading[len(names) :])
+        return has_chosen and not has_number(reading[len(names) :])
 
     for index in () if fits(found.names) else range(first - 1, max(first - TITLES_MAX, -1), -1):
         names = _trimmed(rows[index][1])
-        if names[0] and fits(names) and _names_columns(names, reading) and not _has_number(list(names)):
+        if names[0] and fits(names) and _names_columns(names, reading) and not has_number(list(names)):
             return _with_header(rows, index, found.separator)
     return None
 
@@ -370,7 +383,7 @@ def _without_header(filled: Sequence[Row], separator: str, options: ImportOption
     for index, (_, cells) in enumerate(filled):
         times = [time_shape(shape) for shape in shapes_of(cells)]
         # A date in words is a title unless the row also has a number.
-        if any(one and (not one.month or _has_number(cells)) for one in times) and not is_title(cells):
+        if any(one and (not one.month or has_number(cells)) for one in times) and not is_title(cells):
             first = index
             while times[0] and first and is_epoch(filled[first - 1][1][0]):
                 first -= 1
@@ -394,10 +407,6 @@ def _is_number_time(cell: str, unit: str) -> bool:
         return is_epoch(cell)
     is_number = unit and NUMBER_SHAPE.fullmatch(shapes_of([cell])[0])
     return bool(is_number and read_number_times([cell], unit).is_good[0])
-
-
-def _has_number(cells: list[str]) -> bool:
-    return bool(cells) and any(value_shape(shape).kind is Kind.NUMBER for shape in shapes_of(cells))
 
 
 def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_index: int | None) -> Layout:

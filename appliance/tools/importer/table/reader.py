@@ -19,7 +19,15 @@ from msgspec.structs import replace
 from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
-from appliance.tools.importer.refusal import ON_OFF, FileRefused, NoTable, Remedy, Unreadable, quoted
+from appliance.tools.importer.refusal import (
+    ON_OFF,
+    SKIP_BAD,
+    FileRefused,
+    NoTable,
+    Remedy,
+    Unreadable,
+    quoted,
+)
 from appliance.tools.importer.table.blocks import Block, read_blocks
 from appliance.tools.importer.table.channels.by_header import FoundTables, UnfitTimes
 from appliance.tools.importer.table.columns import check_named_columns
@@ -230,6 +238,26 @@ class _TableReader:
         self._cut_note = ""
 
     def read(self) -> TableReport:
+        """Convert the file into the import. A second table is named in the notes, or in the refusal."""
+        try:
+            report = self._convert()
+        except Unreadable as error:
+            if SKIP_BAD not in error.remedies or not (second := self._second_table()):
+                raise
+            # Skipping the title would merge the tables.
+            raise Unreadable(
+                f"{error}; {second}: make a file of each, or delete the title if both are of one device",
+                *(one for one in error.remedies if one is not SKIP_BAD),
+            ) from None
+        if second := self._second_table():
+            note = f"warning: {second}, and is merged with the first: if it is another device's, make a file of each"
+            return replace(report, notes=(*report.notes, note))
+        return report
+
+    def _second_table(self) -> str:
+        return next(filter(None, (one.stacked.found for one in self._surveys.values())), "")
+
+    def _convert(self) -> TableReport:
         """Convert the file into the import, and do so again if the whole file contradicts the plan from its first
         block.
         """
@@ -258,7 +286,8 @@ class _TableReader:
             tuple(one for plan in plans.values() for one in plan.channels or (plan,)),
             self._encoding,
             sum(one.row_count for one in converters),
-            first.rows_above + sum(survey.rows_left_out for survey in self._surveys.values()),
+            max(first.rows_above - len(first.unread_rows), 0)
+            + sum(survey.rows_left_out for survey in self._surveys.values()),
             self._zero_count,
             conversion.bad,
             tuple(one.bad_times for one in converters if isinstance(one, ChannelConverter)),

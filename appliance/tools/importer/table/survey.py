@@ -43,10 +43,11 @@ from appliance.tools.importer.table.columns import (
     split_columns,
 )
 from appliance.tools.importer.table.date_order import DateEvidence
-from appliance.tools.importer.table.header_rows import is_plain_time_name, names_time, units_in, words_of
+from appliance.tools.importer.table.header_rows import names_time, units_in, words_of
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ChannelKey, ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
+from appliance.tools.importer.table.stacked import StackedTables
 from appliance.tools.importer.table.time_plan import (
     END_TIMES,
     TimePlan,
@@ -162,6 +163,7 @@ class Survey:
         self.rows_left_out = 0
         """The number of rows without readings: titles, comments, units, totals."""
 
+        self.stacked = StackedTables(layout)
         self._layout = layout
         self._names = frozenset(layout.repeated_names or layout.names)
         self._options = options
@@ -197,6 +199,7 @@ class Survey:
         if not self._time_columns:
             whole = block.at(range(block.row_count - 1)) if is_unfinished and block.row_count > 1 else block
             self._find_times(whole)
+        self.stacked.add(block, self._time_columns[0])
         for further in self._further.values():
             further.add(block)
         if self._layout.form is TableForm.PLAIN:
@@ -326,8 +329,7 @@ class Survey:
         if keys := frozenset(
             (names, one.times)
             for one, further in self._further.items()
-            if one not in self._channels
-            and further.shows_table(times, has_plain_name=is_plain_time_name(names[one.times[0]]))
+            if one not in self._channels and further.shows_table(times, names)
         ):
             raise FoundTables(keys)
 
@@ -361,7 +363,8 @@ class Survey:
                     self._layout, self._stats, channel.times, whole.times, order, self._options
                 )
             except FileRefused as refusal:
-                if not may_be_note:
+                # Releases took the files whose header shows no second table.
+                if not may_be_note and (self._layout.names, channel.times) not in self._options.table_times:
                     raise
                 unfit[self._layout.names, channel.times] = refusal
                 continue

@@ -1,11 +1,12 @@
 """Judges by the rows whether a further column of times is that of another table, or a note about each row.
 
-A note depends on its row: it ends with the rows, and lies near their times (`Time of max`), at a fixed distance from
-them (`Due`, a wrong clock), stands still (`Calibrated`) or has no order (`Date of record`). A table does none of that.
+A note depends on its row: it ends with the rows, and lies near their times (`Time of max`), whole days or years from
+them (`Due`, an unset clock), stands still (`Calibrated`) or has no order (`Date of record`). A table does none of that.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -16,6 +17,12 @@ from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tools.importer.cells import group_by_shape, has_digit
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.channels.by_header import Channel, TimeColumns
+from appliance.tools.importer.table.header_rows import (
+    TIME_WORDS,
+    is_plain_time_name,
+    names_time_of_reading,
+    words_of,
+)
 from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, WALL_UNITS, read_number_times
 from appliance.tools.importer.table.time_plan import TimePlan
 from appliance.tools.importer.table.twin_times import ROUNDING_S, SAMPLE_ROWS
@@ -52,6 +59,7 @@ class FurtherTimes:
         """The rows after the last common one that only the channel fills, and those that it leaves empty."""
 
         self._has_holes = False
+        self._misses_a_row = False
 
     def add(self, block: Block) -> None:
         """Take the next block, with its rows that lack an own time. A second pass over the file adds nothing."""
@@ -60,6 +68,7 @@ class FurtherTimes:
         self._last_line = block.lines[-1]
         has_own = _with_digits(block, self._own[0])
         has_further = _with_digits(block, self._channel.times[-1])
+        self._misses_a_row |= bool((has_own & ~has_further).any())
         common = np.flatnonzero(has_own & has_further)
         self._sample(block, common)
         lone = np.flatnonzero(has_own != has_further)
@@ -89,22 +98,25 @@ class FurtherTimes:
         """Return whether the rows speak against a header that makes a channel of these times, as for `Sunrise`."""
         return self._stands_still() and not self._ends_apart() and not self._is_far(plan)
 
-    def shows_table(self, plan: TimePlan, *, has_plain_name: bool) -> bool:
-        """Return whether the rows show a table where the header does not. A plain name is one like `Date`."""
+    def shows_table(self, plan: TimePlan, names: Sequence[str]) -> bool:
+        """Return whether the rows show a table where the header `names` alone does not."""
         if self._stands_still():
             return False
         if self._ends_apart():
             return True
-        if not self._is_far(plan):
+        further = self._further_seconds(plan).values()
+        steps = (_known(np.diff(one)) for one in further)
+        if not any((one >= 0).all() or (one <= 0).all() for one in steps):
             return False
-        further = self._further_seconds(plan)
-        # Two clocks of one row may differ in their summer time.
-        slack_s = HOUR_NS // SECOND_NS + ROUNDING_S
+        name = names[self._channel.times[0]]
+        if not self._is_far(plan):
+            return names_time_of_reading(name) and not (self._repeat_count or self._misses_a_row)
+        # As in `Gas date,Gas`.
+        is_named_after_values = words_of(name) - TIME_WORDS == words_of(names[min(self._channel.members)])
+        if is_plain_time_name(name) or names_time_of_reading(name) or is_named_after_values:
+            return True
         own = self._own_seconds(plan)
-        keeps_pace = any(np.ptp(_known(one - own)) <= slack_s for one in further.values())
-        steps = (_known(np.diff(one)) for one in further.values())
-        is_sorted = any((one >= 0).all() or (one <= 0).all() for one in steps)
-        return is_sorted and (has_plain_name or not keeps_pace)
+        return not any(_is_offset_of_note(_known(one - own)) for one in further)
 
     def order_by_rows(self, plan: TimePlan) -> str:
         """Return the order that puts the further dates within a day of their rows, or ""."""
@@ -144,6 +156,17 @@ class FurtherTimes:
         parsed = {order: _seconds(cells, replace(plan, order=order, unit=unit)) for order in DATE_ORDERS}
         fewest = min(np.isnan(one).sum() for one in parsed.values())
         return {order: one for order, one in parsed.items() if np.isnan(one).sum() == fewest}
+
+
+def _is_offset_of_note(offsets_s: NDArray[np.float64]) -> bool:
+    """Return whether times stay whole days from their rows, as a deadline does, or years, as an unset clock does.
+
+    A fixed distance alone says nothing: two tables with the same interval have one too.
+    """
+    # Two clocks of one row may differ in their summer time.
+    if np.ptp(offsets_s) > HOUR_NS // SECOND_NS + ROUNDING_S:
+        return False
+    return bool((offsets_s % _DAY_S == 0).any() or np.abs(offsets_s).min() > 365 * _DAY_S)
 
 
 def _with_digits(block: Block, index: int) -> NDArray[np.bool_]:
