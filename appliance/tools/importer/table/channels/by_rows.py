@@ -1,7 +1,7 @@
 """Judges by the rows whether a further column of times is that of another table, or a note about each row.
 
-A note depends on its row: it ends with the rows, and lies near their times (`Time of max`), whole days or years from
-them (`Due`, an unset clock), stands still (`Calibrated`) or has no order (`Date of record`). A table does none of that.
+Only readings below the last row prove a table. A note can lie anywhere (`Time of max`, `Due`, an unset clock), so
+otherwise the column's name must say that it dates readings, and its rows must not speak against that.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.tools.importer.cells import group_by_shape, has_digit
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.channels.by_header import Channel, TimeColumns
@@ -25,7 +25,7 @@ from appliance.tools.importer.table.header_rows import (
 )
 from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, WALL_UNITS, read_number_times
 from appliance.tools.importer.table.time_plan import TimePlan
-from appliance.tools.importer.table.twin_times import ROUNDING_S, SAMPLE_ROWS
+from appliance.tools.importer.table.twin_times import SAMPLE_ROWS
 from appliance.tools.importer.table.written_times import DATE_ORDERS, read_seconds, read_times
 from appliance.tools.importer.time_format import formatted_shape
 
@@ -102,21 +102,22 @@ class FurtherTimes:
         """Return whether the rows show a table where the header `names` alone does not."""
         if self._stands_still():
             return False
-        if self._ends_apart():
+        if self._longer_count:
             return True
-        further = self._further_seconds(plan).values()
-        steps = (_known(np.diff(one)) for one in further)
-        if not any((one >= 0).all() or (one <= 0).all() for one in steps):
-            return False
         name = names[self._channel.times[0]]
-        if not self._is_far(plan):
-            return names_time_of_reading(name) and not (self._repeat_count or self._misses_a_row)
         # As in `Gas date,Gas`.
         is_named_after_values = words_of(name) - TIME_WORDS == words_of(names[min(self._channel.members)])
-        if is_plain_time_name(name) or names_time_of_reading(name) or is_named_after_values:
-            return True
-        own = self._own_seconds(plan)
-        return not any(_is_offset_of_note(_known(one - own)) for one in further)
+        if self._is_far(plan):
+            is_named = is_plain_time_name(name) or names_time_of_reading(name) or is_named_after_values
+            return is_named and (self._ends_apart() or self._is_sorted(plan))
+        if self._ends_apart():
+            return is_plain_time_name(name) or names_time_of_reading(name)
+        is_whole = not (self._repeat_count or self._misses_a_row)
+        return names_time_of_reading(name) and is_whole and self._is_sorted(plan)
+
+    def _is_sorted(self, plan: TimePlan) -> bool:
+        steps = (_known(np.diff(one)) for one in self._further_seconds(plan).values())
+        return any((one >= 0).all() or (one <= 0).all() for one in steps)
 
     def order_by_rows(self, plan: TimePlan) -> str:
         """Return the order that puts the further dates within a day of their rows, or ""."""
@@ -156,17 +157,6 @@ class FurtherTimes:
         parsed = {order: _seconds(cells, replace(plan, order=order, unit=unit)) for order in DATE_ORDERS}
         fewest = min(np.isnan(one).sum() for one in parsed.values())
         return {order: one for order, one in parsed.items() if np.isnan(one).sum() == fewest}
-
-
-def _is_offset_of_note(offsets_s: NDArray[np.float64]) -> bool:
-    """Return whether times stay whole days from their rows, as a deadline does, or years, as an unset clock does.
-
-    A fixed distance alone says nothing: two tables with the same interval have one too.
-    """
-    # Two clocks of one row may differ in their summer time.
-    if np.ptp(offsets_s) > HOUR_NS // SECOND_NS + ROUNDING_S:
-        return False
-    return bool((offsets_s % _DAY_S == 0).any() or np.abs(offsets_s).min() > 365 * _DAY_S)
 
 
 def _with_digits(block: Block, index: int) -> NDArray[np.bool_]:
