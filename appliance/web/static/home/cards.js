@@ -17,6 +17,9 @@ import { RowWarning, Newest, useRow } from "./rows.js";
  * @typedef {{ row: Row, children: Children }} ValueProps the children stand at the end of the row
  */
 
+/** The age from which a tile shows it. The node calls a sensor silent only if that is certain. */
+const AGE_SHOWN_MS = 600e3;
+
 /**
  * The first pattern that fits the class of a device's main value, or else its unit or its metric, gives the icon.
  * @type {[string, RegExp][]}
@@ -78,9 +81,9 @@ export function ValueRow({ row, children }) {
 
 /**
  * Show the top of a card: icon, heading, and one value in large type.
- * @param {ValueProps & { heading: Children, label?: string }} props
+ * @param {ValueProps & { heading: Children, label?: string, age?: Children }} props
  */
-function MainValue({ row, heading, label, children }) {
+function MainValue({ row, heading, label, age, children }) {
   const { curve, warning, attributes } = useRow(row, { look: "first", countsToday: true });
   const { amount, note } = figuresOf(row);
   const icon = iconOf(row);
@@ -92,7 +95,7 @@ function MainValue({ row, heading, label, children }) {
       <a class="whole" href=${chartLink(keyOf(row))} data-key=${`chart ${keyOf(row)}`}>
         ${amount} <span class=${label ? "of" : "sr"}>${breakable(label || row.title)}</span>
       </a>
-      ${note}<${RowWarning} warning=${warning} />
+      ${note}${!warning && age}<${RowWarning} warning=${warning} />
     </span>
     <${Curve} row=${row} curve=${curve} />
     ${children}
@@ -116,10 +119,12 @@ export function DeviceCard({ card, now_ms, onOpen, onChange }) {
   const judged = [first, ...others.filter((row) => row.text === undefined)];
   const isSilent = judged.every((row) => row.silence);
   const heading = html`<h3 id=${id}>${breakable(name)}</h3>`;
+  const age_ms = now_ms - (card.heard_ms ?? now_ms);
+  const age = age_ms > AGE_SHOWN_MS && html`<span class="note age">${format.age(age_ms)} ago</span>`;
   const more = more_count ? { title: `${format.count(more_count)} more` } : {};
   const values = others.map((row) => html`<${ValueRow} key=${keyOf(row)} row=${row} />`);
   return html`<section class=${classes("card group", isSilent && "silent")} aria-labelledby=${id}>
-    <${MainValue} row=${first} heading=${heading} label=${first.title === name ? "" : first.name}>
+    <${MainValue} row=${first} heading=${heading} age=${age} label=${first.title === name ? "" : first.name}>
       <${MoreButton} aria-label=${`All of ${name}`} data-key=${device} onClick=${onOpen} ...${more} />
     <//>
     ${values.length > 0 && html`<ul class="values">${values}</ul>`}
