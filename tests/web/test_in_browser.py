@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import time
 import subprocess
 import sys
 
@@ -86,6 +87,14 @@ def test_home_shows_the_house_and_renames_a_device(tour):
         field(page, "Name").fill("Galley")
         save(page)
         expect(card_of(page, "Galley")).to_contain_text("°C")
+
+
+def test_home_shows_the_age_of_a_value_whose_silence_is_in_doubt(tour):
+    hour = int(time.time()) // 3600 - 480_000
+    write_hourly(tour, "gauge", "pressure", {hour - 5: 5.0, hour - 3: 5.1})
+    with tour.owner_page("#/home", "phone") as page:
+        expect(card_of(page, "gauge").locator(".age")).to_contain_text("h ago")
+    tour.command("series", "delete", "gauge", "pressure", "--yes")
 
 
 @pytest.mark.long
