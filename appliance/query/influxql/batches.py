@@ -6,11 +6,15 @@ Invariant: only what the next batch needs is kept, and its memory is reserved. T
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Self
 
 import numpy as np
 
+from appliance.limits import MIB
+from appliance.node.budget import OverBudget
 from appliance.query.aggregates import AggregateContext, Cells
+from appliance.query.influxql import costs
 from appliance.query.influxql.evaluation import Workspace
 from appliance.query.influxql.functions import Aggregate, Transform
 from appliance.query.influxql.lexer import UnfitStatement
@@ -61,6 +65,18 @@ def merged(parts: list[Points], workspace: Workspace) -> Points:
 
 def _merge_bytes(parts: list[Points]) -> int:
     return sum(part.size_bytes + len(part) * WORK_BYTES for part in parts)
+
+
+@contextmanager
+def _advising_shorter_windows() -> Iterator[None]:
+    """Reword a refusal of memory, because a shorter range makes no window smaller."""
+    try:
+        yield
+    except OverBudget:
+        raise OverBudget(
+            f"the readings of one window need more than {costs.MEMORY_BYTES // MIB} MiB of memory, which holds "
+            "about 500000 in all groups; take shorter windows with GROUP BY time, or fewer series"
+        ) from None
 
 
 def transformed(
@@ -120,20 +136,26 @@ class Reduction:
         with PointBuffer(self._workspace) as results, PointBuffer(self._workspace) as waiting:
             for batch in batches:
                 # Merging will need this memory. So a window that is too large is refused before all is read.
-                with self._workspace.budget.reservation() as memory:
+                with _advising_shorter_windows(), self._workspace.budget.reservation() as memory:
                     memory.add(_merge_bytes(waiting.parts))
-                waiting.add(batch)
                 newest = batch.times.min() if self._workspace.is_descending else batch.times.max()
                 window = int(starts_of(np.array([newest]))[0])
-                if open_window not in {None, window}:
-                    points = waiting.merged()
-                    is_open = starts_of(points.times) == window
-                    results.add(self._reduced(points[~is_open], self._function.reduce))
-                    waiting.replace(points[is_open])
+                if open_window in {None, window}:
+                    waiting.add(batch)
+                else:
+                    is_open = starts_of(batch.times) == window
+                    waiting.add(batch[~is_open])
+                    results.add(self._of_whole_windows(waiting))
+                    waiting.replace(batch[is_open])
                 open_window = window
             if waiting.count:
-                results.add(self._reduced(waiting.merged(), self._function.reduce))
+                results.add(self._of_whole_windows(waiting))
             return results.merged()
+
+    def _of_whole_windows(self, waiting: PointBuffer) -> Points:
+        with _advising_shorter_windows():
+            points = waiting.merged()
+        return self._reduced(points, self._function.reduce)
 
     def _reduced(self, points: Points, reduce: Callable[[Cells], Points]) -> Points:
         with self._workspace.budget.reservation() as memory:

@@ -219,6 +219,8 @@ class StoredInput:
                 memory.add(size_bytes(count) + count * WORK_BYTES)
                 readings = {name: self._readings(name, pieces.pop(name), rows) for name in fields}
                 if len(points := rows.joined(readings, wanted, names, memory.add)):
+                    # The join is done, and the caller reserves for its own work.
+                    memory.add(-count * WORK_BYTES)
                     yield points
                 # Otherwise they would stay beside the next batch, without a reservation.
                 del readings, points

@@ -9,6 +9,7 @@ import tracemalloc
 import pytest
 
 from appliance.limits import BLOCK_READINGS_MAX, MIB
+from appliance.node import budget
 from appliance.query.influxql import costs, show, stored
 from appliance.state.corrections import add_correction
 from tests.query.influxql.server import Server, count_readings
@@ -96,6 +97,22 @@ async def test_a_window_that_cannot_be_merged_is_refused_before_it_fills_the_mem
     counts = count_readings(monkeypatch)
     assert "MiB of memory" in await server.tables("SELECT median(value) FROM t")
     assert sum(count for count in counts if count <= stored.BATCH_READINGS) < 20_000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", ["ASC", "DESC"])
+async def test_each_of_several_windows_may_have_the_documented_size(server, monkeypatch, order: str) -> None:
+    scale = 64
+    monkeypatch.setattr(costs, "MEMORY_BYTES", costs.MEMORY_BYTES // scale)
+    monkeypatch.setattr(budget, "UNPOOLED_BYTES", budget.UNPOOLED_BYTES // scale)
+    monkeypatch.setattr(stored, "BATCH_READINGS", stored.BATCH_READINGS // scale)
+    server = Server(server.node)
+    size = 500_000 // scale
+    await server.write_ones("a", "t", range(4 * size))
+    query = f"SELECT stddev(value) FROM t WHERE time < {4 * size}s GROUP BY time({{}}s) ORDER BY time {order}"
+    assert sorted(await server.rows(query.format(size))) == [[at * size, 0] for at in range(4)]
+    for wider in (size * 5 // 4, size * 4):
+        assert "take shorter windows" in await server.tables(query.format(wider))
 
 
 async def test_too_many_rows_to_fill_are_refused_before_all_are_read(server, monkeypatch) -> None:
