@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from copy import copy
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct
@@ -21,10 +22,11 @@ from appliance.names.globs import matcher
 from appliance.node.alarms.wording import Wordings
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
+from appliance.state.alarms.episodes import Episode
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.series import Value
-from appliance.state.alarms.texts import Wording
+from appliance.state.alarms.texts import Wording, sentence
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.views.names import Name
 from appliance.web.views.values import as_json_number, certain_silence, message_json
@@ -176,10 +178,24 @@ async def ringing_alarms(request: Request) -> RingingAlarms:
     )
 
 
+class _PageListing(AlarmListing):
+    """Words episodes without the times in UTC that notifications have. The page shows them in the reader's zone."""
+
+    def _episode(self, events: Episode) -> alarm_pb2.AlarmEpisode:
+        message = super()._episode(events)
+        first, last = copy(events[0]), copy(events[-1])
+        first.changed_time = last.changed_time = 0
+        wording = self._wordings.of_event(first)
+        message.text = sentence(first, wording)
+        if not (last.ringing or last.withdrawal):
+            message.end_text = sentence(last, wording)
+        return message
+
+
 async def get_alarms(request: Request) -> AlarmsAnswer:
     """Answer GET /api/v1/alarms."""
     node: AnyNode = request.app.state.node
-    listing = AlarmListing(node.state, node.elapsed_ns(), silent=node.silence_warning)
+    listing = _PageListing(node.state, node.elapsed_ns(), silent=node.silence_warning)
     return AlarmsAnswer(
         alarms=[await _shown(node, listing, one) async for one in listing.alarms()],
         targets=[message_json(one) for one in listing.targets()],

@@ -12,6 +12,7 @@ import { linkTo } from "./ringing.js";
 const SHOWN = 10;
 const NODES = "[nodes]";
 const MARGIN_MS_MIN = 1800e3;
+const MINUTE_MS = 60e3;
 
 /** @param {{ episodes: Proto.AlarmEpisode[] }} props */
 export function History({ episodes }) {
@@ -42,6 +43,7 @@ function line(episode) {
     <p>${hasChart && begin ? "When it fired: " : ""}${unbroken(text)}</p>
     ${ending && ending !== text && html`<p class="muted">${unbroken(ending)}</p>`}
     <p class="hint">
+      ${otherTime(episode, isOfReadings)}
       ${told.length ? told : "Nobody was notified. "}
       ${reminders > 0 && `${format.counted(reminders, "reminder")}. `}
       ${episode.quiet && "Began in quiet hours. "}
@@ -60,7 +62,17 @@ function timesOf(episode) {
   const [bad, good] = [episode.bad_from_unix_nano, episode.good_from_unix_nano].map(millisecondsOf);
   if (bad && (good || episode.ringing)) return { begin: bad, end: good, isOfReadings: true };
   const [begin, end] = [episode.began_unix_nano, episode.ended_unix_nano].map(millisecondsOf);
-  return { begin, end, isOfReadings: false };
+  return { begin, end: begin ? end : good || end, isOfReadings: false };
+}
+
+/**
+ * If an alarm fired well after its readings turned bad, as for a backlog, return the time that the heading lacks.
+ * @param {Proto.AlarmEpisode} episode @param {boolean} isOfReadings
+ */
+function otherTime(episode, isOfReadings) {
+  const [bad, fired] = [episode.bad_from_unix_nano, episode.began_unix_nano].map(millisecondsOf);
+  if (!bad || fired - bad < MINUTE_MS) return "";
+  return isOfReadings ? `Fired ${format.when(fired)}. ` : `Began ${format.when(bad)}. `;
 }
 
 /**
