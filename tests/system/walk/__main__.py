@@ -57,12 +57,12 @@ class Walk:
         phone = self._phone
         phone.go("Settings")
         phone.tap("Show the line to join")
-        line = phone.value("If it is installed already").inner_text()
+        line = phone.value("On a new Pi").inner_text()
         phone.shoot("settings")
         for install, join in zip(step.commands[::2], step.commands[1::2], strict=True):
             assert plain(line) == plain(join.text), line
             if self._uses_script and join.host == PIS[-1]:
-                by_script = phone.value("On a new Pi").inner_text()
+                by_script = phone.value("Or from the sources").inner_text()
                 self._type(Command(join.host, by_script, (*join.expected, LEFT_OUT)))
             else:
                 self._type(install)

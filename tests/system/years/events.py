@@ -234,7 +234,7 @@ class Years:
         owner.hears("Node pi-2 has not answered")
         self._page.locator(".cluster-line").tap()
         owner.tap("Replace pi-2")
-        line = self._phone.value("On a new Pi").inner_text()
+        line = self._phone.value("Or from the sources").inner_text()
         self._phone.shoot("replace")
         self._phone.tap("Done")
         owner.type(self._house.new_pi("pi-2", is_installed=False), line)
@@ -346,7 +346,7 @@ class Years:
         self._phone.go("Home")
         self._phone.go("Settings")
         self._owner.tap("Show the line to join")
-        return self._phone.value("If it is installed already").inner_text()
+        return self._phone.value("On a new Pi").inner_text()
 
     def _join(self, name: str) -> str:
         pi = self._house.new_pi(name)

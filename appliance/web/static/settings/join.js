@@ -81,9 +81,10 @@ export function joinLines({ host, invite, expires_unix_nano, copy, replaced_name
   const hint = replaced_name
     ? `It is good until ${end}. The new machine may have the old one's host name and address.`
     : `It is good for ${copy ? "one replica" : "two Pis"}, until ${end}. Give each machine its own host name first.`;
-  return html`<${Copyable} label="On a new Pi, with Raftberry in ~/raftberry"
-    text=${shellCommand("sudo raftberry/script/install", [], ["--join", host, invite])} />
-    <${Copyable} label="If it is installed already" text=${shellCommand("sudo raftberry join", [host, invite])} />
+  return html`<${Copyable} label="On a new Pi, once the packages are installed"
+      text=${shellCommand("sudo raftberry join", [host, invite])} />
+    <${Copyable} label="Or from the sources, in ~/raftberry"
+      text=${shellCommand("sudo raftberry/script/install", [], ["--join", host, invite])} />
     ${copy && html`<${Copyable} label="As a container, in raftberry/packaging/container" text=${forContainer} />`}
     <p class="hint">${hint}</p>`;
 }
