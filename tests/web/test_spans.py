@@ -76,3 +76,11 @@ def test_the_width_of_bars_fits_the_span(tmp_path: Path) -> None:
         const asked = [[1], [24], [168], [8766], [168, "hour"], [8766, "hour"], [24, "month"], [1e6]];
         const answer = () => asked.map(([hours, wanted]) => fittingBars(hours * 3600e3, wanted));"""
     assert run_script(tmp_path, script) == ["", "hour", "day", "month", "hour", "month", "hour", ""]
+
+
+def test_a_chart_opens_on_all_that_the_curve_of_a_fast_sensor_shows(tmp_path: Path) -> None:
+    script = """import { filledSpan } from "./chart/first-span.js";
+        const row = (time_ms) => ({ kind: "measurement", first_time_ms: 0, time_ms, reading_count: time_ms / 10 });
+        const hours = ([last, now]) => filledSpan([row(last * 3600e3)], now * 3600e3) / 3600e3;
+        const answer = () => [[0.1, 0.1], [0.9, 1.2], [20, 20], [900, 900]].map(hours);"""
+    assert run_script(tmp_path, script) == [0.25, 6, 24, 24]

@@ -4,8 +4,8 @@ import { SPANS } from "./spans.js";
 
 const DAY_MS = 86400e3;
 const READINGS_WANTED = 60;
-// Days say more about a meter than minutes do, and a day more about a door.
-const SPAN_OF_KIND = { measurement: 0, meter: 7 * DAY_MS, state: DAY_MS };
+// A chart shows at least the day of the small curve that leads to it. A meter needs several days to compare.
+const SPAN_OF_KIND = { measurement: DAY_MS, meter: 7 * DAY_MS, state: DAY_MS };
 
 /**
  * Return the shortest of SPANS that the readings fill up to now, or 0.
@@ -15,7 +15,7 @@ export function filledSpan(rows, now) {
   const least = Math.max(
     ...rows.map(({ kind, time_ms = now, first_time_ms, reading_count }) => {
       const usual = (time_ms - first_time_ms) / Math.max(reading_count - 1, 1);
-      const telling = Math.min(SPAN_OF_KIND[kind] ?? 0, time_ms - first_time_ms);
+      const telling = Math.min(SPAN_OF_KIND[kind] ?? 0, now - first_time_ms);
       return Math.max(READINGS_WANTED * usual, 2 * (now - time_ms), telling);
     }),
   );
