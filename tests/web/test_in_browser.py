@@ -405,20 +405,27 @@ def test_the_sdks_program_runs_as_it_is_shown(tour, tmp_path):
 
 
 def test_chart_leads_from_its_maximum_to_the_readings_in_a_file(tour):
-    write_hourly(tour, "boiler", "bar", dict.fromkeys(range(2_000), 3.1) | {700: 8.45})
+    write_hourly(tour, "boiler", "bar", dict.fromkeys(range(12_000), 3.1) | {700: 8.45})
 
     def rows() -> list[str]:
         with page.expect_download() as download:
             press(page, "Download CSV")
         return [line.partition(",")[2] for line in download.value.path().read_text().splitlines()]
 
-    with tour.owner_page(route("boiler\nbar", span=2_000 * 3_600_000, end=482_000 * 3_600_000)) as page:
-        assert "4.883333333,3.1,8.45" in rows()
+    address = route("boiler\nbar", span=12_000 * 3_600_000, end=492_000 * 3_600_000)
+    with tour.owner_page(address, "phone") as page:
+        keep_toasts(page)
+        assert "3.545833333,3.1,8.45" in rows()
+        expect(page.locator(".toast")).to_contain_text("means and extremes")
         span = page.locator(".plot-head h2")
         whole = span.inner_text()
-        page.get_by_title("Zoom in on the maximum").click()
+        page.route("**/api/v1/chart?*", lambda _: None)
+        page.get_by_title("Zoom in on the maximum").press("Enter")
+        expect(page.get_by_text("Loading …")).to_be_visible()
+        page.unroute("**/api/v1/chart?*")
+        expect(page.get_by_text("Loading …")).to_be_hidden()
         expect(span).not_to_have_text(whole)
-        assert rows()[1:] == ["3.1"] * 250 + ["8.45"] + ["3.1"] * 249
+        assert rows()[1:] == ["3.1"] * 350 + ["8.45"] + ["3.1"] * 349
 
 
 def test_settings_adds_an_mqtt_user(tour):

@@ -1,7 +1,8 @@
 """Answers requests for the points of a chart, and for the bars of a meter.
 
-Invariant: an answer has at most POINTS_MAX points, whatever is stored. A span with more readings is drawn as the
-minimum, mean and maximum of windows. All statistics come from the query engine, which also joins roll-ups to readings.
+Invariant: an answer has at most POINTS_MAX points, or READINGS_MAX for a file, whatever is stored. A span with more
+readings is drawn as the minimum, mean and maximum of windows.
+All statistics come from the query engine, which also joins roll-ups to readings.
 The answer comes from this node's own state. No other node is asked.
 """
 
@@ -42,6 +43,10 @@ from appliance.web.views.values import SAFE_INTEGER_MAX, DescribedSeries, certai
 
 POINTS_MAX: Final = 2_000
 """The most points of a chart: about one for each pixel of a wide screen."""
+READINGS_MAX: Final = 10_000
+"""The most single readings of a series in a chart's file. They are encoded in one event-loop iteration."""
+REACH_READINGS: Final = 350
+"""The readings to each side of an extreme in its close-up, on any screen. A laptop still draws each of them."""
 MONTH_MS: Final = 30 * 86_400_000
 WINDOWS_MS: Final = (
     *(1, 2, 5, 10, 20, 50, 100, 200, 500),
@@ -130,6 +135,8 @@ class ChartRequest(Struct, frozen=True):
     """Whether a power is drawn as bars too."""
 
     step_min_ns: int = 0
+    is_for_file: bool = False
+    """Whether up to READINGS_MAX readings stay single, however few the `points` are."""
 
     def query(self, *aggregations: Aggregation, calendar: CalendarWindows | None = None) -> QuerySpec:
         """Return a QuerySpec for these aggregations of the chart's series and span."""
@@ -187,7 +194,7 @@ class Extreme(Struct):
 
     time_ms: float
     reach_ms: float
-    """A chart that reaches so far to both sides shows single readings."""
+    """How far its close-up reaches to both sides."""
 
     is_exact: bool = True
     """False if only its window is known, as in roll-ups."""
@@ -279,7 +286,7 @@ class ChartAnswer(DescribedSeries, kw_only=True):
 
 
 async def get_chart(request: Request) -> ChartAnswer:
-    """Answer GET /api/v1/chart?sensor&metric&start&end&points&timezone&per&energy, with times in milliseconds."""
+    """Answer GET /api/v1/chart?sensor&metric&start&end&points&timezone&per&energy&file, with times in milliseconds."""
     asked = _chart_request(request)
     node: AnyNode = request.app.state.node
     charts: ReadSlots = request.app.state.charts
@@ -536,9 +543,10 @@ async def _add_points(
     """
     held = Report(Caveats(asked.start, asked.end, 0))
     if not rolled:
-        few = replace(asked.readings, limit=asked.points + 1)
+        count_max = READINGS_MAX if asked.is_for_file else asked.points
+        few = replace(asked.readings, limit=count_max + 1)
         times_ms, values = (await read_columns(node, few))[Aggregation.RAW]
-        if len(times_ms) <= asked.points:
+        if len(times_ms) <= count_max:
             answer.times_ms, answer.values = times_ms, values
             if weighted:
                 _, held = await read_reported(node, asked.query(*weighted))
@@ -610,7 +618,7 @@ async def _extreme(
         return None
     time_ms = answer.times_ms[column.index(value)]
     if not answer.step_ms:
-        return Extreme(time_ms, (asked.end - asked.start) / MILLISECOND_NS)
+        return Extreme(time_ms, _reach_ms(answer.times_ms, asked))
     asked = replace(asked, step_min_ns=round(answer.step_ms) * MILLISECOND_NS)
     start = round(time_ms) * MILLISECOND_NS
     width_ns = WindowGrid(0, asked.windows).width_at(start) if asked.windows else asked.step_ns
@@ -625,9 +633,7 @@ async def _find_extreme(
     width_ms = (window.end - window.start) / MILLISECOND_NS
     times_ms, values = (await read_columns(node, replace(window.readings, limit=POINTS_MAX)))[Aggregation.RAW]
     if value in values:
-        interval_ms = float(np.median(np.diff(times_ms))) if len(times_ms) > 1 else width_ms
-        # Less than half of the points to each side, because intervals vary.
-        return Extreme(times_ms[values.index(value)], 0.45 * window.points * interval_ms)
+        return Extreme(times_ms[values.index(value)], _reach_ms(times_ms, window))
     if len(values) == POINTS_MAX and width_ms > WINDOWS_MS[0]:
         step_ns = replace(window, points=SEARCHED_WINDOWS).step_ns
         spec = replace(window.readings, aggregations=(aggregation,), step_ns=step_ns)
@@ -637,6 +643,12 @@ async def _find_extreme(
             part = replace(window, start=max(start, window.start), end=min(start + step_ns, window.end))
             return await _find_extreme(node, part, aggregation, value)
     return Extreme(window.start / MILLISECOND_NS, SEARCHED_WINDOWS * width_ms, is_exact=False)
+
+
+def _reach_ms(times_ms: Sequence[float], span: ChartRequest) -> float:
+    """Return the time that REACH_READINGS take, at the usual interval of a span's readings."""
+    width_ms = (span.end - span.start) / MILLISECOND_NS
+    return REACH_READINGS * (float(np.median(np.diff(times_ms))) if len(times_ms) > 1 else width_ms)
 
 
 def _window_points(columns: Columns) -> dict[float, Column]:
@@ -677,4 +689,5 @@ def _chart_request(request: Request) -> ChartRequest:
         zone=zone,
         bars=bar_windows(per, zone, start, end) if per else None,
         wants_energy="energy" in request.query_params,
+        is_for_file="file" in request.query_params,
     )

@@ -6,13 +6,14 @@ from typing import Any
 
 import pytest
 
+from appliance.web.views.chart import READINGS_MAX
 from tests.web.web_port import get, store
 
 BEGIN = 20_000 * 86_400_000
 
 
-async def chart(http, metric: str, start: int, end: int, points: int) -> dict[str, Any]:
-    span = {"start": BEGIN + start, "end": BEGIN + end}
+async def chart(http, metric: str, start: int, end: int, points: int, **more: int) -> dict[str, Any]:
+    span = {"start": BEGIN + start, "end": BEGIN + end, **more}
     return await get(http, "chart", sensor="pump", metric=metric, points=points, timezone="UTC", **span)
 
 
@@ -54,5 +55,17 @@ async def test_extremes_have_their_times_and_a_span_of_single_readings(node, htt
     answer = await chart(http, "bar", 0, end, 100)
     assert [answer[one]["time_ms"] - BEGIN for one in ("lowest", "highest")] == [33_330, 41_230]
     reach = answer["highest"]["reach_ms"]
-    near = await chart(http, "bar", 41_230 - reach, 41_230 + reach, 100)
+    near = await chart(http, "bar", 41_230 - reach, 41_230 + reach, 800)
     assert (near["step_ms"], near["highest"]["time_ms"]) == (0, BEGIN + 41_230)
+
+
+async def test_the_span_around_an_extreme_is_the_same_on_every_screen(node, http) -> None:
+    await store(node, ("pump", "bar"), {BEGIN + at * 10: 8 if at == 500 else 3 for at in range(1_000)})
+    for points in (100, 800, 1_500):
+        assert (await chart(http, "bar", 0, 3_600_000, points))["highest"]["reach_ms"] == 3_500
+
+
+async def test_a_file_has_single_readings_up_to_its_own_limit(node, http) -> None:
+    await store(node, ("pump", "bar"), {BEGIN + at: at for at in range(READINGS_MAX + 1)})
+    assert (await chart(http, "bar", 0, READINGS_MAX, 100, file=1))["values"] == list(range(READINGS_MAX))
+    assert (await chart(http, "bar", 0, READINGS_MAX + 1, 100, file=1))["max"][-1] == READINGS_MAX

@@ -82,7 +82,7 @@ function addressOf(query, saved) {
 export default function ChartPage({ parameters }) {
   const name = parameters.get("view");
   const { answer: views, error } = useAnswer(async () => (name ? listViews(name) : []));
-  if (!views) return html`<${ErrorLine} error=${error} />`;
+  if (!views) return error ? html`<${ErrorLine} error=${error} />` : name && html`<p class="hint">Loading …</p>`;
   const [saved] = views;
   return html`${name && !saved && html`<p class="notice">There is no view “${name}”.</p>`}
     <${Charts} parameters=${saved && !parameters.has("s") ? parametersOf(saved) : parameters} first=${saved} />`;
@@ -112,13 +112,14 @@ function Charts({ parameters, first }) {
   }, [address]);
 
   async function refresh() {
-    const found = isReady ? await load(names, view, withStruck) : null;
+    const found = isReady ? await load(names, view, { withStruck }) : null;
     await touch.current?.lifted();
     return found;
   }
   /** @param {Chart | null} [found] */
   const every_ms = (found) => (isReady && view.isGrowing ? (found?.pause_ms ?? RETRY_MS) : 0);
-  const { answer: chart, error, reload } = useAnswer(refresh, [address, changeCount, withStruck], { every_ms });
+  const inputs = [address, changeCount, withStruck];
+  const { answer: chart, error, isCurrent, reload } = useAnswer(refresh, inputs, { every_ms });
   useListener(document, "corrections", reload);
 
   async function showAll() {
@@ -173,7 +174,8 @@ function Charts({ parameters, first }) {
   const shown = html`<div>
     <${SpanBar} view=${view} change=${change} onAll=${showAll} />
     <${ErrorLine} error=${error && `The chart could not be had: ${error.message}`} />
-    <${PlotCard} chart=${chart} view=${view} change=${change} onAll=${showAll} touch=${touch}>
+    <${PlotCard} chart=${chart} view=${view} change=${change} onAll=${showAll} touch=${touch}
+      isLoading=${!isReady || !isCurrent}>
       ${chart && html`<${KindQuestion} chart=${chart} onChange=${reload} />`}
       ${chart && html`<${Tools} chart=${chart} view=${view} change=${change} name=${saved?.name} onSave=${save} />`}
     <//>
@@ -190,9 +192,9 @@ function Charts({ parameters, first }) {
 
 /**
  * @param {{ chart?: Chart, view: View, change: (alter: () => void) => void, onAll: () => void, touch: object,
- *   children: unknown }} props
+ *   isLoading: boolean, children: unknown }} props `isLoading`: `chart` is not yet the one that was asked for
  */
-function PlotCard({ chart, view, change, onAll, touch, children }) {
+function PlotCard({ chart, view, change, onAll, touch, isLoading, children }) {
   const [tapped, setTapped] = useState(/** @type {[number, number] | undefined} */ (undefined));
   /** @param {KeyboardEvent} event */
   function onKey(event) {
@@ -212,6 +214,7 @@ function PlotCard({ chart, view, change, onAll, touch, children }) {
   const span = chart && spanText(chart.range);
   const label = chart && `Chart of ${chart.drawn.map(({ answer }) => answer.title).join(", ")}, ${span}. ${KEY_HELP}`;
   return html`<section class="card plot-card">
+    <p class="plot-loading" role="status">${isLoading && html`<span>Loading …</span>`}</p>
     <div class="plot-head">
       <h2>${span}</h2>
       ${chart && html`<${LookList} drawn=${chart.drawn} view=${view} change=${change} />`}

@@ -28,6 +28,7 @@ import { inCommonUnits, isPower } from "./units.js";
 
 export const COLOURS = ["var(--n1)", "var(--n2)", "var(--n3)", "var(--n4)", "var(--n5)", "var(--n6)"];
 const PAUSE_MS_MIN = 1000;
+const POINTS_MAX = 1500;
 
 /** @param {URLSearchParams} parameters */
 export const namesIn = (parameters) =>
@@ -37,18 +38,22 @@ export const namesIn = (parameters) =>
     .slice(0, COLOURS.length)
     .map(([sensor, metric]) => ({ sensor, metric }));
 
-/** @param {Name} name @param {number[]} range @param {string} per @param {boolean} [wantsEnergy] */
-export function ask({ sensor, metric }, [start, end], per, wantsEnergy) {
-  const points = Math.min(Math.max(Math.round((document.querySelector(".chart")?.clientWidth ?? 0) / 1.5), 100), 1500);
+/**
+ * @param {Name} name @param {number[]} range @param {string} per
+ * @param {{ wantsEnergy?: boolean, isForFile?: boolean }} [options] a file is the same on every screen
+ */
+export function ask({ sensor, metric }, [start, end], per, { wantsEnergy, isForFile } = {}) {
+  const fitting = Math.max(Math.round((document.querySelector(".chart")?.clientWidth ?? 0) / 1.5), 100);
   const range = { start: start.toFixed(3), end: end.toFixed(3) };
   return get("/api/v1/chart", {
     sensor,
     metric,
     ...range,
-    points,
+    points: isForFile ? POINTS_MAX : Math.min(fitting, POINTS_MAX),
     timezone: ZONE,
     per,
     energy: wantsEnergy ? 1 : undefined,
+    file: isForFile ? 1 : undefined,
   });
 }
 
@@ -59,22 +64,24 @@ async function askStruck({ sensor, metric }, [start, end], factor) {
 }
 
 /**
- * @param {Name[]} names @param {View} view @param {string[]} [withStruck] keys of series whose struck readings are shown
+ * @param {Name[]} names @param {View} view
+ * @param {{ withStruck?: string[], isForFile?: boolean }} [options] `withStruck`: keys of series whose struck readings are shown
  * @returns {Promise<Chart>}
  */
-export async function load(names, view, withStruck = []) {
+export async function load(names, view, { withStruck = [], isForFile = false } = {}) {
   const begun_ms = performance.now();
   view.keepUp();
   const { per, look, hasMeter, compare, period, wantsBars } = view;
   const range = view.range();
   const now = view.now();
-  const askEach = (/** @type {number[]} */ range) => Promise.all(names.map((name) => ask(name, range, per, wantsBars)));
+  const options = { wantsEnergy: wantsBars, isForFile };
+  const askEach = (/** @type {number[]} */ range) => Promise.all(names.map((name) => ask(name, range, per, options)));
   const inOwnUnits = await askEach(range);
   const answers = inCommonUnits(inOwnUnits);
   // A meter changes the range to whole bars.
   const hasBars = answers.some((each) => each.kind === "meter" || (wantsBars && isPower(each)));
   view.hasMeter = hasBars;
-  if (per && hasBars !== hasMeter) return load(names, view, withStruck);
+  if (per && hasBars !== hasMeter) return load(names, view, { withStruck, isForFile });
   /** @type {Drawn[]} */
   const drawn = answers.map((answer, place) => ({
     answer,
@@ -94,7 +101,7 @@ export async function load(names, view, withStruck = []) {
     const ends = answers.map(({ covered_ms }) => earlier.sameEnd(Math.min(covered_ms?.[1] ?? now, now)));
     const matchingParts = await Promise.all(
       ends.map((end, place) =>
-        end < earlier.range[1] ? ask(names[place], [earlier.range[0], end], per, wantsBars) : fullPeriods[place],
+        end < earlier.range[1] ? ask(names[place], [earlier.range[0], end], per, options) : fullPeriods[place],
       ),
     );
     const [wholes, parts] = [fullPeriods, matchingParts].map(inCommonUnits);

@@ -51,6 +51,7 @@ export function ViewCard({ name, height }) {
       <span class="muted">${chart && spanText(chart.range)}</span>
     </div>
     <p class="error" role="status">${error ? `${failure} Trying again.` : chart === null ? "This view was deleted." : null}</p>
+    ${chart === undefined && !error && html`<p class="hint">Loading …</p>`}
     ${chart && !chart.panels.length && html`<p class="muted">No readings in this span.</p>`}
     ${chart && html`<${Totals} chart=${chart} silences=${chart.silences} hasLines />`}
     ${chart && html`<${Panels} key=${height} chart=${chart} height=${height} touch=${touch} inert />`}
