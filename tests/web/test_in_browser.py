@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import re
 import shlex
-import time
 import subprocess
 import sys
+import time
 
 import httpx
 import pytest
