@@ -5,7 +5,7 @@ value written last, and no time is in two of them.
 
 A large value takes whole pages of LMDB: blocks of 1,000 readings of 3.3 bytes took 4.1 bytes for each reading there.
 So blocks are cut by encoded size. Chunks that came large enough (batches of a client) are stored as they came,
-several to a block. Small chunks are merged and encoded again.
+several to a block. Small chunks are merged and encoded again, unless a large one follows them.
 
 A block does not reach across a gap of several blocks' lengths, so that a search for a range of time reads few blocks.
 Scattered readings go into blocks of their own. These are `late`, unless most blocks of the series are as long: then a
@@ -103,8 +103,8 @@ class BlockBuilder:
 
         Readings that fill none stay for the tail.
         """
-        apart, others = _sift(chunks)
-        as_is = [chunk if _is_large(chunk) else pack_chunk(self._merged([chunk])) for chunk in apart]
+        unmerged, others = _sift(chunks)
+        as_is = [chunk if _is_large(chunk) else pack_chunk(self._merged([chunk])) for chunk in unmerged]
         rests = [rest for run in _runs(as_is) if (rest := self._store_as_is(run))]
         if others:
             self._encode(self._merged(others))

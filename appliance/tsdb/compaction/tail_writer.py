@@ -8,7 +8,7 @@ the store.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import islice
+from itertools import accumulate, starmap
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -24,7 +24,7 @@ from appliance.tsdb.compaction.summary_writer import ALL_SUMMARIES, BlockChanges
 from appliance.tsdb.encoding.chunks import Span, chunks_without
 from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
-from appliance.tsdb.format.blocks import Block, block_key, encode_block, key_behind
+from appliance.tsdb.format.blocks import Block, block_key, decode_block, encode_block, key_behind
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.tails import (
     TailStats,
@@ -56,8 +56,8 @@ from appliance.tsdb.series.stats import (
     RollUpProgress,
 )
 
-COVERED_BLOCKS_MAX: Final = 16
-"""The most stored blocks within the span of a new one in `blocks`. An overwrite that packs better covers a few."""
+SPARSE_FACTOR: Final = 4
+"""A block is sparse if its span has so many times its readings in stored blocks. An overwrite has about as many."""
 
 
 class StoredSeries(NamedTuple):
@@ -248,16 +248,21 @@ class TailWriter:
         self._put_tail(key, encode_tail(stats, chunks))
         return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting_of(chunks))
 
-    def _lies_over_many(self, block: Block, span_max: int) -> bool:
-        """Return whether a new longest block spans many stored ones, as one of scattered late readings does.
+    def _is_sparse(self, block: Block, span_max: int) -> bool:
+        """Return whether a new longest block spans far more readings than it has, as scattered late ones do.
 
-        Beside them, it would lengthen every search of the series for good, and void all their summaries.
+        In `blocks`, it would lengthen every search of the series for good, and void the summaries of its span.
         """
         if block.max_time - block.min_time <= span_max:
             return False
         ref = block.series_ref
-        keys = self._reader.keys("blocks", block_key(ref, block.min_time, 0), key_behind(ref, block.max_time))
-        return any(islice(keys, COVERED_BLOCKS_MAX, None))
+        records = self._reader.scan(
+            "blocks", block_key(ref, block.min_time, 0), key_behind(ref, block.max_time)
+        )
+        covered = (one for one in starmap(decode_block, records) if one.max_time <= block.max_time)
+        counts = accumulate(chunk.count for one in covered for chunk in one.chunks)
+        count_max = SPARSE_FACTOR * sum(chunk.count for chunk in block.chunks)
+        return any(count > count_max for count in counts)
 
     def _build(
         self, series: StoredSeries, stats: TailStats, chunks: list[Chunk]
@@ -268,7 +273,7 @@ class TailWriter:
         """
         builder = BlockBuilder(series.ref, stats, value_type=series.value_type, page_bytes=self._page_bytes)
         built = builder.build(chunks)
-        for block in [one for one in built.blocks if self._lies_over_many(one, stats.span_max)]:
+        for block in [one for one in built.blocks if self._is_sparse(one, stats.span_max)]:
             built.blocks.remove(block)
             built.late.append(block)
         records = [

@@ -230,7 +230,7 @@ def test_summaries_go_with_their_blocks_and_with_their_series() -> None:
 
 def test_a_sparse_block_over_a_dense_history_leaves_the_rest_to_the_backfill(monkeypatch) -> None:
     # As in a series that has a longer block already.
-    monkeypatch.setattr(tail_writer, "COVERED_BLOCKS_MAX", 1_000)
+    monkeypatch.setattr(tail_writer, "SPARSE_FACTOR", 1_000)
     node = an_hour()
     append(node, 1, 3_000, step_ns=SECOND_NS + 1)
     node.checkpoint()
@@ -346,3 +346,14 @@ def test_late_readings_all_over_a_series_cost_no_summaries_and_lengthen_no_searc
     assert node.the_series().span_max < HOUR_NS
     assert rows_of(node).valid_count.sum() >= summarized
     assert decoded_for_means(node, start=BEGIN + 160 * 60 * SECOND_NS) <= 3 * FEW
+
+
+def test_an_overwrite_that_packs_far_better_is_not_taken_for_scattered_readings() -> None:
+    node = Cluster()
+    times = BEGIN + np.arange(200_000) * STEP_NS
+    values = np.random.default_rng(1).normal(size=len(times))
+    for size, written in ((400, values), (BATCH, values.round(1))):
+        for begin in range(0, len(times), size):
+            node.apply(write(times[begin : begin + size], written[begin : begin + size]))
+        settle(node)
+    assert not list(node.store.snapshot().keys("late"))
