@@ -157,3 +157,8 @@ def test_doubtful_dates_refuse_no_file_whose_header_shows_one_table(tmp_path):
     lines = beside("time,a,Read on,b", WEEK, [f"02/{one:02}/2020" for one in (1, 3, 5, 8, 11)])
     assert "--dates decides that" in dry_run(tmp_path, lines)[0]
     assert "to 2020-02-11" in dry_run(tmp_path, lines, flags=["--dates=mdy"])[1]
+
+
+def test_a_column_that_repeats_the_date_of_each_row_takes_no_time_of_day_away(tmp_path):
+    lines = beside("time,a,Reading date,b", [f"{day} 14:30" for day in WEEK], WEEK)
+    assert "T14:30" in dry_run(tmp_path, lines, flags=["--time=time"])[1]

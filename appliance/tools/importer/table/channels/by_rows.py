@@ -110,10 +110,16 @@ class FurtherTimes:
         if self._is_far(plan):
             is_named = is_plain_time_name(name) or names_time_of_reading(name) or is_named_after_values
             return is_named and (self._ends_apart() or self._is_sorted(plan))
+        if self._repeats_own_dates(plan):
+            return False
         if self._ends_apart():
             return is_plain_time_name(name) or names_time_of_reading(name)
         is_whole = not (self._repeat_count or self._misses_a_row)
         return names_time_of_reading(name) and is_whole and self._is_sorted(plan)
+
+    def _repeats_own_dates(self, plan: TimePlan) -> bool:
+        dates = self._own_seconds(plan) // _DAY_S * _DAY_S
+        return any(np.array_equal(one, dates) for one in self._further_seconds(plan).values())
 
     def _is_sorted(self, plan: TimePlan) -> bool:
         steps = (_known(np.diff(one)) for one in self._further_seconds(plan).values())
