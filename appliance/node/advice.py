@@ -26,7 +26,8 @@ def save_advice(backup_on: str = "here", import_on: str = "on a member", *, opti
 
     option: what to back up. The default is one node's own data, which needs no majority.
     """
-    return f"`sudo raftberry backup {option} FILE` {backup_on}, and `sudo raftberry import FILE` {import_on}"
+    backup = " ".join(("sudo raftberry backup", option, "FILE"))
+    return f"`{backup}` {backup_on}, and `sudo raftberry import FILE` {import_on}"
 
 
 def data_option(path: Path) -> str:

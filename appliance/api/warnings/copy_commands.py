@@ -35,5 +35,5 @@ def correction_command(correction: Correction, sensor: str) -> str:
             options += [f"--{name}", format_time(time)]
     if correction.new_meter:
         options.append("--new-meter")
-    program = f"sudo raftberry correction {correction.kind.word}"
+    program = shell_command("sudo raftberry correction", correction.kind.word)
     return shell_command(program, sensor, correction.metric, options=options)

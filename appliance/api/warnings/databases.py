@@ -180,7 +180,8 @@ async def _correction_texts(node: AnyNode, move: _Move, sensors: Collection[str]
 def _some_commands(commands: Sequence[str], listing: str) -> str:
     shown = ", ".join(f"`{one}`" for one in commands[:NAMED_MAX])
     more = len(commands) - NAMED_MAX
-    return f"{shown}, and likewise for {more} more in `sudo raftberry {listing}`" if more > 0 else shown
+    lister = shell_command("sudo raftberry", *listing.split())
+    return f"{shown}, and likewise for {more} more in `{lister}`" if more > 0 else shown
 
 
 def _history_text(move: _Move, stored: _Stored, *, is_hidden: bool) -> str:
