@@ -48,7 +48,7 @@ from appliance.ingest.wired.carried import holds_only_wired
 from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.model import ClusterId, MemberId, hex_id
 from appliance.node.access.tokens import Secret, parse_invite
-from appliance.node.advice import END_OTHER_CLUSTER, data_option, salvage_advice, save_advice
+from appliance.node.advice import END_OTHER_CLUSTER, salvage_advice, save_advice
 from appliance.node.integrity.old_log import DAMAGED_FILE, trim_damaged_log
 from appliance.node.membership.hints import Hints
 from appliance.node.recovery.moved_card import adopt_if_alone
@@ -293,7 +293,7 @@ class Lifecycle:
             folder = folders[0]
             return (
                 f"it waits for you, because a rebuild would set its data aside, and {folder} holds such data already. "
-                f"If the cluster may lack some of those readings, type {save_advice(option=data_option(folders[0]))}. "
+                f"If the cluster may lack some of those readings, type {save_advice(folder=folders[0])}. "
                 f"After `{shell_command('sudo rm -r', folder)}` it is rebuilt"
             )
         return (
@@ -594,7 +594,7 @@ def _set_aside_text(folder: Path) -> str:
     """Return the text that tells the owner where a join or a restore has set the old data aside."""
     return (
         f"the data that this node had before its join or restore stays in {folder}. If the cluster may lack some of "
-        f"those readings, type {save_advice(option=data_option(folder))}. Then delete that folder, to free its space"
+        f"those readings, type {save_advice(folder=folder)}. Then delete that folder, to free its space"
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from appliance.util.shell import shell_word
+from appliance.util.shell import shell_command, shell_word
 
 SET_CLOCK: Final = "timedatectl set-ntp false, then set-time, then set-ntp true"
 """`set-time` fails while NTP is on, also if no server answers. Left off, the clock would never be synchronised."""
@@ -21,18 +21,16 @@ END_OTHER_CLUSTER: Final = (
 """A backup of a running cluster would lack what that acknowledges afterwards. A follower may lack the last writes."""
 
 
-def save_advice(backup_on: str = "here", import_on: str = "on a member", *, option: str = "--local") -> str:
+def save_advice(
+    backup_on: str = "here", import_on: str = "on a member", *, folder: Path | None = None
+) -> str:
     """Return advice to run `backup` and then `import`, with the machine on which to type each command.
 
-    option: what to back up. The default is one node's own data, which needs no majority.
+    folder: the directory to back up. The default is one node's own data, which needs no majority.
     """
-    backup = " ".join(("sudo raftberry backup", option, "FILE"))
+    source = ("--data", folder) if folder else ("--local",)
+    backup = shell_command("sudo raftberry backup", options=(*source, "FILE"))
     return f"`{backup}` {backup_on}, and `sudo raftberry import FILE` {import_on}"
-
-
-def data_option(path: Path) -> str:
-    """Return the option of `backup` that reads this directory."""
-    return f"--data {shell_word(str(path))}"
 
 
 def salvage_advice(path: Path) -> str:
