@@ -97,6 +97,9 @@ class Reads:
             for done in early:
                 self._join_round(done)
         self.begin_due()
+        if self._waiting:
+            # After a change of members, the echoes so far may be a majority.
+            self._confirm()
 
     def begin_due(self) -> None:
         """Send the heartbeats of a new round, if reads were queued since the last one."""

@@ -12,6 +12,7 @@ from appliance.consensus import flow
 from appliance.errors import NoLeader, NotApplied, OutcomeUnknown
 from appliance.model import MemberId, Role
 from appliance.node.writes import next_entry
+from appliance.state.membership import DemoteMember
 from appliance.state.operations import put_key
 from appliance.state.settings.operations import set_broker
 from raftberry.internal.v1 import peer_pb2
@@ -506,3 +507,17 @@ def test_a_forward_behind_an_entry_in_flight_does_not_wake_the_leader() -> None:
         assert len(first) == 1
         assert leader.core.log.last_index == leader.core.engine.applied_index
         assert leader.core.state.key("other") is not None
+
+
+def test_a_read_waits_no_longer_for_a_voter_that_is_demoted() -> None:
+    with cluster(2) as made:
+        leader, other = made.elect(), made.followers[0]
+        made.run_for(500)
+        made.loses = lambda sender, *_: sender == member(other)
+        answers: list[NotApplied | None] = []
+        leader.core.read_barrier(deadline(made), answers.append)
+        made.settle()
+        assert answers == []
+        leader.core.change_members(DemoteMember(member(other)), deadline(made), lambda _: None)
+        made.settle()
+        assert answers == [None]
