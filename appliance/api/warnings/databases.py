@@ -23,7 +23,7 @@ from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.alarms.patterns import options_of
-from appliance.state.retention.policies import Policy
+from appliance.state.retention.policies import Policy, precedence
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
 from appliance.util.shell import shell_command
@@ -50,7 +50,7 @@ class _Stored(Struct):
     sensors: set[str] = field(default_factory=set)
     policies: set[Policy] = field(default_factory=set)
     left_policies: set[Policy] = field(default_factory=set)
-    """Those of `policies` that do not apply to the new name of a series."""
+    """The subset of `policies` that does not apply to the new name of a series."""
 
     retired_sensors: set[str] = field(default_factory=set)
     """The new names that belong to a replaced device."""
@@ -146,7 +146,7 @@ def _policies_text(move: _Move, stored: _Stored, *, has_own_prefix: bool) -> str
 
     # The longest glob wins, and a copy is longer than its original. So those that outrank it are copied before it.
     shortest = min(map(length, stored.left_policies))
-    ranked = sorted(stored.policies, key=lambda one: (-length(one), one.sensor, one.metric))
+    ranked = sorted(stored.policies, key=precedence)
     commands = [
         policy_command(one, move.renamed_glob(one.sensor)) for one in ranked if length(one) >= shortest
     ]

@@ -68,7 +68,7 @@ class ObservedStatus(NodeStatus, frozen=True, kw_only=True):
     """The state of the broker, for peers. None while it is off."""
 
     dashboard_url: str = ""
-    """Where a page that has lost its own node finds this one. Empty if there is no such place."""
+    """The URL at which a page that has lost its own node finds this one. Empty if there is none."""
 
     past: Sequence[tuple[int, float, int]] | None = None
     """Milliseconds ago, readings per second and commit latency in microseconds. Only a page's first status has it."""

@@ -143,7 +143,7 @@ class PolicyTable:
         if name in self._found:
             return self._found[name]
         matching = (policy for _, policy in self._index.matching(*name))
-        policy = min(matching, key=_precedence, default=None)
+        policy = min(matching, key=precedence, default=None)
         if self._index.search_cost(*name) > UNCACHED_STEPS_MAX:
             if len(self._found) >= limits.SERIES_MAX:
                 self._found.clear()
@@ -212,7 +212,7 @@ class PolicyTable:
         self._found.clear()
 
 
-def _precedence(policy: Policy) -> tuple[int, str, str]:
+def precedence(policy: Policy) -> tuple[int, str, str]:
     """Return the sort key among the policies that match a series. The longest globs come first, and win."""
     return -len(policy.sensor + policy.metric), policy.sensor, policy.metric
 

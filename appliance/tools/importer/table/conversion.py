@@ -31,7 +31,7 @@ _BOOLEANS: Final = {"true": "1", "True": "1", "TRUE": "1", "false": "0", "False"
 
 
 class FileImport(NamedTuple):
-    """What the converters of all tables of one file share."""
+    """The state that the converters of all tables of one file share."""
 
     options: ImportOptions
     file_sensor: str

@@ -17,7 +17,7 @@ class StackedTables:
 
     def __init__(self, layout: Layout) -> None:
         self.found = ""
-        """Where the second table begins, in words for the user."""
+        """The beginning of the second table, in words for the user."""
 
         self._layout = layout
         self._last_line = 0

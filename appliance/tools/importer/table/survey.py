@@ -184,7 +184,7 @@ class Survey:
         """The channels beside that of the time columns."""
 
         self._further: dict[Channel, FurtherTimes] = {}
-        """What the rows say of those channels, and of the other times that numbers follow."""
+        """The rows' evidence on those channels, and on the other times that numbers follow."""
 
         self._differing: set[Channel] = set()
         """The channels that have had other times than the time columns."""
