@@ -161,11 +161,6 @@ async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lin
             await taking
 
 
-def holds_port(process: int, port: int) -> bool:
-    """Return whether this process, or a child of it, has a TCP connection from this local port."""
-    return bool(holder_of(port, {"it": process}))
-
-
 def holder_of(port: int, processes: Mapping[str, int]) -> str:
     """Return the name of the process that has a TCP connection from this local port, itself or by a child, or "".
 

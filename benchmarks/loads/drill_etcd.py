@@ -24,7 +24,7 @@ import grpc
 from google.protobuf.message import Message
 
 from appliance.client.steady_load import ATTEMPT_S, STATUS_INTERVAL_S, StatusSample, SteadyLoad
-from appliance.host.relay import Relay, holds_port
+from appliance.host.relay import Relay, holder_of
 from appliance.tools.drill.cluster import NodeEnded
 from benchmarks.harness import packages
 from benchmarks.harness.slow_disk import Stall
@@ -139,7 +139,7 @@ class EtcdCluster:
 
     def _find_dialler(self, port: int) -> str:
         pairs = zip(self.names, self._etcd.processes, strict=True)
-        return next((name for name, one in pairs if one is not None and holds_port(one.pid, port)), "")
+        return holder_of(port, {name: one.pid for name, one in pairs if one is not None})
 
 
 def _method(

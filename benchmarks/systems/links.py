@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from appliance.host.relay import Relay, holds_port
+from appliance.host.relay import Relay, holder_of
 
 
 class Links:
@@ -38,6 +38,4 @@ class Links:
 
     def _find_dialler(self, port: int) -> str:
         pids = [(position, self._pid_of(position)) for position in range(self._count)]
-        return next(
-            (str(position) for position, pid in pids if pid is not None and holds_port(pid, port)), ""
-        )
+        return holder_of(port, {str(position): pid for position, pid in pids if pid is not None})

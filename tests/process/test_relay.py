@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import pytest
 
-from appliance.host.relay import Relay, holder_of, holds_port
+from appliance.host.relay import Relay, holder_of
 from appliance.util.addresses import split_address
 
 PATIENCE_S = 60.0
@@ -47,7 +47,7 @@ def echo() -> Iterator[int]:
 @pytest.fixture
 def relay() -> Iterator[Relay]:
     """Create a relay that takes every connection of this process for one from the node `one`."""
-    made = Relay(lambda port: "one" if holds_port(os.getpid(), port) else "")
+    made = Relay(lambda port: holder_of(port, {"one": os.getpid()}))
     yield made
     made.close()
 
@@ -117,6 +117,6 @@ def test_all_processes_are_searched_only_for_the_connection_of_a_child(
         socket.create_connection(server.getsockname()) as dialler,
     ):
         port = dialler.getsockname()[1]
-        assert holds_port(os.getppid(), port)
+        assert holder_of(port, {"parent": os.getppid()}) == "parent"
         monkeypatch.delattr("psutil.Process.children")
         assert holder_of(port, family) == "own"
