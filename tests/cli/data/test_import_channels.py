@@ -1,5 +1,6 @@
 """A second table keeps its times, and a column of notes neither moves a reading nor refuses a file."""
 
+from datetime import date, timedelta
 from itertools import zip_longest
 
 import pytest
@@ -162,3 +163,12 @@ def test_doubtful_dates_refuse_no_file_whose_header_shows_one_table(tmp_path):
 def test_a_column_that_repeats_the_date_of_each_row_takes_no_time_of_day_away(tmp_path):
     lines = beside("time,a,Reading date,b", [f"{day} 14:30" for day in WEEK], WEEK)
     assert "T14:30" in dry_run(tmp_path, lines, flags=["--time=time"])[1]
+
+
+@pytest.mark.parametrize("time_of_day", ["", " 14:30"])
+@pytest.mark.parametrize("own_count", [134, 164])
+def test_a_table_that_begins_with_the_same_dates_keeps_its_later_ones(tmp_path, time_of_day, own_count):
+    days = [str(date(2020, 1, 1) + timedelta(one)) for one in range(164)]
+    own = [day + time_of_day for day in days[:own_count]]
+    lines = beside("time,a,Reading date,b", own, days[:84] + days[114:])
+    assert f"to {days[-1]}" in dry_run(tmp_path, lines, flags=["--time=time"])[1]

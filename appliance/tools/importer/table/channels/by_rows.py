@@ -47,7 +47,8 @@ class FurtherTimes:
         self._own = own
         self._channel = channel
         self._last_line = 0
-        self._last: _Row | None = None
+        self._last_sampled: _Row | None = None
+        self._last_common = _Row("", "")
         self._changes: list[tuple[_Row, _Row]] = []
         """The first pairs of neighbouring rows between which the further time changes."""
 
@@ -73,6 +74,7 @@ class FurtherTimes:
         self._sample(block, common)
         lone = np.flatnonzero(has_own != has_further)
         if common.size:
+            self._last_common = self._row(block, common[-1])
             self._has_holes |= bool(self._shorter_count or has_own[lone[lone < common[-1]]].any())
             self._longer_count = self._shorter_count = 0
             lone = lone[lone > common[-1]]
@@ -87,12 +89,15 @@ class FurtherTimes:
         for index in rows.tolist():
             if len(self._changes) == SAMPLE_ROWS:
                 return
-            row = _Row(_written(block, index, self._own), _written(block, index, self._channel.times))
-            if self._last and self._last.further == row.further:
+            row = self._row(block, index)
+            if self._last_sampled and self._last_sampled.further == row.further:
                 self._repeat_count += 1
-            elif self._last:
-                self._changes.append((self._last, row))
-            self._last = row
+            elif self._last_sampled:
+                self._changes.append((self._last_sampled, row))
+            self._last_sampled = row
+
+    def _row(self, block: Block, index: int) -> _Row:
+        return _Row(_written(block, index, self._own), _written(block, index, self._channel.times))
 
     def may_be_note(self, plan: TimePlan) -> bool:
         """Return whether the rows speak against a header that makes a channel of these times, as for `Sunrise`."""
@@ -118,11 +123,13 @@ class FurtherTimes:
         return names_time_of_reading(name) and is_whole and self._is_sorted(plan)
 
     def _repeats_own_dates(self, plan: TimePlan) -> bool:
-        dates = self._own_seconds(plan) // _DAY_S * _DAY_S
-        return any(np.array_equal(one, dates) for one in self._further_seconds(plan).values())
+        # A table may begin with the same dates. If it then skips some, its last row shows that.
+        pairs = [*self._changes, (self._last_common, self._last_common)]
+        dates = _own_seconds(pairs, plan) // _DAY_S * _DAY_S
+        return any(np.array_equal(one, dates) for one in _further_seconds(pairs, plan).values())
 
     def _is_sorted(self, plan: TimePlan) -> bool:
-        steps = (_known(np.diff(one)) for one in self._further_seconds(plan).values())
+        steps = (_known(np.diff(one)) for one in _further_seconds(self._changes, plan).values())
         return any((one >= 0).all() or (one <= 0).all() for one in steps)
 
     def order_by_rows(self, plan: TimePlan) -> str:
@@ -142,27 +149,31 @@ class FurtherTimes:
         """Return whether most new further times lie beyond the period of their row, however their dates are read."""
         if not (distances := self._distances_s(plan)):
             return False
-        period_s = np.abs(_known(np.diff(self._own_seconds(plan)))).max()
+        period_s = np.abs(_known(np.diff(_own_seconds(self._changes, plan)))).max()
         return bool(min(distances.values()) > max(period_s, _DAY_S))
 
     def _distances_s(self, plan: TimePlan) -> dict[str, float]:
         """Return the median distance of a new further time from its row, for each possible order of its dates."""
         if not self._changes:
             return {}
-        own = self._own_seconds(plan)
-        distances = {one: np.abs(further - own)[:, 1] for one, further in self._further_seconds(plan).items()}
+        own = _own_seconds(self._changes, plan)
+        distances = {
+            one: np.abs(further - own)[:, 1] for one, further in _further_seconds(self._changes, plan).items()
+        }
         return {one: float(np.nanmedian(each)) for one, each in distances.items() if not np.isnan(each).all()}
 
-    def _own_seconds(self, plan: TimePlan) -> NDArray[np.float64]:
-        return _seconds([row.own for pair in self._changes for row in pair], plan)
 
-    def _further_seconds(self, plan: TimePlan) -> dict[str, NDArray[np.float64]]:
-        """Parse the further times in those orders in which the most of them exist."""
-        cells = [row.further for pair in self._changes for row in pair]
-        unit = plan.unit if plan.unit in WALL_UNITS else BY_SIZE
-        parsed = {order: _seconds(cells, replace(plan, order=order, unit=unit)) for order in DATE_ORDERS}
-        fewest = min(np.isnan(one).sum() for one in parsed.values())
-        return {order: one for order, one in parsed.items() if np.isnan(one).sum() == fewest}
+def _own_seconds(pairs: Sequence[tuple[_Row, _Row]], plan: TimePlan) -> NDArray[np.float64]:
+    return _seconds([row.own for pair in pairs for row in pair], plan)
+
+
+def _further_seconds(pairs: Sequence[tuple[_Row, _Row]], plan: TimePlan) -> dict[str, NDArray[np.float64]]:
+    """Parse the further times in those orders in which the most of them exist."""
+    cells = [row.further for pair in pairs for row in pair]
+    unit = plan.unit if plan.unit in WALL_UNITS else BY_SIZE
+    parsed = {order: _seconds(cells, replace(plan, order=order, unit=unit)) for order in DATE_ORDERS}
+    fewest = min(np.isnan(one).sum() for one in parsed.values())
+    return {order: one for order, one in parsed.items() if np.isnan(one).sum() == fewest}
 
 
 def _with_digits(block: Block, index: int) -> NDArray[np.bool_]:
