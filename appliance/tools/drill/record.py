@@ -140,12 +140,12 @@ def _fault(
 
 
 def _leaders(samples: Sequence[StatusSample], began_s: float) -> list[dict[str, object]]:
-    """Return the leader of each term, with the time when it was first seen."""
+    """Return the leader of each term, with the time when it was first seen, or 0 if that was before the drill."""
     seen: dict[int, dict[str, object]] = {}
     for sample in samples:
         if sample.is_leader and sample.term not in seen:
             seen[sample.term] = {
-                "at_s": round(sample.at_s - began_s, 3),
+                "at_s": round(max(0.0, sample.at_s - began_s), 3),
                 "name": sample.name,
                 "term": sample.term,
             }

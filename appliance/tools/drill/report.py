@@ -82,7 +82,8 @@ part until the cluster had settled. Gaps in the lines: no write was acknowledged
 <tbody>{"".join(_row(number, fault) for number, fault in enumerate(record["faults"], start=1))}</tbody></table></div>
 <p class="soft">Without writes: the longest time between two acknowledgements to any client, until the cluster had
 settled. Elections: terms that began. Catch-up: from the end of the fault until the node had applied what was
-committed, including its start. p50 and p99: of the writes that were under way in the dark band, retries included. A few
+committed, including its start. Writes/s: those acknowledged in the dark band, which may have been committed just before
+it. p50 and p99: of the writes that were under way in the dark band, retries included. A few
 slow writes make a peak in the curve, and may still lie above the p99.</p></section>
 <section class="card"><h2>Moments</h2><ul class="moments">{_moments(record)}</ul></section>
 <p class="soft">{_text(setting["machine"])}. raftberry {_text(setting["version"])}:

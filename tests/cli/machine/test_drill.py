@@ -153,6 +153,13 @@ def test_a_write_that_waited_for_the_nodes_to_start_is_not_undisturbed() -> None
     assert record["undisturbed"]["p99_ms"] == record["timeline"]["p99_ms"][0] == 10
 
 
+def test_the_first_leader_is_not_dated_before_the_drill() -> None:
+    looks = [look(9.98, "node-1", term=1, commit=5, applied=5, leads=True)]
+    setting = Setting("", "", "", "", 3, 1, 0, 10.0, 2.0, 1.0)
+    record = make_record(setting, Span(10.0, 11.0, 11.0), [], [], looks, tally([], {}, {}))
+    assert record["leaders"][0]["at_s"] == 0
+
+
 def test_every_column_of_the_table_has_its_figure() -> None:
     assert all(tuple(row) == COLUMNS for row in rows(record_of([1, 2, 3, 4, 5, 6, 7])))
 
