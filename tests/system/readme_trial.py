@@ -3,6 +3,8 @@
 import json
 import os
 import re
+import shlex
+import signal
 import subprocess
 import sys
 import tempfile
@@ -26,7 +28,7 @@ class Terminal:
         (self._clone / "script/setup").symlink_to("/bin/true")
         self._environment = {"HOME": str(home), "PATH": os.defpath, "LANG": "C.UTF-8"}
 
-    def start(self, command: str, screen: Path) -> subprocess.Popen[bytes]:
+    def start(self, command: list[str], screen: Path) -> subprocess.Popen[bytes]:
         with screen.open("w") as file:
             return subprocess.Popen(command, cwd=self._clone, env=self._environment, stdout=file)
 
@@ -55,7 +57,7 @@ def try_with(leader: str, home: Path) -> None:
     start, *commands = re.findall(r"(?m)^    (.*)", text)
     (promised,) = re.findall(r"```text\n(.*)\n", text)
     terminal, screen = Terminal(home), home / "screen"
-    trial = terminal.start(start, screen)
+    trial = terminal.start([start], screen)
     try:
         wait_for("the live view", lambda: "leads in term" in screen.read_text() or trial.poll() is not None)
         processes = dict(re.findall(r"(?m)^(node-\d)  process (\d+)", screen.read_text()))
@@ -77,6 +79,10 @@ def try_with(leader: str, home: Path) -> None:
             "its catch-up",
             lambda: [row["value"] for row in json.loads(terminal.type(own_copy).stdout)] == [1999],
         )
+
+        os.kill(int(processes[leader]), signal.SIGKILL)
+        new_process = rf"(?m)^{leader}  process (?!{processes[leader]} )\d+"
+        wait_for("the restarted node's process id", lambda: re.search(new_process, screen.read_text()))
     finally:
         trial.terminate()
         trial.wait()
@@ -84,17 +90,35 @@ def try_with(leader: str, home: Path) -> None:
     assert "no trial runs" in terminal.type(f"{start} --pause node-1", check=False).stderr
 
 
-def main() -> None:
-    sandbox, reason = find_sandbox()
-    assert sandbox, reason
+def try_without_sockets(home: Path) -> None:
+    """Follow the trial's own guide in a folder whose path is too long for a socket."""
+    terminal, screen = Terminal(home), home / "screen"
+    start = ["script/run", "--data", "long" * 30]
+    trial = terminal.start(start, screen)
+    try:
+        wait_for("the live view", lambda: "leads in term" in screen.read_text() or trial.poll() is not None)
+        guide = screen.read_text().partition("in this folder:\n")[2].partition("  python ")[0]
+        pause = shlex.join([*start, "--pause", "node-1"])
+        terminal.type(guide, pause, "raftberry write pump bar 3.1 --timeout 2m")
+        assert "paused already" in terminal.type(pause, check=False).stderr
+    finally:
+        trial.terminate()
+        trial.wait()
+
+
+def try_all() -> None:
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     for leader in NODES:
         with tempfile.TemporaryDirectory() as home:
-            subprocess.run([*sandbox, sys.executable, "-m", __spec__.name, leader, home], check=True)
+            try_with(leader, Path(home))
+    with tempfile.TemporaryDirectory() as home:
+        try_without_sockets(Path(home))
 
 
 if __name__ == "__main__":
-    if sys.argv[1:]:
-        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-        try_with(sys.argv[1], Path(sys.argv[2]))
+    if sys.argv[1:] == ["--in-sandbox"]:
+        try_all()
     else:
-        main()
+        sandbox, reason = find_sandbox()
+        assert sandbox, reason
+        subprocess.run([*sandbox, sys.executable, "-m", __spec__.name, "--in-sandbox"], check=True)
