@@ -651,7 +651,8 @@ class NodeCore:
         self.store = store
         self._hooks.on_store_replaced(store)
         self.state = state
-        self.engine.install(position, self.state.configuration)
+        # H13: a snapshot may end before the entry that records the founders.
+        self.engine.install(position, first_configuration(self.me, self.state.configuration))
         self.housekeeping.installed(position)
         self.cluster_clock.note_entry(position.index, state.times.last_ns)
         self.writes.on_snapshot_installed(position, state.remembers_producer)

@@ -19,7 +19,7 @@ from appliance.state.operations import encode_columns, write_readings
 from appliance.storage.store import Record
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.ablation.snapshots import SMALL
-from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS
+from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
 from tests.simulation.script import Call, Stage, process_of, stage
 from tests.storage.memory import MemoryInstaller
 
@@ -303,4 +303,25 @@ def test_the_replaced_store_is_closed_in_a_thread() -> None:
         s.patch.setattr(core.store, "close", lambda: steps.append("close"))
         catch_up(s)
         assert "begin close end" in " ".join(steps)
+        s.finish()
+
+
+def test_a_founder_keeps_its_vote_through_a_snapshot_that_ends_before_the_founders_entry() -> None:
+    with stage(node=KEEPS_NO_LOG) as s:
+        leader, other, late = s.nodes
+        core = process_of(leader).core
+        s.cut(late)
+        s.stand(leader)
+        s.world.run_until(
+            lambda: core.engine.has_committed_in_term, "elected", bound_ns=SECOND_NS, step_ns=10 * MICROSECOND_NS
+        )
+        s.hold(other, leader)
+        s.checkpoint(leader)
+        assert not core.state.configuration.members
+        s.release(other, leader)
+        s.wait(100)
+        s.connect(late)
+        s.until(lambda: process_of(late).core.events.counts["installed"] == 1, "installed")
+        s.wait(500)
+        assert process_of(late).core.log.configuration.voters == core.log.configuration.voters
         s.finish()
