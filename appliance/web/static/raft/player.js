@@ -34,6 +34,12 @@ export class Player extends EventTarget {
   frame_ms = performance.now();
   free_ms = 0;
 
+  /**
+   * The term in which each step was last waited for. Without a majority, the same steps repeat for as long as that lasts.
+   * @type {Map<string, number>}
+   */
+  waitedIn = new Map();
+
   /** @param {Live} live */
   constructor(live) {
     super();
@@ -85,12 +91,14 @@ export class Player extends EventTarget {
     const events = this.live.events;
     for (let place = this.place(); place < events.length && events[place].at_ms <= goal; place += 1) {
       const event = events[place];
-      if (this.isSlowing && isStory(event)) {
+      const step = `${event.kind} ${event.node} ${event.peer}`;
+      if (this.isSlowing && isStory(event) && this.waitedIn.get(step) !== event.term) {
         if (performance.now() < this.free_ms) {
           this.time = Math.max(this.time, event.at_ms - 0.001);
           return;
         }
         this.free_ms = performance.now() + (SHORT_MS[event.kind] ?? STORY_STEP_MS);
+        this.waitedIn.set(step, event.term);
       }
       // Just behind the event, and before the next one even if both have one time.
       this.time = Math.max(event.at_ms, this.time);
@@ -127,6 +135,7 @@ export class Player extends EventTarget {
     this.isLive = false;
     this.time = Math.min(time, this.live.now() - BEHIND_MS);
     this.free_ms = 0;
+    this.waitedIn.clear();
   }
 
   /** @param {LiveEvent} event */
@@ -134,6 +143,7 @@ export class Player extends EventTarget {
     this.isPaused = true;
     this.isLive = false;
     this.time = event.at_ms;
+    this.waitedIn.clear();
     this.play(event);
   }
 

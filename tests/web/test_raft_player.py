@@ -1,0 +1,31 @@
+"""The pace at which the page Raft plays events."""
+
+import pytest
+
+from tests.web.page_scripts import as_script, run_script
+
+pytestmark = pytest.mark.slow
+
+SCRIPT = """
+import { Player } from "./raft/player.js";
+
+function answer() {
+  const events = TERMS.map((term, place) => ({ kind: "granted_pre_vote", node: "a", peer: "b", term, at_ms: place + 1 }));
+  const player = new Player({ events, now: () => 1e6 });
+  let now = 0;
+  performance.now = () => now;
+  return ["first", "again"].map(() => {
+    const waits = new Set();
+    for (player.seek(0); player.time < 1000; now += 100) {
+      player.runTo(1000);
+      waits.add(player.free_ms);
+    }
+    return waits.size;
+  });
+}
+"""
+
+
+def test_the_player_waits_once_for_a_step_that_repeats_in_a_term(tmp_path):
+    script = SCRIPT.replace("TERMS", as_script([1] * 16 + [2] * 16))
+    assert run_script(tmp_path, script) == [2, 2]
