@@ -10,7 +10,7 @@ SCRIPT = """
 import { Player } from "./raft/player.js";
 
 function answer() {
-  const events = TERMS.map((term, place) => ({ kind: "granted_pre_vote", node: "a", peer: "b", term, at_ms: place + 1 }));
+  const events = TERMS.map((term, at) => ({ kind: "granted_pre_vote", node: "a", peer: "b", term, at_ms: at + 1 }));
   const player = new Player({ events, now: () => 1e6 });
   let now = 0;
   performance.now = () => now;
