@@ -313,7 +313,10 @@ def test_a_founder_keeps_its_vote_through_a_snapshot_that_ends_before_the_founde
         s.cut(late)
         s.stand(leader)
         s.world.run_until(
-            lambda: core.engine.has_committed_in_term, "elected", bound_ns=SECOND_NS, step_ns=10 * MICROSECOND_NS
+            lambda: core.engine.has_committed_in_term,
+            "elected",
+            bound_ns=SECOND_NS,
+            step_ns=10 * MICROSECOND_NS,
         )
         s.hold(other, leader)
         s.checkpoint(leader)
