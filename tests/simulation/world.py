@@ -737,13 +737,13 @@ class World:
             for machine in self.machines
             if machine.member_id in removed
             and not (machine.is_removed or machine.is_gone or machine.is_shut_out)
-            and not self._knows_only_removed(machine)
+            and not self._knows_no_member(machine)
         ]
 
-    def _knows_only_removed(self, machine: Machine) -> bool:
-        """Return whether all peers of a node were removed. It then has nobody to ask, and no member dials it."""
+    def _knows_no_member(self, machine: Machine) -> bool:
+        """Return whether each peer of a node was removed or never admitted. It then has nobody to ask."""
         peers = set(machine.process.core.contacts.peers) if machine.process else set()
-        return bool(peers) and peers.issubset(self.membership().removed)
+        return bool(peers) and peers.isdisjoint(one.member_id for one in self.membership().members)
 
     def _position(self, machine: Machine) -> int:
         return 0 if machine.process is None else machine.process.core.engine.applied_index
