@@ -49,6 +49,7 @@ class LateArrivals:
         self._series = series
         self._keys = series.stats.keys
         self._by_row = np.zeros(0, _ARRIVAL)
+        self._due = self._by_row["due"]
         self._since_ns = TIME_MAX
         """When the first write came. What arrived before a restart or a snapshot is not known."""
 
@@ -77,27 +78,49 @@ class LateArrivals:
             interval_ns = max(interval_ns, logged_ns)
         return int(interval_ns)
 
-    def before_one(self, row: int, time: int, now_ns: int) -> LateWrite | None:
-        """Do as `before`, for one reading."""
+    def before_one(self, row: int, time: int, now_ns: int) -> int | None:
+        """Return the series' present time for `after_one`, or None if this reading tells nothing new."""
         self._since_ns = min(self._since_ns, now_ns)
         if time >= now_ns - TICK_NS:
             return None
         self._fit_table()
-        if 0 < self._by_row["due"].item(row) - now_ns <= TICK_NS:
+        if 0 < self._due.item(row) - now_ns <= TICK_NS:
             return None
-        return self.before(np.array([row]), np.array([time]), now_ns)
+        before = self._series.present.time_of(row)
+        return TIME_MIN if before is None else before
+
+    def after_one(self, row: int, before: int, now_ns: int) -> None:
+        """Do as `after`, for one reading. With arrays, that would take many times as long as the write itself."""
+        newest = self._series.present.time_of(row)
+        if newest is None or newest <= before:
+            return
+        arrival = self._by_row[row]
+        last_ns = int(arrival["at"])
+        needed = min((newest - float(arrival["newest"])) / UPLOAD_SPEED, TICK_NS)
+        if abs(now_ns - last_ns) < needed:
+            arrival["due"] = last_ns + needed
+            return
+        ref = self._series.stats.ref[row]
+        arrival["ref"], arrival["at"], arrival["newest"] = ref, now_ns, newest
+        if before <= self._series.present.import_ends.get(ref, TIME_MIN):
+            return
+        arrival["seen"], arrival["due"] = now_ns, now_ns + TICK_NS // 2
+        wait = now_ns - float(max(last_ns, before)) - (float(newest) - before)
+        if last_ns and wait > TICK_NS:
+            self._add_waits(np.array([row]), np.array([wait]), now_ns)
 
     def before(self, rows: Rows, times: Times, now_ns: int) -> LateWrite | None:
         """Return what `after` needs once these readings are written, or None if they tell nothing new."""
         self._since_ns = min(self._since_ns, now_ns)
-        if times.min(initial=now_ns) >= now_ns - TICK_NS:
+        # For the few readings of a request, argmin takes a fraction of the time of min.
+        if not len(times) or times.item(times.argmin()) >= now_ns - TICK_NS:
             return None
         self._fit_table()
-        starts = np.append(0, np.flatnonzero(rows[1:] != rows[:-1]) + 1)
-        due = self._by_row["due"][rows[starts]]
-        is_due = (due <= now_ns) | (due > now_ns + TICK_NS)
-        if not is_due.any():
+        due = self._due[rows]
+        if now_ns < due.item(due.argmin()) and due.item(due.argmax()) <= now_ns + TICK_NS:
             return None
+        starts = np.append(0, np.flatnonzero(rows[1:] != rows[:-1]) + 1)
+        is_due = (due[starts] <= now_ns) | (due[starts] > now_ns + TICK_NS)
         distinct, indexes = distinct_rows(rows[starts[is_due]], len(self._by_row))
         oldest = np.full(len(distinct), now_ns)
         np.minimum.at(oldest, indexes, np.minimum.reduceat(times, starts)[is_due])
@@ -121,9 +144,9 @@ class LateArrivals:
         self._by_row["newest"][rows[is_separate]] = newest[is_separate]
         self._by_row["seen"][rows[is_alive]] = now_ns
         # The next checks could change little, and would slow down a large upload.
-        self._by_row["due"][rows[is_alive]] = now_ns + TICK_NS // 2
+        self._due[rows[is_alive]] = now_ns + TICK_NS // 2
         is_continued = has_advanced & ~is_separate
-        self._by_row["due"][rows[is_continued]] = (last["at"] + needed)[is_continued]
+        self._due[rows[is_continued]] = (last["at"] + needed)[is_continued]
 
         # The sender held readings back for the part of the gap that is no pause between them.
         first_new = np.maximum(oldest, before).astype(np.float64)
@@ -158,3 +181,4 @@ class LateArrivals:
         # Pages of zeros take no memory until a late series writes to them.
         self._by_row = np.zeros(stats.array.shape[1], _ARRIVAL)
         self._by_row[refs.searchsorted(known["ref"])] = known
+        self._due = self._by_row["due"]

@@ -1,0 +1,44 @@
+"""Late readings leave the same trace whether they are stored one by one or as arrays."""
+
+import random
+
+import numpy as np
+import pytest
+
+from appliance.model import IMPORT_PRODUCER_PREFIX
+from appliance.state.late_arrivals import LateArrivals
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
+from tests.state.fakes import Cluster, write
+
+STEPS_NS = (0, SECOND_NS // 100, SECOND_NS, 40 * SECOND_NS, 180 * SECOND_NS, HOUR_NS, 3 * DAY_NS, -HOUR_NS)
+
+
+def traces(seed):
+    """Send single readings by erratic clocks, and return what is known of their arrival after each."""
+    rng, node, found = random.Random(seed), Cluster(), []
+    times = {"near": node.unix_ns - HOUR_NS, "unset": 0, "behind": node.unix_ns - 100 * DAY_NS}
+    for number in range(1, 400):
+        sensor = rng.choice(list(times))
+        node.unix_ns += rng.choice(STEPS_NS)
+        times[sensor] += rng.choice(STEPS_NS)
+        time = node.unix_ns + DAY_NS if sensor == "near" and rng.random() < 0.03 else times[sensor]
+        producer = IMPORT_PRODUCER_PREFIX + "0" * 32 if rng.random() < 0.1 else "live"
+        node.commit(write([time], [1.0], sensor, producer_id=producer, sequence=number))
+        row, late = node.state.find_series(sensor, "m").row, node.state.late_arrivals
+        found.append(
+            (late.seen_ns(row), late.only_upload_ns(row), late.upload_interval_ns(row, node.unix_ns, 0))
+        )
+    return found
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_one_reading_counts_like_an_array_of_one(seed, monkeypatch):
+    one_by_one = traces(seed)
+    assert all(len(set(column)) > 2 for column in zip(*one_by_one, strict=True))
+
+    def before_one(self, row, time, now_ns):
+        return self.before(np.array([row]), np.array([time]), now_ns)
+
+    monkeypatch.setattr(LateArrivals, "before_one", before_one)
+    monkeypatch.setattr(LateArrivals, "after_one", lambda self, _, late, now_ns: self.after(late, now_ns))
+    assert traces(seed) == one_by_one
