@@ -347,10 +347,9 @@ class StateMachine(StateReads):
 
         It is 0 below features.V0_1, where memory triggers none.
         """
-        if self.feature_level < features.V0_1:
+        if self._tables.feature_level < features.V0_1:
             return 0.0
-        head = self._tables.series.stats.head
-        weight = head.weight if with_compressed else head.single_weight
+        weight = self._tables.series.stats.head.weight(with_compressed=with_compressed)
         return weight / self._options.segments.memory_readings_max
 
     def sharing_head(self) -> AbstractContextManager[None]:

@@ -95,22 +95,12 @@ class Head:
     @property
     def count(self) -> int:
         """The number of readings, including those in a running checkpoint."""
-        return self.single_count + self._chunked_count
+        return self._earlier_count + self._part.count + self._chunked_count
 
-    @property
-    def single_count(self) -> int:
-        """The number of readings that are not compressed."""
-        return self._earlier_count + self._part.count
-
-    @property
-    def weight(self) -> int:
-        """The memory in use, counted in single readings. A compressed one takes about a quarter."""
-        return self.single_weight + self._chunked_count // 4
-
-    @property
-    def single_weight(self) -> int:
-        """The memory of single readings and of texts, counted in single readings."""
-        return self.single_count + self.texts.size_bytes // SINGLE_READING_BYTES
+    def weight(self, *, with_compressed: bool) -> int:
+        """Return the memory of readings and texts, counted in single readings. A compressed one is about a quarter."""
+        weight = self._earlier_count + self._part.count + self.texts.size_bytes // SINGLE_READING_BYTES
+        return weight + self._chunked_count // 4 if with_compressed else weight
 
     def append_one(self, row: int, time: int, bits: int) -> None:
         part = self._part

@@ -242,6 +242,8 @@ class Checkpoints:
 
     def pace_ns(self) -> int:
         """Return the least time between two entries, to slow writers that fill memory faster than it is stored."""
+        if not self._node.state.is_memory_full:
+            return 0
         if self.holds_writes:
             return HOUR_NS
         excess = self._node.state.memory_fill(with_compressed=False) - PACED_FROM_FILL
