@@ -5,6 +5,7 @@ Invariant: a workbook that unpacks to something huge is refused before it is unp
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import warnings
@@ -54,6 +55,27 @@ _FORMULA: Final = re.compile(rb"<f[ >]")
 _RESULT: Final = re.compile(rb"(?:</f>|<f [^<>]{0,200}/>)<v>(?:[^0<]|0[^<])")
 
 
+class _SmallReads(io.RawIOBase):
+    """Reads a part in steps of fewer packed bytes than a block of bzip2 has.
+
+    With bzip2 and LZMA, zipfile unpacks all that it has read at once, and a kilobyte can hold a gigabyte.
+    """
+
+    def __init__(self, part: zipfile.ZipExtFile) -> None:
+        part.MIN_READ_SIZE = 16
+        self._part = part
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return self._part.readinto(memoryview(buffer)[: self._part.MIN_READ_SIZE])
+
+    def close(self) -> None:
+        self._part.close()
+        super().close()
+
+
 class _BoundedArchive(zipfile.ZipFile):
     """A workbook's archive, which holds every part that is opened to the limits. Raises FileRefused."""
 
@@ -77,6 +99,8 @@ class _BoundedArchive(zipfile.ZipFile):
             _check_sizes(self._counted, self._packed_bytes)
         opened = super().open(part, mode, pwd, force_zip64=force_zip64)
         assert isinstance(opened, zipfile.ZipExtFile)
+        if part.compress_type in (zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA):
+            return io.BufferedReader(_SmallReads(opened))
         # zipfile inflates up to MAX_N bytes, 1 GiB, before it cuts a part to its declared size.
         opened.MAX_N = part.file_size + 1
         return opened

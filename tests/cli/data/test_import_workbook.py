@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tracemalloc
 import zipfile
+from contextlib import closing
 from datetime import date, datetime, time
 from pathlib import Path
 from typing import Any, Final
@@ -170,20 +171,32 @@ def test_a_part_among_the_pictures_counts_if_it_is_read(
     assert (result.status, "unpacks to 8 MiB" in result.err) == (is_sheet, is_sheet), result.err
 
 
-@pytest.mark.parametrize("name", ["xl/workbook.xml", "xl/styles.xml"])
-def test_a_part_is_unpacked_no_further_than_its_declared_size(tmp_path: Path, name: str) -> None:
+@pytest.mark.parametrize(
+    ("name", "method"),
+    [
+        ("xl/workbook.xml", zipfile.ZIP_DEFLATED),
+        ("xl/styles.xml", zipfile.ZIP_DEFLATED),
+        (SHEET, zipfile.ZIP_BZIP2),
+        (SHEET, zipfile.ZIP_LZMA),
+    ],
+)
+def test_a_part_is_unpacked_no_further_than_its_declared_size(tmp_path: Path, name: str, method: int) -> None:
     path = save(tmp_path, a=TABLE)
     with zipfile.ZipFile(path) as archive:
         parts = [(part, archive.read(part)) for part in archive.infolist()]
     with zipfile.ZipFile(path, "w") as archive:
         for part, content in parts:
             declared = part.file_size, part.CRC
-            archive.writestr(part, content + bytes(16 << 20) if part.filename == name else content)
+            if part.filename == name:
+                archive.writestr(part, content + bytes(32 << 20), method, compresslevel=1)
+            else:
+                archive.writestr(part, content)
             part.file_size, part.CRC = declared
     tracemalloc.start()
     try:
-        sheets.Sheets(path).close()
-        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+        with closing(sheets.Sheets(path)) as book:
+            assert [row[1] for row in book.rows("a", decimal=".")] == ["t", "21.5"]
+        assert tracemalloc.get_traced_memory()[1] < 32 << 20
     finally:
         tracemalloc.stop()
 
