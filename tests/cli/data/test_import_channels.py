@@ -160,8 +160,9 @@ def test_doubtful_dates_refuse_no_file_whose_header_shows_one_table(tmp_path):
     assert "to 2020-02-11" in dry_run(tmp_path, lines, flags=["--dates=mdy"])[1]
 
 
-def test_a_column_that_repeats_the_date_of_each_row_takes_no_time_of_day_away(tmp_path):
-    lines = beside("time,a,Reading date,b", [f"{day} 14:30" for day in WEEK], WEEK)
+@pytest.mark.parametrize("last", [WEEK[-1], "2020-04-99"])
+def test_a_column_that_repeats_the_date_of_each_row_takes_no_time_of_day_away(tmp_path, last):
+    lines = beside("time,a,Reading date,b", [f"{day} 14:30" for day in WEEK], [*WEEK[:-1], last])
     assert "T14:30" in dry_run(tmp_path, lines, flags=["--time=time"])[1]
 
 

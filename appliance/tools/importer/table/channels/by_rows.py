@@ -126,7 +126,8 @@ class FurtherTimes:
         # A table may begin with the same dates. If it then skips some, its last row shows that.
         pairs = [*self._changes, (self._last_common, self._last_common)]
         dates = _own_seconds(pairs, plan) // _DAY_S * _DAY_S
-        return any(np.array_equal(one, dates) for one in _further_seconds(pairs, plan).values())
+        differences = (one - dates for one in _further_seconds(pairs, plan).values())
+        return any((one == 0).any() and not _known(one).any() for one in differences)
 
     def _is_sorted(self, plan: TimePlan) -> bool:
         steps = (_known(np.diff(one)) for one in _further_seconds(self._changes, plan).values())
