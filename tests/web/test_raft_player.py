@@ -10,7 +10,7 @@ SCRIPT = """
 import { Player } from "./raft/player.js";
 
 function answer() {
-  const events = TERMS.map((term, at) => ({ kind: "granted_pre_vote", node: "a", peer: "b", term, at_ms: at + 1 }));
+  const events = STEPS.map(([kind, term], at) => ({ kind, node: "a", peer: "b", term, at_ms: at + 1 }));
   const player = new Player({ events, now: () => 1e6 });
   let now = 0;
   performance.now = () => now;
@@ -27,5 +27,10 @@ function answer() {
 
 
 def test_the_player_waits_once_for_a_step_that_repeats_in_a_term(tmp_path):
-    script = SCRIPT.replace("TERMS", as_script([1] * 16 + [2] * 16))
+    script = SCRIPT.replace("STEPS", as_script([["granted_pre_vote", term] for term in [1] * 16 + [2] * 16]))
     assert run_script(tmp_path, script) == [2, 2]
+
+
+def test_the_player_waits_again_when_a_node_is_lost_a_second_time(tmp_path):
+    script = SCRIPT.replace("STEPS", as_script([["disconnected", 1], ["connected", 1]] * 2))
+    assert run_script(tmp_path, script) == [4, 4]
