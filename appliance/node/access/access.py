@@ -33,7 +33,10 @@ _SCOPES_FIELD_BYTES_MAX: Final = 1_000
 """gRPC's clients take 8 KiB of trailers, most of which the message of an error may need."""
 
 _BEARER: Final = "bearer "
-_HOW: Final = "on a node, `sudo raftberry token create NAME --read '*'` makes one that may read all"
+_HOW: Final = (
+    "on a node, `sudo raftberry token create NAME --read '*'` makes one that may read all. "
+    "A sensor needs --write"
+)
 
 
 class Caller(Protocol):
