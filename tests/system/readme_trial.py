@@ -8,6 +8,8 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.process.support.nodes import ROOT, wait_for
@@ -28,9 +30,19 @@ class Terminal:
         (self._clone / "script/setup").symlink_to("/bin/true")
         self._environment = {"HOME": str(home), "PATH": os.defpath, "LANG": "C.UTF-8"}
 
-    def start(self, command: list[str], screen: Path) -> subprocess.Popen[bytes]:
+    @contextmanager
+    def trial(self, command: list[str], screen: Path) -> Iterator[None]:
         with screen.open("w") as file:
-            return subprocess.Popen(command, cwd=self._clone, env=self._environment, stdout=file)
+            trial = subprocess.Popen(command, cwd=self._clone, env=self._environment, stdout=file)
+        try:
+            wait_for(
+                "the live view", lambda: "leads in term" in screen.read_text() or trial.poll() is not None
+            )
+            yield
+        finally:
+            trial.terminate()
+            trial.wait()
+        assert trial.returncode == 0
 
     def type(self, *lines: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         command = ["bash", "-ec", "\n".join(lines)]
@@ -57,9 +69,7 @@ def try_with(leader: str, home: Path) -> None:
     start, *commands = re.findall(r"(?m)^    (.*)", text)
     (promised,) = re.findall(r"```text\n(.*)\n", text)
     terminal, screen = Terminal(home), home / "screen"
-    trial = terminal.start([start], screen)
-    try:
-        wait_for("the live view", lambda: "leads in term" in screen.read_text() or trial.poll() is not None)
+    with terminal.trial([start], screen):
         processes = dict(re.findall(r"(?m)^(node-\d)  process (\d+)", screen.read_text()))
         assert tuple(processes) == NODES, screen.read_text()
         assert "runs in" in terminal.type(start, check=False).stderr
@@ -83,10 +93,8 @@ def try_with(leader: str, home: Path) -> None:
         os.kill(int(processes[leader]), signal.SIGKILL)
         new_process = rf"(?m)^{leader}  process (?!{processes[leader]} )\d+"
         wait_for("the restarted node's process id", lambda: re.search(new_process, screen.read_text()))
-    finally:
-        trial.terminate()
-        trial.wait()
-    assert trial.returncode == 0
+    assert terminal.type(f"{start} --data", check=False).returncode == 1
+    assert terminal.type(f"{start} --unknown", check=False).returncode == 2
     assert "no trial runs" in terminal.type(f"{start} --pause node-1", check=False).stderr
 
 
@@ -94,16 +102,11 @@ def try_without_sockets(home: Path) -> None:
     """Follow the trial's own guide in a folder whose path is too long for a socket."""
     terminal, screen = Terminal(home), home / "screen"
     start = ["script/run", "--data", "long" * 30]
-    trial = terminal.start(start, screen)
-    try:
-        wait_for("the live view", lambda: "leads in term" in screen.read_text() or trial.poll() is not None)
+    with terminal.trial(start, screen):
         guide = screen.read_text().partition("in this folder:\n")[2].partition("  python ")[0]
         pause = shlex.join([*start, "--pause", "node-1"])
         terminal.type(guide, pause, "raftberry write pump bar 3.1 --timeout 2m")
         assert "paused already" in terminal.type(pause, check=False).stderr
-    finally:
-        trial.terminate()
-        trial.wait()
 
 
 def try_all() -> None:
