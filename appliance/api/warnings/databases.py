@@ -23,7 +23,7 @@ from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.alarms.patterns import options_of
-from appliance.state.retention.policies import Policy, precedence
+from appliance.state.retention.policies import Policy, glob_length, precedence
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
 from appliance.util.shell import shell_command
@@ -140,15 +140,11 @@ def _policies_text(move: _Move, stored: _Stored, *, has_own_prefix: bool) -> str
     text = f"these policies will not apply to new readings of {move.bucket}: {left}"
     if not has_own_prefix:
         return f"{text}. One for the new names may match other databases too: try `policy set` with --dry-run"
-
-    def length(policy: Policy) -> int:
-        return len(policy.sensor + policy.metric)
-
     # The longest glob wins, and a copy is longer than its original. So those that outrank it are copied before it.
-    shortest = min(map(length, stored.left_policies))
+    shortest = min(map(glob_length, stored.left_policies))
     ranked = sorted(stored.policies, key=precedence)
     commands = [
-        policy_command(one, move.renamed_glob(one.sensor)) for one in ranked if length(one) >= shortest
+        policy_command(one, move.renamed_glob(one.sensor)) for one in ranked if glob_length(one) >= shortest
     ]
     return f"{text}. To take them along, in this order: {_some_commands(commands, 'policy list')}"
 

@@ -212,9 +212,13 @@ class PolicyTable:
         self._found.clear()
 
 
+def glob_length(policy: Policy) -> int:
+    return len(policy.sensor + policy.metric)
+
+
 def precedence(policy: Policy) -> tuple[int, str, str]:
     """Return the sort key among the policies that match a series. The longest globs come first, and win."""
-    return -len(policy.sensor + policy.metric), policy.sensor, policy.metric
+    return -glob_length(policy), policy.sensor, policy.metric
 
 
 class Retention:
