@@ -125,7 +125,7 @@ class Engine:
 
     @property
     def has_committed_in_term(self) -> bool:
-        """Return whether this leader's NO_OP is committed: only then is its commit index the cluster's."""
+        """Return whether this leader's NO_OP is committed and applied: only then is its state the cluster's."""
         return self.is_leader and self.applied_index >= self._core.noop_index > 0
 
     def match_index(self, member: MemberId) -> int:

@@ -102,6 +102,7 @@ class Guard:
         """The term and index of this follower's last ack."""
 
         self._acked_ns = 0
+        """When that ack was made. It may still wait for the disk."""
 
         self.snapshot_targets: set[MemberId] = set()
         """Followers that are being sent a snapshot. Their rejections say nothing new."""
