@@ -236,10 +236,10 @@ class ReadingWrites:
     def _store_one(self, row: int, time: int, bits: int, now: Now) -> None:
         tables = self.tables
         before = tables.series.present.time_of(row) if tables.alarms.rules else None
-        before_late = tables.late_arrivals.before_one(row, time, now.unix_ns)
+        present_if_late = tables.late_arrivals.before_one(row, time, now.unix_ns)
         tables.series.write_one(row, time, bits)
-        if before_late is not None:
-            tables.late_arrivals.after_one(row, before_late, now.unix_ns)
+        if present_if_late is not None:
+            tables.late_arrivals.after_one(row, present_if_late, now.unix_ns)
         self.reading_count += 1
         if tables.alarms.rules:
             tables.alarms.written([names_of(tables.series.stats.keys[row])], now, time, before)

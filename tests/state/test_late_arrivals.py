@@ -7,7 +7,7 @@ import pytest
 
 from appliance.model import IMPORT_PRODUCER_PREFIX
 from appliance.state.late_arrivals import LateArrivals
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
 from tests.state.fakes import Cluster, write
 
 STEPS_NS = (0, SECOND_NS // 100, SECOND_NS, 40 * SECOND_NS, 180 * SECOND_NS, HOUR_NS, 3 * DAY_NS, -HOUR_NS)
@@ -42,3 +42,13 @@ def test_one_reading_counts_like_an_array_of_one(seed, monkeypatch):
     monkeypatch.setattr(LateArrivals, "before_one", before_one)
     monkeypatch.setattr(LateArrivals, "after_one", lambda self, _, late, now_ns: self.after(late, now_ns))
     assert traces(seed) == one_by_one
+
+
+@pytest.mark.parametrize("count", [1, 100])
+@pytest.mark.parametrize("left_s", [(50, 40, 80), (100, 90, 1)])
+def test_a_leader_whose_clock_is_at_the_end_of_time_stores_late_readings(count, left_s):
+    node = Cluster()
+    for day, seconds in enumerate(left_s):
+        node.unix_ns = TIME_MAX - seconds * SECOND_NS
+        node.commit(write([day * DAY_NS + one for one in range(count)], [1.0] * count))
+    assert len(node.readings()) == len(left_s) * count
