@@ -69,7 +69,10 @@ class _SmallReads(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        return self._part.readinto(memoryview(buffer)[: self._part.MIN_READ_SIZE])
+        view, step, filled = memoryview(buffer), self._part.MIN_READ_SIZE, 0
+        while count := self._part.readinto(view[filled : filled + step]):
+            filled += count
+        return filled
 
     def close(self) -> None:
         self._part.close()
