@@ -98,8 +98,8 @@ export class Player extends EventTarget {
           return;
         }
         this.free_ms = performance.now() + (SHORT_MS[event.kind] ?? STORY_STEP_MS);
-        this.waitedIn.set(step, event.term);
         if (event.kind === "connected") this.waitedIn.clear();
+        else this.waitedIn.set(step, event.term);
       }
       // Just behind the event, and before the next one even if both have one time.
       this.time = Math.max(event.at_ms, this.time);
