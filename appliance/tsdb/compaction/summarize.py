@@ -244,4 +244,5 @@ def _are_alike(stored: Summaries, computed: Summaries) -> bool:
 
 def _are_near(stored: Values, computed: Values, errors: Values) -> bool:
     are_both_infinite = ~np.isfinite(stored) & ~np.isfinite(computed)
-    return bool((are_both_infinite | (np.abs(stored - computed) <= errors)).all())
+    # The allowed error is NaN for an infinity that lasts no time.
+    return bool((are_both_infinite | (stored == computed) | (np.abs(stored - computed) <= errors)).all())

@@ -188,6 +188,17 @@ def test_overwritten_deleted_and_older_readings_get_new_summaries_with_their_blo
     assert decoded_for_means(node) <= 2 * FEW
 
 
+@pytest.mark.parametrize("value", [math.inf, -math.inf, math.nan, 1e308])
+def test_the_scrub_accepts_a_row_of_one_extreme_reading(value: float) -> None:
+    node = Cluster()
+    node.commit(write([BEGIN - STEP_NS], [value]))
+    append(node, 0, HOUR_READINGS)
+    settle(node)
+    key = summary_keys(node)[0]
+    assert decode_summaries(key[1], node.store.tables[key]).end[0] == BEGIN - STEP_NS
+    assert are_summaries_right(node)
+
+
 def test_a_delete_counts_before_its_blocks_are_purged() -> None:
     node = an_hour()
     first = BEGIN + HOUR_NS // 2
