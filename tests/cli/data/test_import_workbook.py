@@ -172,15 +172,17 @@ def test_a_part_among_the_pictures_counts_if_it_is_read(
 
 
 @pytest.mark.parametrize(
-    ("name", "method"),
+    ("name", "method", "mib_max"),
     [
-        ("xl/workbook.xml", zipfile.ZIP_DEFLATED),
-        ("xl/styles.xml", zipfile.ZIP_DEFLATED),
-        (SHEET, zipfile.ZIP_BZIP2),
-        (SHEET, zipfile.ZIP_LZMA),
+        ("xl/workbook.xml", zipfile.ZIP_DEFLATED, 8),
+        ("xl/styles.xml", zipfile.ZIP_DEFLATED, 8),
+        (SHEET, zipfile.ZIP_BZIP2, 32),
+        (SHEET, zipfile.ZIP_LZMA, 32),
     ],
 )
-def test_a_part_is_unpacked_no_further_than_its_declared_size(tmp_path: Path, name: str, method: int) -> None:
+def test_a_part_is_unpacked_no_further_than_its_declared_size(
+    tmp_path: Path, name: str, method: int, mib_max: int
+) -> None:
     path = save(tmp_path, a=TABLE)
     with zipfile.ZipFile(path) as archive:
         parts = [(part, archive.read(part)) for part in archive.infolist()]
@@ -196,7 +198,7 @@ def test_a_part_is_unpacked_no_further_than_its_declared_size(tmp_path: Path, na
     try:
         with closing(sheets.Sheets(path)) as book:
             assert [row[1] for row in book.rows("a", decimal=".")] == ["t", "21.5"]
-        assert tracemalloc.get_traced_memory()[1] < 32 << 20
+        assert tracemalloc.get_traced_memory()[1] < mib_max << 20
     finally:
         tracemalloc.stop()
 
