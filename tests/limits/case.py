@@ -10,7 +10,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from tests.process.support.nodes import READY_TIMEOUT_S, Node
+from tests.process.support.nodes import Node
+
+HANG_TIMEOUT_S: Final = 3_600
+"""It only ends a hang. Costs are judged by CPU time, and on a busy machine a request takes ten times that."""
 
 _UNIQUE: Final = itertools.count(os.getpid() * 1_000)
 
@@ -23,7 +26,7 @@ class Target(Struct, frozen=True):
 
     def http(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> str:
         """Send a request, read the whole answer, and return its status."""
-        connection = http.client.HTTPConnection(self.node.web_address, timeout=READY_TIMEOUT_S)
+        connection = http.client.HTTPConnection(self.node.web_address, timeout=HANG_TIMEOUT_S)
         try:
             try:
                 connection.request(method, path, body or None, dict(headers))
