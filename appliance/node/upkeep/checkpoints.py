@@ -210,11 +210,11 @@ class Checkpoints:
         operations = applied.command.operations if applied.command is not None else ()
         entry_bytes = command_bytes(entry)
         self.applied_bytes += entry_bytes
-        # The history that a new member gets before its vote is no growth of the cluster.
-        if not applied.has_only_writes:
-            self._is_voter = self._node.me.member_id in self._node.state.configuration.voters
+        # The history that a new member gets is no growth of the cluster, up to and including its promotion.
         if self._is_voter:
             self._space.kept.note_entry(applied.index, entry_bytes)
+        if not applied.has_only_writes:
+            self._is_voter = self._node.me.member_id in self._node.state.configuration.voters
         self._replay_us += replay_cost_us(applied, entry, has_alarms=bool(self._node.state.alarms.rules))
         if not applied.has_only_writes and any(map(frees_space, operations)):
             self._deleted_index = applied.index

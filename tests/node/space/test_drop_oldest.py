@@ -221,6 +221,18 @@ def test_growth_that_the_arrivals_do_not_explain_costs_no_readings(house: House)
     assert house.dropped_turns() == about(0)
 
 
+@alone
+def test_drops_that_free_nothing_yet_end_when_their_block_is_worth_rewriting(house: House) -> None:
+    house.leave_free(house.made.leader, LOW)
+    submit(house.made, house.made.leader, put_key(b"k", bytes(500)))
+    dropped = [0.0, house.dropped_turns()]
+    while dropped[-1] > dropped[-2]:
+        assert dropped[-1] <= house.turn_count / SPARED_PART + dropped[1], "the last round crosses that part"
+        dropped.append(house.dropped_turns())
+    assert dropped[-1] > 0
+    assert house.made.leader.core.housekeeping.space.excess_bytes == 0
+
+
 # quotas --------------------------------------------------------------------------------------------------
 
 
@@ -361,11 +373,7 @@ def test_the_history_that_a_node_gets_before_its_vote_is_no_growth(
             new = house.restart(new)
     made.run_for(1_000)
     assert new.core.role is Role.FOLLOWER
-    # The promotion's own bytes may cause a drop. Drops then go on until their block is worth rewriting, and must end.
-    dropped = [0.0, house.dropped_turns()]
-    while dropped[-1] > dropped[-2]:
-        assert dropped[-1] <= house.turn_count / SPARED_PART + 0.05, "the last round crosses that part"
-        dropped.append(house.dropped_turns())
+    assert house.dropped_turns() == 0
     house.write(5)
     assert house.dropped_turns() == about(5)
 
