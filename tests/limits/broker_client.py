@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from raftberry.v1 import mqtt_pb2, mqtt_pb2_grpc
+from tests.limits.case import HANG_TIMEOUT_S
 from tests.mqtt.broker.codec.client_packets import PINGREQ
 from tests.process.support.mqtt import set_broker
 from tests.process.support.nodes import READY_TIMEOUT_S, Node, wait_for
@@ -34,7 +35,7 @@ class Ended(Exception):
 class Client:
     def __init__(self, address: str, tls: ssl.SSLContext | None = None) -> None:
         host, _, port = address.rpartition(":")
-        self.socket = socket.create_connection((host, int(port)), READY_TIMEOUT_S)
+        self.socket = socket.create_connection((host, int(port)), HANG_TIMEOUT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls is not None:
             self.socket = tls.wrap_socket(self.socket)

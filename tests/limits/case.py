@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from tests.process.support.nodes import Node
 
-HANG_TIMEOUT_S: Final = 3_600
+HANG_TIMEOUT_S: Final = 900
 """It only ends a hang. Costs are judged by CPU time, and on a busy machine a request takes ten times that."""
 
 _UNIQUE: Final = itertools.count(os.getpid() * 1_000)

@@ -22,13 +22,14 @@ from tests.limits import (
     page_calls,
     reads,
 )
-from tests.limits.case import HANG_TIMEOUT_S, Case, Target
+from tests.limits.case import Case, Target
 from tests.limits.meter import Cost, measure, slowness, time_turns
 from tests.limits.timed_node import APPLYING
 from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.nodes import Cluster
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(HANG_TIMEOUT_S)]
+# The timeout only ends a hang. On a busy machine a way takes ten times its CPU time.
+pytestmark = [pytest.mark.process, pytest.mark.timeout(3_600)]
 
 TURN_MS_MAX: Final = 50
 APPLYING_MS_MAX: Final = 300
