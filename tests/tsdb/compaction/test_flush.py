@@ -135,8 +135,9 @@ def test_readings_stay_through_checkpoints_compactions_drops_and_crashes(seed: i
             one.apply(operation)
         upkeep(rng, node)
         # Upkeep alone lets segments pile up, and the last level is reached only once the first has caught up.
-        if turn >= 150:
-            node.compact_some(2_000)
+        if turn % 25 == 24:
+            for _ in range(25):
+                node.compact_some(2_000)
         seen.update(table for table, _ in node.store.tables)
         seen.update(segment.level for segment in read_segments(node.store.reader()))
         if turn % 50 == 49:
