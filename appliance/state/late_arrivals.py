@@ -23,7 +23,7 @@ from appliance.tsdb.series.table import SeriesTable
 UPLOAD_SPEED: Final = 60
 """Requests whose readings advance this much faster than the clock are one upload, unless they go on for a minute."""
 
-_CLOCK_MAX: Final = TIME_MAX - 2 * TICK_NS
+_CLOCK_NS_MAX: Final = TIME_MAX - 2 * TICK_NS
 """With a later clock, the time of the next check would not fit into 64 bits."""
 
 _ARRIVAL: Final = np.dtype(
@@ -84,7 +84,7 @@ class LateArrivals:
     def before_one(self, row: int, time: int, now_ns: int) -> int | None:
         """Return the series' present time for `after_one`, or None if this reading tells nothing new."""
         self._since_ns = min(self._since_ns, now_ns)
-        if time >= now_ns - TICK_NS or now_ns > _CLOCK_MAX:
+        if time >= now_ns - TICK_NS or now_ns > _CLOCK_NS_MAX:
             return None
         self._fit_table()
         if 0 < self._due.item(row) - now_ns <= TICK_NS:
@@ -116,7 +116,7 @@ class LateArrivals:
         """Return what `after` needs once these readings are written, or None if they tell nothing new."""
         self._since_ns = min(self._since_ns, now_ns)
         # For the few readings of a request, argmin takes a fraction of the time of min.
-        if not len(times) or times.item(times.argmin()) >= now_ns - TICK_NS or now_ns > _CLOCK_MAX:
+        if not len(times) or times.item(times.argmin()) >= now_ns - TICK_NS or now_ns > _CLOCK_NS_MAX:
             return None
         self._fit_table()
         due = self._due[rows]

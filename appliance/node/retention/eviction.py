@@ -1,9 +1,9 @@
 """The leader's part of `drop_oldest`: it chooses the oldest readings for the bytes that a full store has to give up.
 
 Invariant: a round drops what was asked for and no more. A series' oldest block is freed only when enough of it is
-dropped (tsdb/compaction/reclaim.py), so the rounds may run ahead by half a block. Hidden bytes must not count as freed:
-a disk that refuses writes would then never get its space. A round asks for no checkpoint: under steady writes, each one
-would bring new readings and so the next round. Loop thread only.
+dropped (tsdb/compaction/reclaim.py), so the rounds may run ahead by half a block or a 64th of the series, whichever
+is less. Hidden bytes must not count as freed: a disk that refuses writes would then never get its space. A round asks
+for no checkpoint: under steady writes, each one would bring new readings and so the next round. Loop thread only.
 """
 
 from __future__ import annotations

@@ -242,7 +242,7 @@ class Checkpoints:
 
     def pace_ns(self) -> int:
         """Return the least time between two entries, to slow writers that fill memory faster than it is stored."""
-        # In the usual case, one look at the memory is enough.
+        # Fast path: the usual write needs no call of `memory_fill`.
         if not self._node.state.is_memory_full:
             return 0
         if self.holds_writes:

@@ -69,6 +69,7 @@ class _SmallReads(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
+        # One step alone would end a `read1` or a `peek` after a few bytes.
         view, step, filled = memoryview(buffer), self._part.MIN_READ_SIZE, 0
         while count := self._part.readinto(view[filled : filled + step]):
             filled += count
