@@ -11,7 +11,7 @@ from tests.process.support.nodes import ROOT
 from tests.system.house.machines import Machine
 from tests.system.house.terminal import type_at_terminal
 
-_BLOCK_COMMAND: Final = re.compile(r"^    ((?:sudo|raftberry) .*)", re.MULTILINE)
+_BLOCK_COMMAND: Final = re.compile(r"^    ((?:sudo|raftberry|echo) .*)", re.MULTILINE)
 _ASKS: Final = re.compile(r"sudo raftberry (restore |import |recover$)")
 
 

@@ -22,6 +22,7 @@ RECIPES: Final = {
     "first_of_two_dies": WITH_REPLICA,
     "cards_in_new_boards": PIS,
     "card_dies": PIS,
+    "store_given_up": PIS,
     "diverged": PIS,
     "several_damaged": PIS,
     "two_clusters": PIS,
@@ -161,7 +162,7 @@ class Recipes:
     def cards_in_new_boards(self) -> None:
         before = voters(self._first)
         self._house.move_cards("pi-3")
-        wait_until("pi-3 is rebuilt", lambda: voters(self._first).get("pi-3") not in (None, before["pi-3"]))
+        self._await_rebuilt("pi-3", before["pi-3"])
         self._house.move_cards(*PIS)
         for pi in self._house.pis:
             self._type(pi, "sudo raftberry recover --moved-card")
@@ -172,6 +173,12 @@ class Recipes:
         self._join(
             self._house.new_pi("pi-2"), self._type(self._first, "sudo raftberry invite --replace pi-2")
         )
+
+    def store_given_up(self) -> None:
+        before = voters(self._first)
+        self._type(self._pis["pi-3"], f"echo no room | sudo tee {DATA}/QUARANTINED")
+        self._type(self._pis["pi-3"], "sudo systemctl restart raftberry")
+        self._await_rebuilt("pi-3", before["pi-3"])
 
     def diverged(self) -> None:
         house, sound = self._house, self._pis["pi-3"]
@@ -279,6 +286,9 @@ class Recipes:
             name, program("devices", "grpc_device", name, hosts, authority, self._token), "acked"
         )
         self._sensor = name
+
+    def _await_rebuilt(self, name: str, old_id: str) -> None:
+        wait_until(f"{name} is rebuilt", lambda: voters(self._first).get(name) not in (None, old_id))
 
     def _await_sensor(self) -> None:
         self._house.await_devices(self._sensor)
