@@ -1,18 +1,22 @@
-"""Refuses a client in a forked process in which gRPC cannot work.
+"""Turns the hangs of an old gRPC around a fork into errors.
 
 If a call is in progress at a fork, an old gRPC skips its own preparation. Calls in the child then hang or crash.
+With Debian 13's gRPC, the fork itself never returns once there has been a channel (github.com/grpc/grpc/issues/31885).
 """
 
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from typing import Final
 
 import grpc
 
 _FORK_SAFE_VERSION: Final = (1, 80)
+_ADVICE: Final = 'Start it by multiprocessing.get_context("spawn"), or fork before the parent makes a client'
 
 
 class _Calls:
@@ -31,8 +35,22 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_calls.note_fork)
 
 
+def _refuse_fork(event: str, _arguments: tuple[object, ...]) -> None:
+    if event in ("os.fork", "os.forkpty"):
+        raise RuntimeError(f"gRPC {grpc.__version__} would hang for ever while it forks a process. {_ADVICE}")
+
+
+@cache
+def _guard_against_hanging_forks() -> None:
+    # Debian 12 has the same version of gRPC, and its build can fork. Their Pythons tell the two apart.
+    if grpc.__version__.startswith("1.51.") and sys.version_info >= (3, 13):
+        # Only an audit hook can prevent a fork. Python ignores the errors of `register_at_fork`.
+        sys.addaudithook(_refuse_fork)
+
+
 @contextmanager
 def call_in_progress() -> Iterator[None]:
+    _guard_against_hanging_forks()
     mark = object()
     _calls.running.add(mark)
     try:
@@ -49,5 +67,5 @@ def check_process() -> None:
     if _calls.is_inherited and is_old and not is_prepared:
         raise RuntimeError(
             f"this process was forked during a watch or a call of its parent, and gRPC {version} cannot work in it. "
-            'Start it by multiprocessing.get_context("spawn"), or fork before the parent makes a client'
+            f"{_ADVICE}"
         )
