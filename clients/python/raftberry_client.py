@@ -732,7 +732,7 @@ class _SpoolFile:
         # Writers take turns with a file. An exclusive lock ends only with its client, which may be ending just now.
         timeout_s = 1.0 if self.is_exclusive else RESPONSE_TIMEOUT_S
         self._connection = sqlite3.connect(
-            self.path, timeout_s, check_same_thread=False, isolation_level=None
+            self.path, timeout=timeout_s, check_same_thread=False, isolation_level=None
         )
         try:
             self._is_read_only = not os.access(self.path, os.W_OK)
