@@ -2059,7 +2059,8 @@ class _Node:
         finally:
             connection.close()
         try:
-            der = ssl.PEM_cert_to_DER_cert(pem)
+            first, footer, _ = pem.partition(ssl.PEM_FOOTER)
+            der = ssl.PEM_cert_to_DER_cert(first + footer)
         except ValueError as error:
             raise Unreachable(f"it gives no CA: {response.status}") from error
         if not hashlib.sha256(der).digest().startswith(self._fingerprint):

@@ -23,7 +23,7 @@ from raftberry_grpc.authority import fetch_authority
 
 
 def padded_authority() -> Authority:
-    """Make a CA whose base64 ends in padding, as most do. A decoder ignores all that follows the padding."""
+    """Make a CA whose base64 ends in padding, as most do. Some Pythons ignore all that follows the padding."""
     while b"=" not in (authority := Authority.create(ClusterId(1))).pem:
         pass
     return authority

@@ -52,7 +52,8 @@ def fetch_authority(endpoint: str, fingerprint: bytes) -> bytes:
             raise failures.from_call(error, endpoint, is_read=True) from error
     pem: bytes = GET_AUTHORITY.response.FromString(response).authority_pem
     try:
-        der = ssl.PEM_cert_to_DER_cert(pem.decode("ascii"))
+        first, footer, _ = pem.decode("ascii").partition(ssl.PEM_FOOTER)
+        der = ssl.PEM_cert_to_DER_cert(first + footer)
     except ValueError as error:
         raise WrongAuthority(f"{endpoint}: what it gave is no certificate of a CA") from error
     found = hashlib.sha256(der).digest()[:FINGERPRINT_BYTES]
