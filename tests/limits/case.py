@@ -23,10 +23,11 @@ class Target(Struct, frozen=True):
 
     node: Node
     broker_port: int = 0
+    timeout_s: float = HANG_TIMEOUT_S
 
     def http(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> str:
         """Send a request, read the whole answer, and return its status."""
-        connection = http.client.HTTPConnection(self.node.web_address, timeout=HANG_TIMEOUT_S)
+        connection = http.client.HTTPConnection(self.node.web_address, timeout=self.timeout_s)
         try:
             try:
                 connection.request(method, path, body or None, dict(headers))

@@ -30,7 +30,7 @@ from raftberry.v1 import (
     reading_pb2,
     view_pb2,
 )
-from tests.limits.case import HANG_TIMEOUT_S, Case, Target, unique
+from tests.limits.case import Case, Target, unique
 
 BYTES: Final = limits.MESSAGE_BYTES_MAX - 1_000
 SMALL_BYTES: Final = 65_000
@@ -93,7 +93,7 @@ ANSWERED: Final = (
 def call(target: Target, method: MethodDescriptor, request: bytes) -> str:
     """Call a method and return its status. A watch ends after its first message."""
     path = f"/{method.containing_service.full_name}/{method.name}"
-    responses = target.node.channel.stream_stream(path)(iter([request]), timeout=HANG_TIMEOUT_S)
+    responses = target.node.channel.stream_stream(path)(iter([request]), timeout=target.timeout_s)
     try:
         for _ in responses:
             if method.name.startswith("Watch"):

@@ -9,7 +9,7 @@ import grpc
 from paho.mqtt.publish import multiple
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.limits.case import HANG_TIMEOUT_S, Case, Target, unique
+from tests.limits.case import Case, Target, unique
 from tests.limits.line_bodies import numbered, repeated
 from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.nodes import Cluster, wait_for
@@ -34,7 +34,7 @@ def publish(target: Target, messages: Iterable[tuple[str, bytes]]) -> str:
     """Publish messages and then a plain reading. Wait until that is stored, so the others were dealt with."""
     marker = "home/marker"
     stub = reading_pb2_grpc.ReadingServiceStub(target.node.channel)
-    watch = stub.Watch(reading_pb2.WatchRequest(sensor=marker), timeout=HANG_TIMEOUT_S)
+    watch = stub.Watch(reading_pb2.WatchRequest(sensor=marker), timeout=target.timeout_s)
     try:
         next(watch)
         published = [(topic, payload, 1, False) for topic, payload in (*messages, (marker, b'{"count":1}'))]

@@ -77,7 +77,8 @@ class Sensor(threading.Thread):
 
 def send(way: str, addresses: tuple[str, str], broker_port: int, seconds: float) -> list[SentCase]:
     """Send all cases of a way in their largest size, and go on until the time is over."""
-    target = Target(Node("", Path(), client_address=addresses[0], web_address=addresses[1]), broker_port)
+    node = Node("", Path(), client_address=addresses[0], web_address=addresses[1])
+    target = Target(node, broker_port, timeout_s=READY_TIMEOUT_S)
     end = time.monotonic() + seconds
     sent: list[SentCase] = []
     for case in itertools.cycle(WAYS[way]):
