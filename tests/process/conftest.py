@@ -21,7 +21,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if FOLDER in item.path.parents:
             item.add_marker(pytest.mark.process)
-            item.add_marker(pytest.mark.timeout(4_200 if IS_COMPLETE else 600))
+            # The timeout only ends a hang. A long test takes minutes even on an idle machine.
+            is_long = IS_COMPLETE or item.get_closest_marker("long")
+            item.add_marker(pytest.mark.timeout(4_200 if is_long else 600))
 
 
 @pytest.fixture(scope="session", autouse=True)

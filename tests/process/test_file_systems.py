@@ -87,7 +87,8 @@ def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tm
                 f"{1_700_000_000 + 1_000 * turn + place}\n"
                 for place in range(1_000)
             )
-            assert fetch(node, "/write?precision=s", lines).status_code == 204
+            answer = fetch(node, "/write?precision=s", lines)
+            assert answer.status_code == 204, answer.text
             node.checkpoint()
         assert "dropping the oldest readings" in node.log
         assert (disk / "store.1/data.mdb").stat().st_size < 12 * MIB, "15 MB have arrived"
