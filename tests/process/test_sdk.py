@@ -73,6 +73,34 @@ def test_a_worker_that_is_forked_during_a_watch_stores_or_is_told_to_spawn(
     )
 
 
+FORKING_ON_DEBIAN_13 = """
+import sys, grpc
+from raftberry_grpc import Client
+
+def try_fork():
+    try:
+        sys.audit("os.fork")
+        print("allowed")
+    except RuntimeError:
+        print("refused")
+
+with Client(sys.argv[1]) as client:
+    grpc.__version__, sys.version_info = "1.51.1", (3, 13)
+    try_fork()
+    client.put("guarded/limit", "4")
+    try_fork()
+try_fork()
+"""
+
+
+def test_a_fork_that_would_hang_is_refused_only_while_a_client_is_connected(cluster: Cluster) -> None:
+    command = [sys.executable, "-c", FORKING_ON_DEBIAN_13, cluster.leader().client_address]
+    done = subprocess.run(
+        command, env=environment(cluster, "guarded"), capture_output=True, text=True, check=False
+    )
+    assert done.stdout.split() == ["allowed", "refused", "allowed"], done.stderr
+
+
 def test_each_reading_of_the_manuals_sensor_is_stored_once_with_its_time(
     cluster: Cluster, tmp_path: Path
 ) -> None:

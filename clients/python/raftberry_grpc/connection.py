@@ -21,7 +21,7 @@ from raftberry_grpc.authority import WrongAuthority
 from raftberry_grpc.channels import Option, connect_timeout
 from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
 from raftberry_grpc.endpoints import DefaultEndpoint, chosen_now
-from raftberry_grpc.forks import call_in_progress
+from raftberry_grpc.forks import call_in_progress, note_closed, note_opened
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, reason_of
 from raftberry_grpc.refusals import Refusals
 from raftberry_grpc.rounds import Rounds
@@ -251,6 +251,7 @@ class Connection:
             if isinstance(error, WrongAuthority) and self.is_unattended:
                 raise failures.Unreachable(str(error)) from error
             raise
+        note_opened(channel)
         self._channels[address] = channel
         self._check_not_aborted()
         # With only one endpoint, a busy node gets the whole timeout.
@@ -271,6 +272,7 @@ class Connection:
         channel = self._channels.pop(endpoint, None)
         if channel is not None:
             channel.close()
+            note_closed(channel)
 
     def prefer(self, endpoint: str) -> None:
         """Try this endpoint, or this address of a round, first from now on."""

@@ -1,7 +1,7 @@
 """Turns the hangs of an old gRPC around a fork into errors.
 
 If a call is in progress at a fork, an old gRPC skips its own preparation. Calls in the child then hang or crash.
-With Debian 13's gRPC, the fork itself never returns once there has been a channel (github.com/grpc/grpc/issues/31885).
+With Debian 13's gRPC, the fork itself never returns while a channel is open (github.com/grpc/grpc/issues/31885).
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 from typing import Final
+from weakref import WeakSet
 
 import grpc
 
@@ -35,8 +36,20 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_calls.note_fork)
 
 
+_open_channels: Final[WeakSet[grpc.Channel]] = WeakSet()
+
+
+def note_opened(channel: grpc.Channel) -> None:
+    _guard_against_hanging_forks()
+    _open_channels.add(channel)
+
+
+def note_closed(channel: grpc.Channel) -> None:
+    _open_channels.discard(channel)
+
+
 def _refuse_fork(event: str, _arguments: tuple[object, ...]) -> None:
-    if event in ("os.fork", "os.forkpty"):
+    if event in ("os.fork", "os.forkpty") and _open_channels:
         raise RuntimeError(f"gRPC {grpc.__version__} would hang for ever while it forks a process. {_ADVICE}")
 
 
@@ -50,7 +63,6 @@ def _guard_against_hanging_forks() -> None:
 
 @contextmanager
 def call_in_progress() -> Iterator[None]:
-    _guard_against_hanging_forks()
     mark = object()
     _calls.running.add(mark)
     try:
