@@ -19,6 +19,7 @@ from appliance.security.profile import pem_of, pem_of_key
 from appliance.util.memory_file import memory_file
 from raftberry.v1 import join_pb2
 from raftberry_client import Unreachable, _Node
+from raftberry_grpc import forks
 from raftberry_grpc.authority import fetch_authority
 
 
@@ -87,14 +88,35 @@ def test_writer_sends_no_token_to_a_server_of_another_ca(offered_pem):
     assert tokens == []
 
 
-def test_a_certificate_behind_the_one_that_was_hashed_is_not_returned():
-    response = join_pb2.GetAuthorityResponse(authority_pem=OWN.pem + OTHER.pem).SerializeToString()
-    handlers = {"GetAuthority": grpc.unary_unary_rpc_method_handler(lambda *_: response)}
+@contextmanager
+def client_port(offer_pem):
+    def answer(*_):
+        return join_pb2.GetAuthorityResponse(authority_pem=offer_pem()).SerializeToString()
+
+    handlers = {"GetAuthority": grpc.unary_unary_rpc_method_handler(answer)}
     service = grpc.method_handlers_generic_handler("raftberry.v1.JoinService", handlers)
     server = grpc.server(futures.ThreadPoolExecutor(1), [service])
     port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([key_and_certificate(OTHER)]))
     server.start()
     try:
-        assert fetch_authority(f"127.0.0.1:{port}", OWN.fingerprint) == OWN.pem
+        yield f"127.0.0.1:{port}"
     finally:
         server.stop(None)
+
+
+def test_a_certificate_behind_the_one_that_was_hashed_is_not_returned():
+    with client_port(lambda: OWN.pem + OTHER.pem) as address:
+        assert fetch_authority(address, OWN.fingerprint) == OWN.pem
+
+
+def test_the_guard_against_hanging_forks_knows_the_channel_of_a_fetch_while_it_is_open(monkeypatch):
+    open_channels, counts = set(), []
+    monkeypatch.setattr(forks, "_open_channels", open_channels)
+
+    def offer_pem():
+        counts.append(len(open_channels))
+        return OWN.pem
+
+    with client_port(offer_pem) as address:
+        fetch_authority(address, OWN.fingerprint)
+    assert (counts, open_channels) == ([1], set())

@@ -84,7 +84,7 @@ def try_fork():
     except RuntimeError:
         print("refused")
 
-with Client(sys.argv[1]) as client:
+with Client(sys.argv[1], timeout_s=120) as client:
     grpc.__version__, sys.version_info = "1.51.1", (3, 13)
     try_fork()
     client.put("guarded/limit", "4")

@@ -17,7 +17,7 @@ from raftberry_grpc import failures
 from raftberry_grpc.channels import NODE_NAME_OPTION, open_channel
 from raftberry_grpc.endpoints import host_and_port, target_of
 from raftberry_grpc.errors import ConfigurationError
-from raftberry_grpc.forks import call_in_progress
+from raftberry_grpc.forks import call_in_progress, note_closed, note_opened
 from raftberry_grpc.messages import GET_AUTHORITY
 
 # Longer than for ordinary calls: a fetch is rare, and has no other endpoint to fall back on.
@@ -43,13 +43,16 @@ def fetch_authority(endpoint: str, fingerprint: bytes) -> bytes:
         raise kind(f"{endpoint}: no TLS connection: {error}") from error
     # gRPC accepts a leaf certificate as a root (X509_V_FLAG_PARTIAL_CHAIN). This channel connects only to its holder.
     pinned = grpc.ssl_channel_credentials(server_pem.encode())
-    with open_channel(target_of(endpoint), pinned, [NODE_NAME_OPTION]) as channel:
-        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(GET_AUTHORITY.path)
-        try:
-            with call_in_progress():
-                response = call(b"", timeout=RESPONSE_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise failures.from_call(error, endpoint, is_read=True) from error
+    channel = open_channel(target_of(endpoint), pinned, [NODE_NAME_OPTION])
+    note_opened(channel)
+    try:
+        with channel, call_in_progress():
+            call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(GET_AUTHORITY.path)
+            response = call(b"", timeout=RESPONSE_TIMEOUT_S)
+    except grpc.RpcError as error:
+        raise failures.from_call(error, endpoint, is_read=True) from error
+    finally:
+        note_closed(channel)
     pem: bytes = GET_AUTHORITY.response.FromString(response).authority_pem
     try:
         first, footer, _ = pem.decode("ascii").partition(ssl.PEM_FOOTER)
