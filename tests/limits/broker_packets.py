@@ -57,12 +57,13 @@ def start_serving(node: Node) -> None:
 class Clients:
     """The connections of one case, in MQTT 5."""
 
-    def __init__(self, node: Node) -> None:
-        self.node = node
+    def __init__(self, target: Target) -> None:
+        self.node = target.node
+        self.timeout_s = target.timeout_s
         self._open: list[Client] = []
 
     def socket(self) -> Client:
-        self._open.append(Client(self.node.broker_address))
+        self._open.append(Client(self.node.broker_address, timeout_s=self.timeout_s))
         return self._open[-1]
 
     def connect(self, name: str = "", **more: Any) -> Client:
@@ -87,7 +88,7 @@ def case(
     """Return a case whose outcome is `passed`, or the reason for which the broker ended a connection."""
 
     def send(target: Target, size: int) -> str:
-        clients = Clients(target.node)
+        clients = Clients(target)
         try:
             run(clients, size)
         except Ended as ended:

@@ -10,7 +10,7 @@ from appliance.limits import DESCRIBED_PER_OPERATION_MAX
 from appliance.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX
 from raftberry.v1 import device_pb2, device_pb2_grpc
 from tests.limits.broker_packets import Clients, case, publish_all
-from tests.limits.case import HANG_TIMEOUT_S, Case, unique
+from tests.limits.case import Case, unique
 from tests.process.support.nodes import wait_for
 
 Messages = Iterable[tuple[str, object]]
@@ -28,7 +28,7 @@ def discovery(name: str, make: Callable[[int], Messages], size: int) -> Case:
         request = device_pb2.ListDescriptionsRequest(sensor="home/mark", metric=mark)
 
         def is_stored() -> bool:
-            parts = stub.ListDescriptions(request, timeout=HANG_TIMEOUT_S)
+            parts = stub.ListDescriptions(request, timeout=clients.timeout_s)
             return any(each.unit for part in parts for each in part.descriptions)
 
         wait_for("the last description", is_stored)
