@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from appliance.limits import MIB
-from tests.process.support.logins import fetch
+from tests.process.support.logins import fetch, store_lines
 from tests.process.support.nodes import Node
 
 
@@ -38,7 +38,7 @@ def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
     """
     with node_on(steps.strip(), tmp_path) as node:
         node.serve()
-        assert fetch(node, "/write?precision=s", "hall temperature=21.5").status_code == 204
+        store_lines(node, "hall temperature=21.5")
         assert fetch(node, "/readyz").status_code == 200
         problems = fetch(node, "/api/v1/cluster").json()["status"]["problems"]
         (problem,) = (one for one in problems if one["code"] == "data_in_memory")
@@ -87,8 +87,7 @@ def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tm
                 f"{1_700_000_000 + 1_000 * turn + place}\n"
                 for place in range(1_000)
             )
-            answer = fetch(node, "/write?precision=s", lines)
-            assert answer.status_code == 204, answer.text
+            store_lines(node, lines)
             node.checkpoint()
         assert "dropping the oldest readings" in node.log
         assert (disk / "store.1/data.mdb").stat().st_size < 12 * MIB, "15 MB have arrived"

@@ -54,6 +54,20 @@ def fetch(node: Node, path: str, content: str | None = None, **headers: str) -> 
     )
 
 
+def store_lines(node: Node, lines: str) -> None:
+    """Write lines with times in seconds. Like a real sender, repeat them if the node's deadline passes.
+
+    Any other refusal fails.
+    """
+
+    def is_stored() -> bool:
+        answer = fetch(node, "/write?precision=s", lines)
+        assert answer.status_code == 204 or "before its deadline" in answer.text, answer.text
+        return answer.status_code == 204
+
+    wait_for("the lines to be stored", is_stored)
+
+
 def log_in(page: httpx.Client, link: str) -> httpx.Client:
     answer = page.post("/api/v1/session", json={"link": secret_of(link)})
     assert answer.status_code == 200, answer.text
