@@ -21,6 +21,7 @@ from raftberry.v1 import join_pb2
 from raftberry_client import Unreachable, _Node
 from raftberry_grpc import forks
 from raftberry_grpc.authority import fetch_authority
+from raftberry_grpc.channels import open_channel
 
 
 def padded_authority() -> Authority:
@@ -110,13 +111,19 @@ def test_a_certificate_behind_the_one_that_was_hashed_is_not_returned():
 
 
 def test_the_guard_against_hanging_forks_knows_the_channel_of_a_fetch_while_it_is_open(monkeypatch):
-    open_channels, counts = set(), []
-    monkeypatch.setattr(forks, "_open_channels", open_channels)
+    # By target, because threads of other tests may open channels meanwhile.
+    channels, was_guarded = {}, []
+
+    def open_and_keep(target, *options):
+        channels[target] = open_channel(target, *options)
+        return channels[target]
 
     def offer_pem():
-        counts.append(len(open_channels))
+        was_guarded.append(channels[address] in forks._open_channels)
         return OWN.pem
 
+    monkeypatch.setattr("raftberry_grpc.authority.open_channel", open_and_keep)
     with client_port(offer_pem) as address:
         fetch_authority(address, OWN.fingerprint)
-    assert (counts, open_channels) == ([1], set())
+    assert was_guarded == [True]
+    assert channels[address] not in forks._open_channels
