@@ -38,7 +38,7 @@ def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
     """
     with node_on(steps.strip(), tmp_path) as node:
         node.serve()
-        store_lines(node, "hall temperature=21.5")
+        store_lines(node, "hall temperature=21.5 1700000000")
         assert fetch(node, "/readyz").status_code == 200
         problems = fetch(node, "/api/v1/cluster").json()["status"]["problems"]
         (problem,) = (one for one in problems if one["code"] == "data_in_memory")

@@ -62,7 +62,8 @@ def store_lines(node: Node, lines: str) -> None:
 
     def is_stored() -> bool:
         answer = fetch(node, "/write?precision=s", lines)
-        assert answer.status_code == 204 or "before its deadline" in answer.text, answer.text
+        is_late = answer.status_code == 503 and "before its deadline" in answer.text
+        assert answer.status_code == 204 or is_late, answer.text
         return answer.status_code == 204
 
     wait_for("the lines to be stored", is_stored)
