@@ -31,3 +31,39 @@ function answer() {
 
 def test_the_votes_of_the_winner_are_shown_despite_a_rival_and_the_former_leader(tmp_path: Path) -> None:
     assert run_script(tmp_path, RIVALS) == [4, "a", ["a", "c"]]
+
+
+FOLLOWER = """
+import { live } from "./live.js";
+import { electionAt } from "./raft/election.js";
+
+const status = (at_ms, role, leader, connected) =>
+  ({ at_ms, status: { role, leader, peers: [{ name: leader, connected }] } });
+
+function stepAt2(events, leader, connected) {
+  live.events = events;
+  live.nodes.set("a", { statuses: [status(0, "leader", "a", false)] });
+  live.nodes.set("c", { statuses: [status(0, "follower", "a", true), status(9, "follower", leader, connected)] });
+  return electionAt(2).step;
+}
+
+function answer() {
+  const loss = { kind: "KIND", node: "c", peer: "a", term: 4, at_ms: 1 };
+  return {
+    "finds its leader again": stepAt2([loss], "a", true),
+    "knows no leader": stepAt2([loss], "", false),
+    "has no link to it": stepAt2([loss], "a", false),
+    "follows a new one": stepAt2([loss, { kind: "became_leader", node: "b", term: 5, at_ms: 5 }], "b", true),
+  };
+}
+"""
+
+
+@pytest.mark.parametrize(("kind", "step"), [("disconnected", 1), ("started_pre_vote", 2)])
+def test_a_follower_that_was_only_away_begins_no_election(tmp_path: Path, kind: str, step: int) -> None:
+    assert run_script(tmp_path, FOLLOWER.replace("KIND", kind)) == {
+        "finds its leader again": 0,
+        "knows no leader": step,
+        "has no link to it": step,
+        "follows a new one": step,
+    }

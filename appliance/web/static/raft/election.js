@@ -49,6 +49,7 @@ function votesFor({ ballots }, candidate, term) {
 function after(found, { kind, node, peer = "", term, at_ms }) {
   switch (kind) {
     case "disconnected":
+      if (foundLeaderAgain(node, at_ms)) return found;
       // Who led before the leader that is known now may be lost as often as it likes.
       return isUnderWay(found) || (found.leader && found.leader !== peer) || !ledThen(peer, at_ms)
         ? found
@@ -58,6 +59,7 @@ function after(found, { kind, node, peer = "", term, at_ms }) {
     case "asked_to_take_over":
       return { ...nothing(), step: 1, gone: node, isHandedOver: true };
     case "started_pre_vote": {
+      if (foundLeaderAgain(node, at_ms)) return found;
       // The former leader may ask when it is back, before it has heard of the new one.
       if (found.step === 4 && node === found.gone) return found;
       // Two may ask at once; the first is shown until one of them has won.
@@ -98,6 +100,20 @@ const isUnderWay = (/** @type {Election} */ { step }) => step === 2 || step === 
 function ledThen(name, at_ms) {
   const known = live.statusAt(name, at_ms);
   return known !== null && at_ms - known.at_ms < SILENT_MS && known.status.role === "leader";
+}
+
+/**
+ * Return whether a node next reached a leader without an election. Then it was only away, and the leader was not gone.
+ * @param {string} name @param {number} at_ms
+ */
+function foundLeaderAgain(name, at_ms) {
+  const statuses = live.nodes.get(name)?.statuses ?? [];
+  const next = statuses
+    .slice(placeOf(statuses, at_ms))
+    .find(({ status }) => status.peers.some((peer) => peer.name === status.leader && peer.connected));
+  if (!next) return false;
+  const meanwhile = live.events.slice(placeOf(live.events, at_ms), placeOf(live.events, next.at_ms));
+  return !meanwhile.some(({ kind }) => kind === "became_leader");
 }
 
 const needed = (/** @type {number} */ voters) => `${Math.floor(voters / 2) + 1} are needed`;
