@@ -71,7 +71,7 @@ SUMMARIES: Final[dict[str, dict[Key, str]]] = {
         ("broker-latency", "p99"): "- 99th percentile, ms",
         ("broker-rate", "rate"): "Messages per second, 64 publishers with QoS 1",
         ("broker-idle", "added-rss"): "Memory for 1,000 idle connections, MiB",
-        ("broker-devices-0", "busy"): "CPU for 200 devices, each every 10 s, QoS 0, % of a core",
+        ("broker-devices-0", "busy"): "Busiest node with 200 devices, each every 10 s, QoS 0, % of a core",
     },
 }
 """The main figures by table, with plain titles. The manual shows only `rivals`, an excerpt of the others."""
