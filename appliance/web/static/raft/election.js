@@ -49,7 +49,7 @@ function votesFor({ ballots }, candidate, term) {
 function after(found, { kind, node, peer = "", term, at_ms }) {
   switch (kind) {
     case "disconnected":
-      if (foundLeaderAgain(node, at_ms)) return found;
+      if (reachedLeaderWithoutElection(node, at_ms)) return found;
       // Who led before the leader that is known now may be lost as often as it likes.
       return isUnderWay(found) || (found.leader && found.leader !== peer) || !ledThen(peer, at_ms)
         ? found
@@ -59,7 +59,7 @@ function after(found, { kind, node, peer = "", term, at_ms }) {
     case "asked_to_take_over":
       return { ...nothing(), step: 1, gone: node, isHandedOver: true };
     case "started_pre_vote": {
-      if (foundLeaderAgain(node, at_ms)) return found;
+      if (reachedLeaderWithoutElection(node, at_ms)) return found;
       // The former leader may ask when it is back, before it has heard of the new one.
       if (found.step === 4 && node === found.gone) return found;
       // Two may ask at once; the first is shown until one of them has won.
@@ -106,7 +106,7 @@ function ledThen(name, at_ms) {
  * Return whether a node next reached a leader without an election. Then it was only away, and the leader was not gone.
  * @param {string} name @param {number} at_ms
  */
-function foundLeaderAgain(name, at_ms) {
+function reachedLeaderWithoutElection(name, at_ms) {
   const statuses = live.nodes.get(name)?.statuses ?? [];
   const next = statuses
     .slice(placeOf(statuses, at_ms))
