@@ -13,7 +13,8 @@ function answer() {
   const events = STEPS.map(([kind, term], at) => ({ kind, node: "a", peer: "b", term, at_ms: at + 1 }));
   const player = new Player({ events, now: () => 1e6 });
   let now = 0;
-  performance.now = () => now;
+  // Debian 12's Node.js refuses an assignment.
+  Object.defineProperty(performance, "now", { value: () => now });
   return ["first", "again"].map(() => {
     const waits = new Set();
     for (player.seek(0); player.time < 1000; now += 100) {
