@@ -13,7 +13,8 @@ function answer() {
   const events = STEPS.map(([kind, term], at) => ({ kind, node: "a", peer: "b", term, at_ms: at + 1 }));
   const player = new Player({ events, now: () => 1e6 });
   let now = 0;
-  // Debian 12's Node.js refuses an assignment.
+  // Debian 12's Node.js lacks CustomEvent, and refuses an assignment to the clock.
+  globalThis.CustomEvent ??= Event;
   Object.defineProperty(performance, "now", { value: () => now });
   return ["first", "again"].map(() => {
     const waits = new Set();
