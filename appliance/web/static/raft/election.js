@@ -2,6 +2,7 @@
 
 import { live, placeOf, SILENT_MS } from "../live.js";
 import { html, useMemo } from "../ui/preact.js";
+import { since } from "./moment.js";
 
 /** @import { LiveEvent } from "../live.js" */
 /** @import { Moment } from "./moment.js" */
@@ -28,9 +29,7 @@ const nothing = () => ({
 /** @param {number} time */
 export function electionAt(time) {
   let found = nothing();
-  const events = live.events;
-  for (let place = placeOf(events, time - SHOWN_MS); place < events.length && events[place].at_ms <= time; place += 1)
-    found = after(found, events[place]);
+  for (const event of since(live, time, time - SHOWN_MS)) found = after(found, event);
   return found;
 }
 
@@ -112,8 +111,7 @@ function reachedLeaderWithoutElection(name, at_ms) {
     .slice(placeOf(statuses, at_ms))
     .find(({ status }) => status.peers.some((peer) => peer.name === status.leader && peer.connected));
   if (!next) return false;
-  const meanwhile = live.events.slice(placeOf(live.events, at_ms), placeOf(live.events, next.at_ms));
-  return !meanwhile.some(({ kind }) => kind === "became_leader");
+  return !since(live, next.at_ms, at_ms).some(({ kind }) => kind === "became_leader");
 }
 
 const needed = (/** @type {number} */ voters) => `${Math.floor(voters / 2) + 1} are needed`;

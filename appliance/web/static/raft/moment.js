@@ -75,7 +75,7 @@ function isBeforePage(live, name, time) {
 }
 
 /** Return the events after `from` up to `time`. @param {Live} live @param {number} time @param {number} from */
-const since = ({ events }, time, from) => events.slice(placeOf(events, from), placeOf(events, time));
+export const since = ({ events }, time, from) => events.slice(placeOf(events, from), placeOf(events, time));
 
 /**
  * Return whether each of the two nodes that is heard says that their link is up.
