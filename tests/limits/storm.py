@@ -84,9 +84,13 @@ def send(way: str, addresses: tuple[str, str], broker_port: int, seconds: float)
     for case in itertools.cycle(WAYS[way]):
         if len(sent) >= len(WAYS[way]) and time.monotonic() > end:
             break
+        deadline_s = time.monotonic() + target.timeout_s
         try:
             outcome = case.send(target, case.size)
         except TimeoutError:
+            outcome = NO_ANSWER
+        # gRPC has one status for the caller's timeout and for a node's answer that a write took too long.
+        if outcome == grpc.StatusCode.DEADLINE_EXCEEDED.name and time.monotonic() >= deadline_s:
             outcome = NO_ANSWER
         sent.append(SentCase(case.name, outcome, time.monotonic()))
     return sent
