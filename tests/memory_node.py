@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from functools import partial
 from typing import Any
-from unittest.mock import AsyncMock, patch
+from unittest.mock import patch
 
 import numpy as np
 from msgspec import Struct, field
@@ -323,7 +323,7 @@ async def memory_cluster(
     try:
         for node in nodes:
             # A missed wake-up must show, and nothing may depend on the real time.
-            with patch("appliance.node.runtime.wake_all_jobs", AsyncMock()):
+            with patch("appliance.node.runtime.wake_all_jobs", lambda _scheduler: asyncio.sleep(0)):
                 node.start()
         for node in nodes:
             await until(partial(_is_ready, node, level))

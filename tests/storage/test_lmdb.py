@@ -302,7 +302,8 @@ def test_a_log_is_read_in_one_thread_while_another_commits(tmp_path: Path) -> No
 
     def read() -> None:
         try:
-            while not is_done.is_set():
+            # Without the pause, the reader starves a writer that shares its processor.
+            while not is_done.wait(0.000_1):
                 found = journal.read(150, count_max=400, bytes_max=MIB)
                 indexes = [index for _, index, _ in found]
                 assert indexes == list(range(150, 150 + len(indexes)))

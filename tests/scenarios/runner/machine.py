@@ -23,7 +23,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from msgspec.structs import replace
 from pysyncobj import syncobj
 
 from appliance.config.load import load
@@ -31,6 +30,7 @@ from appliance.daemon.assembly import end_process
 from appliance.daemon.serve import serve
 from appliance.host import daemon_threads, filesystem, journald, kernel, machine_id, memory, resources
 from appliance.limits import GIB, MIB
+from appliance.model import Resources
 from appliance.node.runtime import wake_all_jobs
 from appliance.node.workers import ThreadWorkers
 from appliance.notify import sender
@@ -153,14 +153,21 @@ class Machine:
         """Return the contexts in which the product meets this machine in the place of the real one."""
         clock = self.clock
         seeded = random.Random(0)
-        read_resources = resources.read_resources
 
         def nothing(*_, **__):
             pass
 
         def steady_resources(data):
-            fields = {"memory_bytes": 64 * MIB, "written_bytes": 0, "cpu_seconds": 1.0}
-            return replace(read_resources(data), **fields)
+            disk = self._disk(data)
+            return Resources(
+                memory_bytes=64 * MIB,
+                written_bytes=0,
+                disk_free_bytes=disk.f_bavail * disk.f_frsize,
+                disk_size_bytes=disk.f_blocks * disk.f_frsize,
+                cpu_seconds=1.0,
+                load_1m=kernel.load_1m(),
+                clock_synchronized=self.is_clock_synchronized,
+            )
 
         def inline_thread(target, **_):
             return SimpleNamespace(start=partial(self.loop.call_soon, target))
@@ -180,6 +187,7 @@ class Machine:
             kernel.load_1m: lambda: 0.1,
             kernel.is_voltage_low: nothing,
             resources.read_resources: steady_resources,
+            resources.card_life_used_percent: nothing,
             filesystem.mount_of: lambda *_: filesystem.Mount(Path("/"), "ext4", "", "", ""),
             filesystem.memory_below: lambda _path: "",
             machine_id.host_name: lambda: "pi-1",
