@@ -1,7 +1,7 @@
 """An attack succeeds once its defence is left out: its own test fails at the check that is named here.
 
 Most cases run against three nodes. The first, which is attacked, is restarted as support/weakened.py. A test that fails
-at another line proves nothing. `script/test` runs a sample: defences against data that no node should process.
+at another line proves nothing. `script/check attacks` runs these.
 """
 
 from __future__ import annotations
@@ -49,7 +49,6 @@ class Case(Struct, frozen=True):
     ablate: Callable[[Patch], None]
     seen: str
     own_nodes: int = 0
-    is_in_sample: bool = False
     may_fork: bool = False
 
     @property
@@ -107,7 +106,6 @@ PORT_CASES = (
         attacks.test_a_pickle_on_the_peer_port_is_never_loaded,
         weakened.unpickle_messages,
         "assert not marker.exists()",
-        is_in_sample=True,
         may_fork=True,
     ),
     Case(
@@ -161,7 +159,6 @@ PORT_CASES = (
         attacks.test_garbage_on_a_port_ends_only_that_connection,
         weakened.fail_on_garbage,
         'assert " ERROR " not in said',
-        is_in_sample=True,
         may_fork=True,
     ),
     Case(
@@ -201,7 +198,6 @@ LANE_CASES = (
         lanes.test_a_member_opens_no_lane_in_the_name_of_another,
         weakened.skip_the_check_of_peer_identity,
         "assert is_refused(",
-        is_in_sample=True,
         may_fork=True,
     ),
     Case(lanes.test_tls_below_1_3_opens_no_lane, weakened.take_lanes_over_tls_1_2, "assert not answers("),
@@ -239,10 +235,8 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.parametrize(
-    "case",
-    [pytest.param(case, id=case.name, marks=() if case.is_in_sample else pytest.mark.long) for case in CASES],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_an_attack_succeeds_without_its_defence(
     case: Case, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -256,6 +250,7 @@ def test_an_attack_succeeds_without_its_defence(
     expect_success(case, cluster, monkeypatch, tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", CLIENT_CASES, ids=lambda case: case.name)
 def test_a_man_in_the_middle_succeeds_if_the_client_checks_nothing(
     case: Case, three: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path

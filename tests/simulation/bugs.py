@@ -51,6 +51,13 @@ class Bug(Struct, frozen=True):
     name: str = ""
     is_long: bool = False
 
+    def require_script_passes(self) -> None:
+        """Check that a script passes without the bug, and that the code which the plant replaces is still there."""
+        if not isinstance(self.finder, Search):
+            _run_once(self.finder)
+        with pytest.MonkeyPatch.context() as patch:
+            self.plant(patch)
+
     def require_found(self) -> None:
         """Check that a script passes without the bug and fails with it, or that a search finds it."""
         pattern = f"^({self.checks}):"
@@ -63,6 +70,14 @@ class Bug(Struct, frozen=True):
             self.plant(patch)
             with pytest.raises(CheckFailed, match=pattern):
                 self.finder()
+
+
+BugCheck = Callable[[Bug], None]
+
+each_check = pytest.mark.parametrize(
+    "check", [Bug.require_script_passes, pytest.param(Bug.require_found, marks=pytest.mark.long)]
+)
+"""A script tests the product. Its run with the bug tests only the script and the checkers, so that is `long`."""
 
 
 @cache

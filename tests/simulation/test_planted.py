@@ -5,16 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation import planted, planted_alarms, planted_broker, planted_keeping, planted_ring
-from tests.simulation.bugs import Bug, Search, each_of
+from tests.simulation.bugs import Bug, BugCheck, each_check, each_of
 
 BUGS = [*planted.BUGS, *planted_alarms.BUGS, *planted_broker.BUGS, *planted_keeping.BUGS, *planted_ring.BUGS]
-ONE_BUG_PER_SCRIPT = {bug.finder: bug for bug in BUGS if not (bug.is_long or isinstance(bug.finder, Search))}
-
-
-@each_of(ONE_BUG_PER_SCRIPT.values())
-def test_a_script_passes_without_its_bug(bug: Bug) -> None:
-    assert not isinstance(bug.finder, Search)
-    bug.finder()
 
 
 def test_each_bug_still_fits_the_code() -> None:
@@ -24,7 +17,7 @@ def test_each_bug_still_fits_the_code() -> None:
             bug.plant(patch)
 
 
-@pytest.mark.long
 @each_of(BUGS)
-def test_a_planted_bug_is_found(bug: Bug) -> None:
-    bug.require_found()
+@each_check
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
+    check(bug)

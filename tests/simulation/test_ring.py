@@ -10,7 +10,7 @@ import pytest
 from appliance.errors import CorruptData
 from appliance.storage.batch import Append, TruncateFrom
 from tests.simulation import ring_disk
-from tests.simulation.bugs import Bug, Plant, each_of
+from tests.simulation.bugs import Bug, BugCheck, Plant, each_check, each_of
 from tests.simulation.failure import CheckFailed
 from tests.simulation.planted_ring import (
     ring_damage_is_torn,
@@ -71,8 +71,9 @@ def tear_the_first_page_of_many_laps() -> None:
         Bug(ring_garbled_stays, tear_the_first_page_of_many_laps, "sound_sectors"),
     ]
 )
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug) -> None:
-    bug.require_found()
+@each_check
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
+    check(bug)
 
 
 def test_a_torn_page_that_passes_for_damage_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ Hazards of the plain library are in test_library.py.
 from __future__ import annotations
 
 from tests.simulation.ablation import callers, guards, leaders, log, snapshots
-from tests.simulation.bugs import Bug, Plant, Script, each_of
+from tests.simulation.bugs import Bug, BugCheck, Plant, Script, each_check, each_of
 
 
 def ablation(hazard: str, switch: Plant, script: Script, checks: str) -> Bug:
@@ -112,5 +112,6 @@ ABLATIONS = (
 
 
 @each_of(ABLATIONS)
-def test_a_script_fails_when_its_guard_is_off(bug: Bug) -> None:
-    bug.require_found()
+@each_check
+def test_a_script_passes_only_with_its_guard(bug: Bug, check: BugCheck) -> None:
+    check(bug)
