@@ -6,6 +6,8 @@ import csv
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pytest
+
 from tests.process.support.client import readings_of
 from tests.process.support.nodes import ROOT, Cluster, Node
 
@@ -33,6 +35,7 @@ def check_all_files(cluster: Cluster, node: str) -> None:
         assert readings_of(cluster[node].channel, path.stem, "value") == expected_readings(path), path.name
 
 
+@pytest.mark.long
 def test_imported_files_are_read_back_equal_through_another_node_and_after_a_kill_of_all(
     cluster: Cluster,
 ) -> None:

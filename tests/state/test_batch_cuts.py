@@ -185,7 +185,7 @@ def run_seed(seed: int, directory: Path, monkeypatch: pytest.MonkeyPatch) -> Cou
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 24), marks=pytest.mark.long)], ids=str)
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 24), marks=pytest.mark.long)], ids=str)
 def test_batches_give_the_state_and_the_events_of_single_readings(seeds: range, tmp_path: Path) -> None:
     counts: Counter[str] = Counter()
     for seed in seeds:

@@ -158,7 +158,7 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(quick_home: Cluster) -
     assert not quick_home.leader.core.state.alarms.events.open_count
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_many_sensors_that_stop_share_few_messages(home: Cluster) -> None:
     submit(home, set_alarm(Rule("all", "s*", "*", Condition.SILENT, for_ns=60 * SECOND_NS)))
     # The search for their devices takes three turns.

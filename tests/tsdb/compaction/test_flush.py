@@ -61,7 +61,7 @@ def upkeep(rng: Random, node: Cluster) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(5, 120))
+@pytest.mark.parametrize("seed", seeds(3, 120))
 def test_any_operations_leave_the_content_of_a_state_without_a_checkpoint_also_through_an_upgrade(
     seed: int,
 ) -> None:

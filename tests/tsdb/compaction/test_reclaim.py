@@ -182,7 +182,7 @@ def test_below_their_feature_level_a_checkpoint_writes_no_tombstones_and_purges_
     assert min(cluster.readings("s7")) == 30
 
 
-@pytest.mark.parametrize("seed", seeds(12, 400))
+@pytest.mark.parametrize("seed", seeds(6, 400))
 def test_dropped_readings_stay_away_and_those_written_into_their_span_later_stay(seed: int) -> None:
     random = Random(seed)
     sizes = SegmentSizes(

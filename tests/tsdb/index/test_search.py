@@ -270,7 +270,7 @@ def test_a_turn_reads_fewer_series_if_their_names_cost_more(room: str, is_one_tu
     assert store.state.tag_index.catch_up() is is_one_turn
 
 
-@pytest.mark.parametrize("seed", seeds(2, 4))
+@pytest.mark.parametrize("seed", seeds(1, 4))
 @pytest.mark.slow
 def test_an_index_that_was_kept_finds_what_a_look_at_every_series_finds(
     seed: int, monkeypatch: pytest.MonkeyPatch
@@ -312,7 +312,7 @@ def copy_of_stats(store: Store) -> object:
     return copy.copy(store.state._tables.series.stats)
 
 
-@pytest.mark.parametrize("seed", seeds(2, 4))
+@pytest.mark.parametrize("seed", seeds(1, 4))
 @pytest.mark.slow
 def test_written_tags_find_what_influxdb_finds_and_sensor_tags_what_the_names_give(seed: int) -> None:
     rng = random.Random(seed)
