@@ -6,6 +6,8 @@ import signal
 import socket
 import struct
 
+import pytest
+
 from appliance.cli.connecting import default_endpoint
 from raftberry_grpc import Client
 from tests.process.support.network import in_network
@@ -31,6 +33,7 @@ def test_the_owners_commands_find_the_cluster_for_as_long_as_it_runs(tmp_path):
         assert (tmp_path / ".local/state/raftberry/dev.sock").exists()
 
 
+@pytest.mark.long
 @in_network
 def test_commands_and_the_sdk_go_on_while_the_first_node_is_paused(tmp_path):
     os.environ["HOME"] = str(tmp_path)
