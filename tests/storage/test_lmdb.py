@@ -298,12 +298,13 @@ def test_reads_change_no_file_on_the_card(tmp_path: Path) -> None:
 def test_a_log_is_read_in_one_thread_while_another_commits(tmp_path: Path) -> None:
     journal = filled(tmp_path / "journal")
     failures: list[BaseException] = []
-    is_done = threading.Event()
+    is_reading, is_done = threading.Event(), threading.Event()
 
     def read() -> None:
         try:
             # Without the pause, the reader starves a writer that shares its processor.
             while not is_done.wait(0.000_1):
+                is_reading.set()
                 found = journal.read(150, count_max=400, bytes_max=MIB)
                 indexes = [index for _, index, _ in found]
                 assert indexes == list(range(150, 150 + len(indexes)))
@@ -314,6 +315,7 @@ def test_a_log_is_read_in_one_thread_while_another_commits(tmp_path: Path) -> No
 
     reader = threading.Thread(target=read)
     reader.start()
+    is_reading.wait()
     for index in range(202, 302):
         journal.commit([Append(entries(index, index + 1)), TrimTo(100, 1)])
     is_done.set()

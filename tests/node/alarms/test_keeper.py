@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from appliance.devices.descriptions import SLICE_SERIES
 from appliance.errors import RateLimited
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
@@ -158,15 +157,16 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(quick_home: Cluster) -
     assert not quick_home.leader.core.state.alarms.events.open_count
 
 
-@pytest.mark.long
-def test_many_sensors_that_stop_share_few_messages(home: Cluster) -> None:
+@pytest.mark.slow
+def test_many_sensors_that_stop_share_few_messages(home: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     submit(home, set_alarm(Rule("all", "s*", "*", Condition.SILENT, for_ns=60 * SECOND_NS)))
     # The search for their devices takes three turns.
-    for number in range(2 * SLICE_SERIES):
+    monkeypatch.setattr("appliance.node.alarms.silent_devices.SLICE_SERIES", 20)
+    for number in range(40):
         submit(home, write([home.clock.wall_ns()], [1.0], f"s{number}"))
     home.run_for(3 * MINUTE_MS)
     messages = [message for _, message in home.receiver.taken]
-    assert sum(len(message.events) for message in messages) == 2 * SLICE_SERIES
+    assert sum(len(message.events) for message in messages) == 40
     assert len(messages) <= 3
 
 

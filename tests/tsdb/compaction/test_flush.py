@@ -20,6 +20,8 @@ from tests.state.fakes import RELEASED_LEVELS, Cluster, columns, seeds, write
 from tests.state.random_operations import NAMES, OPTIONS, random_operation, span_delete
 from tests.state.releases.replay import answers
 
+OLD_LEVELS = (features.FIRST, *RELEASED_LEVELS)
+
 
 @pytest.fixture(autouse=True)
 def small_groups(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -61,12 +63,12 @@ def upkeep(rng: Random, node: Cluster) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(3, 120))
+@pytest.mark.parametrize("seed", seeds(len(OLD_LEVELS), 120))
 def test_any_operations_leave_the_content_of_a_state_without_a_checkpoint_also_through_an_upgrade(
     seed: int,
 ) -> None:
     rng = Random(seed)
-    node, twin = (Cluster(OPTIONS, level=(features.FIRST, *RELEASED_LEVELS)[seed % 5]) for _ in range(2))
+    node, twin = (Cluster(OPTIONS, level=OLD_LEVELS[seed % len(OLD_LEVELS)]) for _ in range(2))
     raised_at = rng.randrange(40)
 
     for turn in range(60):

@@ -270,7 +270,7 @@ def test_a_turn_reads_fewer_series_if_their_names_cost_more(room: str, is_one_tu
     assert store.state.tag_index.catch_up() is is_one_turn
 
 
-@pytest.mark.parametrize("seed", seeds(1, 4))
+@pytest.mark.parametrize("seed", seeds(2, 4))
 @pytest.mark.slow
 def test_an_index_that_was_kept_finds_what_a_look_at_every_series_finds(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -152,7 +152,7 @@ async def bars_of(house, http, start, end, per):
     return edges, bars, chart["caveats"]
 
 
-@pytest.mark.parametrize("seed", seeds(3, 200))
+@pytest.mark.parametrize("seed", seeds(len(MeterKind), 200))
 async def test_all_readers_agree_with_a_plain_model_or_say_that_they_cannot_know(seed) -> None:
     rng = Random(seed)
     kind = list(MeterKind)[seed % len(MeterKind)].value

@@ -283,7 +283,7 @@ def assert_same(found: dict, expected: dict, question: object) -> None:
             np.testing.assert_array_equal(found[key], column, f"{key} {question}", strict=True)
 
 
-@pytest.mark.parametrize("seed", seeds(1, 60))
+@pytest.mark.parametrize("seed", seeds(2, 60))
 def test_answers_are_the_same_with_and_without_summaries(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(summarize, "SUMMARIZED_READINGS", 128)
     monkeypatch.setattr(reading, "ROWS_AT_ONCE", 30)
