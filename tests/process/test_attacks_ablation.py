@@ -28,6 +28,8 @@ from tests.process.support import weakened
 from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, Program, wait_for
 from tests.simulation.mutation import Patch
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 7.0
 """How long to wait for an event that only the defence brings about. With the defence, it happens within 5 s."""
 HANDSHAKE_WAIT_S = HANDSHAKE_TIMEOUT_MS / 1_000 + 2
@@ -41,15 +43,13 @@ class Case(Struct, frozen=True):
     """An attack and the defence to leave out.
 
     `seen` is a part of the statement of the attack's test that has to fail. `own_nodes` is the number of weakened
-    nodes in a cluster of their own; 0 uses the shared one. `may_fork` saves time, but a fork has imported everything
-    before the patch, which is too late for some, such as gRPC's ciphers.
+    nodes in a cluster of their own; 0 uses the shared one.
     """
 
     attack: Callable[..., None]
     ablate: Callable[[Patch], None]
     seen: str
     own_nodes: int = 0
-    may_fork: bool = False
 
     @property
     def name(self) -> str:
@@ -106,7 +106,6 @@ PORT_CASES = (
         attacks.test_a_pickle_on_the_peer_port_is_never_loaded,
         weakened.unpickle_messages,
         "assert not marker.exists()",
-        may_fork=True,
     ),
     Case(
         attacks.test_a_stolen_token_stops_working_when_it_is_revoked,
@@ -159,7 +158,6 @@ PORT_CASES = (
         attacks.test_garbage_on_a_port_ends_only_that_connection,
         weakened.fail_on_garbage,
         'assert " ERROR " not in said',
-        may_fork=True,
     ),
     Case(
         attacks.test_only_the_owner_can_read_the_keys_of_a_node,
@@ -198,7 +196,6 @@ LANE_CASES = (
         lanes.test_a_member_opens_no_lane_in_the_name_of_another,
         weakened.skip_the_check_of_peer_identity,
         "assert is_refused(",
-        may_fork=True,
     ),
     Case(lanes.test_tls_below_1_3_opens_no_lane, weakened.take_lanes_over_tls_1_2, "assert not answers("),
     Case(
@@ -235,7 +232,6 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_an_attack_succeeds_without_its_defence(
     case: Case, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
@@ -250,7 +246,6 @@ def test_an_attack_succeeds_without_its_defence(
     expect_success(case, cluster, monkeypatch, tmp_path)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("case", CLIENT_CASES, ids=lambda case: case.name)
 def test_a_man_in_the_middle_succeeds_if_the_client_checks_nothing(
     case: Case, three: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
@@ -260,7 +255,8 @@ def test_a_man_in_the_middle_succeeds_if_the_client_checks_nothing(
 
 
 def without(case: Case) -> Program:
-    return replace(Program.variant("weakened", case.ablate.__name__), may_fork=case.may_fork)
+    # A fork has imported everything before the patch, which is too late for some, such as gRPC's ciphers.
+    return replace(Program.variant("weakened", case.ablate.__name__), may_fork=False)
 
 
 def restart(node: Node, program: Program) -> None:

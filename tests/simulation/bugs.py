@@ -72,10 +72,10 @@ class Bug(Struct, frozen=True):
                 self.finder()
 
 
-BugCheck = Callable[[Bug], None]
+Run = Callable[[Bug], None]
 
-each_check = pytest.mark.parametrize(
-    "check", [Bug.require_script_passes, pytest.param(Bug.require_found, marks=pytest.mark.long)]
+without_and_with_bug = pytest.mark.parametrize(
+    "run", [Bug.require_script_passes, pytest.param(Bug.require_found, marks=pytest.mark.long)]
 )
 """A script tests the product. Its run with the bug tests only the script and the checkers, so that is `long`."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from appliance.node.membership.changes import Changes
 from appliance.node.membership.search import PeerSearch
 from appliance.state.membership import RemoveMember
-from tests.simulation.bugs import Bug, BugCheck, each_check, each_of, stubbing
+from tests.simulation.bugs import Bug, Run, each_of, stubbing, without_and_with_bug
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world, finish, follower_of, leader_of, stop_clients
 from tests.simulation.test_membership import change, join
@@ -88,6 +88,6 @@ def the_router_is_replaced() -> None:
         ),
     ]
 )
-@each_check
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
+    run(bug)

@@ -14,7 +14,7 @@ from appliance.model import Role
 from appliance.mqtt.broker.commits.spooling import Majority
 from appliance.mqtt.message import Publication
 from tests.simulation import planted_broker as planted
-from tests.simulation.bugs import Bug, BugCheck, each_check, each_of, replacing
+from tests.simulation.bugs import Bug, Run, each_of, replacing, without_and_with_bug
 from tests.simulation.checkers.broker import BrokerChecker
 from tests.simulation.checkers.device_order import Sent, latest_number, retained_number
 from tests.simulation.failure import require
@@ -557,9 +557,9 @@ def lone_node_confirms_a_repeat_and_is_lost() -> None:
         Bug(planted.ids_without_digests, qos_2_is_under_way_when_the_last_node_restarts, "broker_progress"),
     ]
 )
-@each_check
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
+    run(bug)
 
 
 def test_a_full_spool_acknowledges_nothing_until_the_majority_returns() -> None:

@@ -10,7 +10,7 @@ from appliance.node.recovery import moved_card
 from appliance.state.membership import RemoveMember
 from appliance.storage.directory import DataDirectory
 from tests.simulation.boards import NEW_CLUSTER, recover_in_new_board, start_in_new_board
-from tests.simulation.bugs import Bug, BugCheck, each_check, each_of, replacing
+from tests.simulation.bugs import Bug, Run, each_of, replacing, without_and_with_bug
 from tests.simulation.failure import require
 from tests.simulation.moved_cards import image_of
 from tests.simulation.node import Machine
@@ -137,6 +137,6 @@ def the_owner_recovers_an_old_image_while_the_others_go_on() -> None:
         ),
     ],
 )
-@each_check
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
+    run(bug)

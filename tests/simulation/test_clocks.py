@@ -10,7 +10,7 @@ from appliance.node.clocks.exchange import ClockExchange
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
 from tests.simulation import planted
-from tests.simulation.bugs import Bug, BugCheck, each_check, each_of
+from tests.simulation.bugs import Bug, Run, each_of, without_and_with_bug
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm, calm_world, finish, follower_of, leader_of, process_of
 from tests.simulation.world import Plan, World
@@ -49,9 +49,9 @@ def the_power_is_cut_and_one_clock_is_synchronized_later() -> None:
         ),
     ]
 )
-@each_check
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
+    run(bug)
 
 
 def write_at_the_start(world: World, error_ns: int) -> Outcome:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from appliance.node.recovery import moved_member
 from appliance.node.recovery.moved_member import MovedMember, Step
 from tests.simulation.boards import recover_in_new_board
-from tests.simulation.bugs import Bug, BugCheck, each_check, each_of, replacing
+from tests.simulation.bugs import Bug, Run, each_of, replacing, without_and_with_bug
 from tests.simulation.failure import require
 from tests.simulation.moved_cards import Board, image_of
 from tests.simulation.node import Machine
@@ -320,6 +320,6 @@ LOST_WRITES = "leader_completeness|state_machine_safety|log_matching"
         ),
     ],
 )
-@each_check
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
+    run(bug)

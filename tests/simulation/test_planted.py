@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation import planted, planted_alarms, planted_broker, planted_keeping, planted_ring
-from tests.simulation.bugs import Bug, BugCheck, each_check, each_of
+from tests.simulation.bugs import Bug, Run, each_of, without_and_with_bug
 
 BUGS = [*planted.BUGS, *planted_alarms.BUGS, *planted_broker.BUGS, *planted_keeping.BUGS, *planted_ring.BUGS]
 
@@ -18,6 +18,6 @@ def test_each_bug_still_fits_the_code() -> None:
 
 
 @each_of(BUGS)
-@each_check
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
+    run(bug)

@@ -10,7 +10,7 @@ import pytest
 from appliance.errors import CorruptData
 from appliance.storage.batch import Append, TruncateFrom
 from tests.simulation import ring_disk
-from tests.simulation.bugs import Bug, BugCheck, Plant, each_check, each_of
+from tests.simulation.bugs import Bug, Plant, Run, each_of, without_and_with_bug
 from tests.simulation.failure import CheckFailed
 from tests.simulation.planted_ring import (
     ring_damage_is_torn,
@@ -71,9 +71,9 @@ def tear_the_first_page_of_many_laps() -> None:
         Bug(ring_garbled_stays, tear_the_first_page_of_many_laps, "sound_sectors"),
     ]
 )
-@each_check
-def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
+    run(bug)
 
 
 def test_a_torn_page_that_passes_for_damage_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

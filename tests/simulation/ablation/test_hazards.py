@@ -6,7 +6,7 @@ Hazards of the plain library are in test_library.py.
 from __future__ import annotations
 
 from tests.simulation.ablation import callers, guards, leaders, log, snapshots
-from tests.simulation.bugs import Bug, BugCheck, Plant, Script, each_check, each_of
+from tests.simulation.bugs import Bug, Plant, Run, Script, each_of, without_and_with_bug
 
 
 def ablation(hazard: str, switch: Plant, script: Script, checks: str) -> Bug:
@@ -112,6 +112,6 @@ ABLATIONS = (
 
 
 @each_of(ABLATIONS)
-@each_check
-def test_a_script_passes_only_with_its_guard(bug: Bug, check: BugCheck) -> None:
-    check(bug)
+@without_and_with_bug
+def test_a_script_passes_only_with_its_guard(bug: Bug, run: Run) -> None:
+    run(bug)
