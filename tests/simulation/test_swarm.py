@@ -26,7 +26,7 @@ FURTHER_SEEDS_MAX = 20
 SIGNS = {
     Mode.PLAIN: ("event_checkpointed", "checked_register_reads", "watch_seen"),
     Mode.CHANGING: ("member_added",),
-    Mode.YEARS: ("fault_power_cut", "fault_change_addresses"),
+    Mode.YEARS: ("fault_move_card", "fault_time_server"),
     Mode.KEEPING: ("checked_ledger", "checked_corrections"),
     Mode.ALARMS: ("alarm_hot_began", "alarm_messages"),
     Mode.BROKER: ("broker_acknowledged_qos_2", "broker_checked_deliveries", "broker_checked_order"),
@@ -54,7 +54,13 @@ OFTEN = {
         "log_descriptions",
     ),
     Mode.CHANGING: ("member_removed",),
-    Mode.YEARS: ("card_rebuilt", "votes_changed", "fault_clock_by_hand"),
+    Mode.YEARS: (
+        "card_rebuilt",
+        "votes_changed",
+        "fault_clock_by_hand",
+        "fault_power_cut",
+        "fault_change_addresses",
+    ),
     Mode.KEEPING: (
         "absent_by_delete",
         "absent_by_policy",
