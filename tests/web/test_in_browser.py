@@ -218,6 +218,7 @@ def test_wall_shows_a_saved_view_with_its_cost_to_a_display(tour):
         assert display.evaluate("import('/session.js').then(({ session }) => session.role)") == "read-only"
 
 
+@pytest.mark.long
 def test_chart_strikes_a_spike_and_undoes_it(tour):
     lines = (
         f"level,sensor=tank value={9999 if at == 70 else 50 + at % 5} {(480_000 + at) * 3600}"
@@ -404,6 +405,7 @@ def test_the_sdks_program_runs_as_it_is_shown(tour, tmp_path):
         tour.inspect(page, "connect-python", full=True)
 
 
+@pytest.mark.long
 def test_chart_leads_from_its_maximum_to_the_readings_in_a_file(tour):
     write_hourly(tour, "boiler", "bar", dict.fromkeys(range(12_000), 3.1) | {700: 8.45})
 
