@@ -50,6 +50,12 @@ def check_replacement(wanted: Replacement) -> None:
             raise InvalidArgument(field, "empty; `raftberry device list` shows the devices")
     if len(wanted.pairs) > limits.REPLACED_SERIES_MAX:
         raise InvalidArgument("pairs", f"{len(wanted.pairs)} pairs; at most {limits.REPLACED_SERIES_MAX}")
+    # The search for the devices may describe every series. A name that none can have does not wait for it.
+    path_bytes_max = 2 * limits.NAME_BYTES_MAX + len("/")
+    for pair in wanted.pairs:
+        size_bytes = max(len(pair.old_series.encode()), len(pair.new_series.encode()))
+        if size_bytes > path_bytes_max:
+            raise InvalidArgument("pairs", f"a series' name of {size_bytes} bytes; at most {path_bytes_max}")
 
 
 async def device_ids(node: AnyNode, wanted: Replacement) -> tuple[str, str]:
