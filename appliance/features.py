@@ -47,7 +47,10 @@ V0_6: Final = 16
 summaries of blocks. Heartbeats overtake large frames.
 The delay of an alarm also passes by its readings' own times. A separate database has its own families of series."""
 
-LEVEL: Final = V0_6
+V0_7: Final = 17
+"""The level of 0.7.0."""
+
+LEVEL: Final = V0_7
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {

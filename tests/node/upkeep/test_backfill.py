@@ -57,7 +57,7 @@ def test_an_upgraded_node_stores_its_level_and_then_summaries_and_then_rests() -
         store.commit = noting_level
         made.elect()
         assert summaries_of(machine)
-        assert levels[-2:] == [features.V0_5, features.V0_6], "a checkpoint, and then the summaries"
+        assert levels[-2:] == [features.V0_5, features.LEVEL], "a checkpoint, and then the summaries"
         levels.clear()
         made.run_for(60_000)
         assert not levels
