@@ -1,8 +1,8 @@
 """Computes missing summaries of blocks in the background: see tsdb/compaction/summary_backfill.py.
 
-Invariant: a step never writes at the same time as a checkpoint or a compaction, which both go first. The store gets no
-summary before it holds feature level 16, because an earlier version would change its blocks and leave the summaries.
-A search begins at the start, after a snapshot and after checkpoints, never because of the time. Loop thread only.
+Invariant: the store gets no summary before it holds feature level 16, because an earlier version would change its
+blocks and leave the summaries. A search begins at the start, after a snapshot and after checkpoints, never because of
+the time. Loop thread only.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from appliance import features
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.quota import Space
-from appliance.node.upkeep.compaction import commit_and_measure
+from appliance.node.upkeep.store_writer import StoreWriter, Transaction
 from appliance.state.checkpoint import stored_feature_level
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import HOUR_NS
@@ -30,26 +30,20 @@ class SummaryBackfill:
         self,
         node: NodeParts,
         space: Space,
+        writer: StoreWriter,
         *,
-        on_written: Callable[[int], None],
         request_checkpoint: Callable[[], None],
     ) -> None:
-        """Begin with a search of the node's store. on_written: called with the size of the store."""
+        """Begin with a search of the node's store."""
         self._node = node
         self._space = space
-        self._on_written = on_written
+        self._writer = writer
         self._request_checkpoint = request_checkpoint
         self._position: BackfillPosition | None = BackfillPosition()
         """The position at which the search goes on. None between two searches."""
 
         self._must_discard = False
         self._searched_ns = 0
-        self._generation = object()
-        """Identity of the present store. A snapshot replaces it, so that late results of threads are ignored."""
-
-        self.is_busy = False
-        """True while another thread computes or writes a step."""
-
         self.due_ns: int | None = None
         """The end of the pause after the last step that wrote."""
 
@@ -58,9 +52,7 @@ class SummaryBackfill:
             self._position = BackfillPosition()
 
     def installed(self) -> None:
-        """Abandon the running step, and search the store that a snapshot has brought."""
-        self._generation = object()
-        self.is_busy = False
+        """Search the store that a snapshot has brought."""
         self._must_discard = False
         self._position = BackfillPosition()
 
@@ -69,16 +61,13 @@ class SummaryBackfill:
         self._must_discard = True
         self._node.scheduler.emit(Event.STORAGE)
 
-    def advance(self) -> None:
-        """Start the next step, if one is due. Not while a checkpoint or a compaction runs."""
-        node = self._node
-        if self.is_busy:
-            return
+    def begin_step(self) -> None:
+        """Begin the next step, if one is due."""
         if self._must_discard:
             self._must_discard = False
             self._begin(discard_all)
         elif self._position is not None and self._may_add():
-            self._begin(partial(node.state.summarize_some, position=self._position))
+            self._begin(partial(self._node.state.summarize_some, position=self._position))
 
     def _may_add(self) -> bool:
         # What is derived must not displace readings, or fill a disk.
@@ -87,46 +76,30 @@ class SummaryBackfill:
         return self._node.state.feature_level >= features.V0_6 and has_space and is_rested
 
     def _begin(self, compute: Callable[[StoreReader], BackfillStep]) -> None:
-        self.is_busy = True
-        self._node.workers.read(
+        self._writer.begin(
             partial(_compute, compute, self._node.store.snapshot()),
-            partial(self._computed, self._generation, self._node.clock.monotonic_ns()),
+            partial(self._plan, self._node.clock.monotonic_ns()),
         )
 
-    def _computed(self, generation: object, began_ns: int, result: tuple[BackfillStep, bool]) -> None:
-        if generation is not self._generation:
-            return
+    def _plan(self, began_ns: int, result: tuple[BackfillStep, bool]) -> Transaction | None:
         step, holds_level = result
-        receiver = self._node.receiver
         if step.changes is None:
-            self._end_step(step.following)
-        elif receiver.is_receiving or receiver.is_finishing:
-            # The store is about to be replaced.
-            self._must_discard |= bool(step.changes.delete_prefixes)
-            self._end_step(self._position)
-        elif step.changes.puts and not holds_level:
+            self._continue_at(step.following)
+            return None
+        if step.changes.puts and not holds_level:
             self._request_checkpoint()
-            self._end_step(self._position)
-        else:
-            self._node.workers.write(
-                "store",
-                partial(commit_and_measure, self._node.store, step.changes),
-                partial(self._written, generation, began_ns, step),
-            )
+            return None
+        return Transaction(step.changes, partial(self._written, began_ns, step.following))
 
-    def _written(self, generation: object, began_ns: int, step: BackfillStep, store_bytes: int) -> None:
-        if generation is self._generation:
-            # A pause as long as the step leaves half of the disk's time to the log and to queries.
-            now_ns = self._node.clock.monotonic_ns()
-            self.due_ns = now_ns + (now_ns - began_ns)
-            self._on_written(store_bytes)
-            self._end_step(step.following)
+    def _written(self, began_ns: int, following: BackfillPosition | None) -> None:
+        # A pause as long as the step leaves half of the disk's time to the log and to queries.
+        now_ns = self._node.clock.monotonic_ns()
+        self.due_ns = now_ns + (now_ns - began_ns)
+        self._continue_at(following)
 
-    def _end_step(self, following: BackfillPosition | None) -> None:
-        self.is_busy = False
+    def _continue_at(self, following: BackfillPosition | None) -> None:
         self._position = following
         self._searched_ns = self._node.clock.monotonic_ns()
-        self._node.scheduler.emit(Event.STORAGE)
 
 
 def _compute(

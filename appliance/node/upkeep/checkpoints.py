@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
-from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -20,8 +19,9 @@ from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.quota import Space, deletes_readings, frees_space
 from appliance.node.upkeep.backfill import SummaryBackfill
-from appliance.node.upkeep.compaction import Compactions, commit_and_measure
+from appliance.node.upkeep.compaction import Compactions
 from appliance.node.upkeep.replay_cost import replay_cost_us, replay_limit_us
+from appliance.node.upkeep.store_writer import StoreWriter, Transaction
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
 from appliance.storage.store import Record, StoreBatch
@@ -62,7 +62,7 @@ class Phase(Enum):
     """The loop captures the changes since the last checkpoint, a step in each run of the job."""
 
     WRITING = auto()
-    """The pool encodes a transaction, then the committer writes it. This repeats until all are written."""
+    """The StoreWriter encodes and commits its transactions, one in each step."""
 
     RELEASING = auto()
     """The checkpoint is on disk. The loop releases the memory of what was written, a step in each run of the job."""
@@ -76,6 +76,7 @@ class CheckpointRun:
     def __init__(
         self,
         node: NodeParts,
+        writer: StoreWriter,
         own_records: list[Record],
         *,
         log_bytes: int,
@@ -88,22 +89,13 @@ class CheckpointRun:
         """
         self.phase = Phase.CAPTURING
         self.log_bytes = log_bytes
-        self.store_bytes = 0
-        """Size of the store with this checkpoint. It is known after the last write."""
-
-        self._wake = partial(node.scheduler.emit, Event.STORAGE)
-        self._workers = node.workers
-        self._store = node.store
+        self.store_bytes_before = writer.store_bytes
+        self._writer = writer
         self._state = node.state
         self._own_records = own_records
         self._on_written = on_written
         self._work = node.state.begin_checkpoint()
         self._batches = self._work.batches(node.store.snapshot)
-        self._batch: StoreBatch | None = None
-        """The encoded transaction that the committer writes next."""
-
-        self._is_busy = False
-        """True while another thread works on this checkpoint."""
 
     @property
     def position(self) -> Position:
@@ -111,38 +103,22 @@ class CheckpointRun:
         return self._work.position
 
     def advance(self) -> None:
-        """Do the next step: capture some changes, start encoding or writing a transaction, or release some memory."""
+        """Do the next step: capture some changes, begin a transaction, or release some memory."""
         if self.phase is Phase.CAPTURING and self._work.capture_some():
             self.phase = Phase.WRITING
-        if self.phase is Phase.WRITING and not self._is_busy:
-            self._is_busy = True
-            if self._batch is None:
-                self._workers.read(lambda: next(self._batches), self._encoded)
-            else:
-                self._workers.write("store", partial(self._commit, self._batch), self._committed)
+        if self.phase is Phase.WRITING:
+            self._writer.begin(lambda: next(self._batches), self._plan)
         if self.phase is Phase.RELEASING and self._state.release_some(self._work):
             self.phase = Phase.OVER
 
-    def _encoded(self, batch: StoreBatch) -> None:
-        self._is_busy = False
-        self._batch = batch
-        self._wake()
+    def _plan(self, batch: StoreBatch) -> Transaction:
+        if not self._work.is_encoded:
+            return Transaction(batch, lambda: None)
+        return Transaction(replace(batch, puts=chain(batch.puts, self._own_records)), self._written)
 
-    def _commit(self, batch: StoreBatch) -> int:
-        """Write a transaction and return the size of the store. Committer thread."""
-        if self._work.is_encoded:
-            batch = replace(batch, puts=chain(batch.puts, self._own_records))
-        return commit_and_measure(self._store, batch)
-
-    def _committed(self, store_bytes: int) -> None:
-        self._is_busy = False
-        self._batch = None
-        if self._work.is_encoded:
-            self.store_bytes = store_bytes
-            self.phase = Phase.RELEASING
-            self._on_written(self)
-        else:
-            self._wake()
+    def _written(self) -> None:
+        self.phase = Phase.RELEASING
+        self._on_written(self)
 
 
 class Checkpoints:
@@ -158,9 +134,6 @@ class Checkpoints:
         self._space = space
         self._own_records = own_records
         self.latest = latest
-        self.store_bytes = node.store.size_bytes()
-        """Size of the store with the latest checkpoint."""
-
         self.applied_bytes = 0
         """Log that was applied since the last checkpoint began."""
 
@@ -187,9 +160,10 @@ class Checkpoints:
         self._freed_disk_ns = -FULL_DISK_PAUSE_NS
         self._is_voter = node.me.member_id in node.state.configuration.voters
 
-        self.compactions = Compactions(node, space, self._compacted)
+        self.writer = StoreWriter(node)
+        self.compactions = Compactions(node, space, self.writer)
         self.backfill = SummaryBackfill(
-            node, space, on_written=self._compacted, request_checkpoint=lambda: self.request(lambda _: None)
+            node, space, self.writer, request_checkpoint=lambda: self.request(lambda _: None)
         )
         self.run: CheckpointRun | None = None
         """The running checkpoint."""
@@ -199,6 +173,13 @@ class Checkpoints:
 
         self._next_callers: list[Done] = []
         """Callers that wait for the checkpoint after it, because they asked after it had begun."""
+
+    @property
+    def store_bytes(self) -> int:
+        """Size of the store with the latest checkpoint. The early transactions of a running one do not count yet."""
+        if self.run is not None and self.run.phase is Phase.WRITING:
+            return self.run.store_bytes_before
+        return self.writer.store_bytes
 
     def request(self, done: Done) -> None:
         """Write a checkpoint soon. done: called with the position of the checkpoint."""
@@ -267,7 +248,8 @@ class Checkpoints:
         """
         self.run = None
         self._is_voter = self._node.me.member_id in self._node.state.configuration.voters
-        self.compactions.installed()
+        self.writer.installed()
+        self.compactions.checkpointed()
         self.backfill.installed()
         self._next_callers = [*self._callers, *self._next_callers]
         self._callers = []
@@ -276,23 +258,27 @@ class Checkpoints:
         self.applied_bytes = 0
         self._replay_us = 0
         self._rewritten_bytes = 0
-        self.store_bytes = self._node.store.size_bytes()
         self._space.kept.reset(self.store_bytes)
 
     def advance(self, *, is_dropping: bool) -> None:
-        """Continue the running checkpoint, begin one that is due, or else let a compaction make a step.
+        """Continue the running step or checkpoint, or else begin what is due.
 
         is_dropping: retention has more to delete, so a checkpoint that would free space waits for that.
         """
         if self.deleted_readings_index <= self.latest.index and not self.compactions.is_active:
             self.holds_deleted_readings = False
         receiver = self._node.receiver
-        if self.run is not None:
-            if not receiver.is_finishing:  # its store is about to be replaced
-                self._advance(self.run)
+        if receiver.is_finishing:  # the store is about to be replaced
             return
-        if receiver.is_receiving or receiver.is_finishing or self.backfill.is_busy:
-            return
+        if self.writer.is_busy:
+            self.writer.advance()
+        elif self.run is not None:
+            self._advance(self.run)
+        elif not receiver.is_receiving:
+            self._begin_next(is_dropping=is_dropping)
+
+    def _begin_next(self, *, is_dropping: bool) -> None:
+        """Give the idle writer its next work: a checkpoint that is due, or a step of the work between two."""
         has_deleted = self.needs_deleted_space() and not is_dropping
         is_needed = bool(self._next_callers) or has_deleted or self._space.log_can_shrink
         if self.compactions.blocks_checkpoint or not (is_needed or self._is_due()):
@@ -309,9 +295,10 @@ class Checkpoints:
 
     def _advance_between(self) -> None:
         """Make a step of the work between checkpoints: a compaction, or else the backfill of summaries."""
-        self.compactions.advance()
-        if not self.compactions.is_active:
-            self.backfill.advance()
+        if self.compactions.is_active:
+            self.compactions.begin_step()
+        else:
+            self.backfill.begin_step()
 
     def needs_deleted_space(self) -> bool:
         """Return whether the quota or the disk needs the space of data that was deleted since the last checkpoint."""
@@ -331,9 +318,6 @@ class Checkpoints:
         ):
             return True
         return disk.is_full and disk.can_delete_help and not is_paused
-
-    def _compacted(self, store_bytes: int) -> None:
-        self.store_bytes = store_bytes
 
     def _is_due(self) -> bool:
         """Return whether the memory is full of readings, or enough log was applied since the last checkpoint.
@@ -363,6 +347,7 @@ class Checkpoints:
     def _begin(self) -> CheckpointRun:
         run = CheckpointRun(
             self._node,
+            self.writer,
             [*self._own_records(), self._space.kept.begin_checkpoint(self.applied_bytes)],
             log_bytes=self.applied_bytes,
             on_written=self._written,
@@ -377,15 +362,12 @@ class Checkpoints:
         return run
 
     def _written(self, run: CheckpointRun) -> None:
-        if run is self.run:
-            self.latest = run.position
-            self._space.kept.checkpointed(
-                self.store_bytes, run.store_bytes, self._space.high_watermark_bytes()
-            )
-            self.store_bytes = run.store_bytes
-            self.compactions.checkpointed()
-            self.backfill.checkpointed()
-            self._node.scheduler.emit(Event.STORAGE)
+        self.latest = run.position
+        self._space.kept.checkpointed(
+            run.store_bytes_before, self.store_bytes, self._space.high_watermark_bytes()
+        )
+        self.compactions.checkpointed()
+        self.backfill.checkpointed()
 
     def _advance(self, run: CheckpointRun) -> None:
         run.advance()
