@@ -151,6 +151,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "no_space": _public(OUTAGE, _IN_LOG),
     "disk_low": _public(CRITICAL, Notify(NODE, "its disk is no longer low on space")),
     "quota_reached": _public(CRITICAL, Notify(NODE, "its store is no longer near its quota")),
+    "size_lowered": _public(WARNING, Notify(NODE, "it uses the configured sizes", CHORE_NS)),
     "data_in_memory": _public(CRITICAL, Notify(NODE, "its data directory is on a disk")),
     "disk_damaged": _public(WARNING, Notify(NODE, "it no longer reports a damaged disk")),
     "over_write_budget": _private(WARNING),

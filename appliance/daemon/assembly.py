@@ -15,6 +15,7 @@ from msgspec import Struct
 from appliance import __version__
 from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
+from appliance.daemon.data_files.maps import mappable_log_bytes, mappable_quota_bytes
 from appliance.daemon.disk_watch import memory_problems
 from appliance.daemon.name_clash import NameClash
 from appliance.daemon.own_addresses import follow_update
@@ -54,7 +55,7 @@ from appliance.peers.links import PeerLinks
 from appliance.peers.server import PeerServer
 from appliance.peers.wire import PeerAddress
 from appliance.state import StateOptions
-from appliance.storage.directory import DataDirectory, mark_diverged
+from appliance.storage.directory import DataDirectory, StorageOptions, mark_diverged
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.store import Store
 from appliance.times.clock import system_clock
@@ -208,7 +209,7 @@ def assemble(
         workers=workers,
         clock=system_clock,
         rng=serving.rng,
-        options=node_options(config),
+        options=node_options(config, directory.options),
         consensus_options=_consensus_options(config),
         state_options=StateOptions(),
     )
@@ -324,12 +325,15 @@ def _remember_members(
     workers.write("identity", lambda: directory.remember_members(members, version), lambda _: None)
 
 
-def node_options(config: Config) -> NodeOptions:
+def node_options(config: Config, maps: StorageOptions) -> NodeOptions:
     """Return the node's options from the configuration. Without storage.size_max, the quota follows the disk's size."""
     disk_quota_bytes = quota_of_disk(read_resources(config.data).disk_size_bytes)
+    log_bytes_max = mappable_log_bytes(maps)
     return NodeOptions(
-        journal_bytes_max=config.journal.size_max_bytes,
-        watch_keep_bytes=config.watch.keep_bytes,
+        journal_bytes_max=min(config.journal.size_max_bytes, log_bytes_max),
+        watch_keep_bytes=min(config.watch.keep_bytes, log_bytes_max),
+        mappable_log_bytes=log_bytes_max,
+        mappable_quota_bytes=mappable_quota_bytes(maps),
         checkpoint_bytes_min=config.storage.checkpoint_bytes,
         store_bytes_max=min(config.storage.size_max_bytes, _REPORTED_BYTES_MAX) or disk_quota_bytes,
         is_quota_of_disk=config.storage.size_max_bytes == 0,

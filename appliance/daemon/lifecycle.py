@@ -20,6 +20,7 @@ from msgspec.structs import asdict, replace
 from appliance.api.services.local import JoinProgress
 from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
+from appliance.daemon.data_files.maps import lowered_size_problems
 from appliance.daemon.founding.by_secret import SecretJoiner, cluster_at, is_member_in
 from appliance.daemon.founding.preparing import list_problems
 from appliance.daemon.founding.unused import shows_use
@@ -220,6 +221,8 @@ class Lifecycle:
         found += self.secret_problems
         if self.parts is not None and not self.secret_problems:
             found += list_problems(self.config, self.parts.core.members.values())
+        if self.parts is not None:
+            found += lowered_size_problems(self.config, self.parts.core.options)
         if self.config.unread:
             found.append(Problem("configuration_unread", f"configuration: {self.config.unread}"))
         changed_ns = self._board_changed_ns

@@ -36,6 +36,7 @@ from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
 from appliance.daemon.dashboard_link import own_url
+from appliance.daemon.data_files.maps import map_sizes, needs_larger_maps, remapping_listener
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
 from appliance.daemon.founding.preparing import check_configuration_read, give_up_if_expendable, take_secret
@@ -287,6 +288,7 @@ def _open_own(lifecycle: Lifecycle, config: Config) -> DataDirectory:
         machine_id=machine_id(),
         founders=config.fixed_founders,
         draw_member_id=lambda: lifecycle.rng.getrandbits(64) or 1,
+        options=map_sizes(config),
     )
     intent = read_intent(config.data)
     if intent is not None and intent.is_moved:
@@ -430,6 +432,7 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
     if lifecycle.card_hints is not None:
         core.contacts.hints.take_over(lifecycle.card_hints)
         lifecycle.card_hints = None
+    core.events.listeners.append(remapping_listener(serving.directory, lifecycle.restart))
     lifecycle.begin_serving(parts)
     keeping = asyncio.create_task(trust.keep(lambda: addresses_of(core.contacts.peers.values())))
     backups = BackupKeeper(config.backup, config.data, parts.node, is_service=config.is_service)
@@ -549,11 +552,19 @@ def _reload_on_hangup(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
         return
     reload = Reload(serving.raw_config, lifecycle.read_again, lifecycle.notifier, system_clock)
 
-    def apply(options: NodeOptions) -> None:
-        parts.core.reconfigure(options)
+    def apply(config: Config) -> NodeOptions:
+        options = node_options(config, map_sizes(config))
+        # Later serving phases keep the reloaded values. A join may have renamed the node since this one.
+        lifecycle.config = config.named(lifecycle.config.node.name)
+        if needs_larger_maps(options, serving.directory.options):
+            log.warning("the new sizes need larger maps: journal and store are opened anew")
+            lifecycle.restart()
+        else:
+            parts.core.reconfigure(node_options(config, serving.directory.options))
         _reload_certificates(lifecycle)
+        return options
 
-    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, lambda: reload.run(apply, node_options))
+    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload.run, apply)
 
 
 def _reload_certificates(lifecycle: Lifecycle) -> None:

@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from msgspec.structs import replace
+
 from appliance.config.load import Config
 from appliance.daemon.background import background_task
 from appliance.errors import ConfigurationError
@@ -149,9 +151,10 @@ class Reload:
         self._notifier = notifier
         self._clock = clock
 
-    def run(self, apply: Callable[[NodeOptions], None], options_of: Callable[[Config], NodeOptions]) -> None:
-        """Read the configuration, set the log level, call `apply` with the node's new options, and notify systemd.
+    def run(self, apply: Callable[[Config], NodeOptions]) -> None:
+        """Read the configuration, set the log level, call `apply`, and notify systemd.
 
+        `apply` gets the running configuration with the sections that may change, and returns the node's new options.
         An invalid configuration changes nothing.
         """
         self._notifier.reloading(monotonic_us=self._clock.monotonic_ns() // 1_000)
@@ -164,8 +167,10 @@ class Reload:
             self._notifier.ready(f"reload refused, the old configuration stays: {error}")
             return
         set_log_level(fresh.log.level)
-        options = options_of(fresh)
-        apply(options)
+        storage = replace(fresh.storage, data=self._config.storage.data)
+        options = apply(
+            replace(self._config, storage=storage, journal=fresh.journal, watch=fresh.watch, log=fresh.log)
+        )
         if ignored := needing_restart(self._config, fresh):
             log.warning("a restart is needed for changes in: %s", ", ".join(ignored))
         log.info("reloaded level=%s size_max=%d", fresh.log.level, options.store_bytes_max)

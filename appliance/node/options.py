@@ -29,6 +29,12 @@ class NodeOptions(Struct, frozen=True):
     disk_quota_bytes: int = 0
     """The quota that this node's disk allows, which it reports to the leader. 0: not known."""
 
+    mappable_quota_bytes: int = 1 << 62
+    """The largest quota that the store's map holds. Like a small disk, it stops the growth and drops nothing."""
+
+    mappable_log_bytes: int = 1 << 62
+    """The longest log that the journal's map holds."""
+
     when_full: str = REFUSE
     """REFUSE refuses writes at the limit. DROP_OLDEST drops the oldest readings of all series before it is
     reached."""

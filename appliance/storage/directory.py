@@ -66,7 +66,7 @@ _DOUBT: Final = "it takes no part, and what is there is kept"
 
 
 class StorageOptions(Struct, frozen=True):
-    """Sizes of the two maps in address space. They exceed the largest quota that an operator may set."""
+    """The wanted sizes of the two maps. lmdb_maps.py fits them to the files and to the free addresses."""
 
     journal_map_bytes: int = JOURNAL_MAP_BYTES
     store_map_bytes: int = STORE_MAP_BYTES
@@ -177,6 +177,10 @@ class DataDirectory:
     @property
     def path(self) -> Path:
         return self._path
+
+    @property
+    def options(self) -> StorageOptions:
+        return self._options
 
     @property
     def identity(self) -> Identity:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import errno
 import mmap
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -24,6 +25,7 @@ from appliance.errors import ConfigurationError, CorruptData, InDoubt, StorageFa
 from appliance.limits import PAGE_BYTES, SCANS_MAX
 from appliance.storage.files import disable_copy_on_write, file_errors, sync_directory, write_file
 from appliance.storage.lmdb_files import DATA_FILE, check_data_file, empty_data_file
+from appliance.storage.lmdb_maps import map_size_bytes
 from appliance.storage.records import REBUILD_HINT
 from appliance.storage.wear import WRITTEN, ThreadWrites
 from appliance.util.memory_file import memory_file
@@ -74,6 +76,18 @@ def open_environment(directory: Path, *, map_bytes: int, is_suspect: bool = Fals
         )
     check_data_file(directory, is_suspect=is_suspect)
     return _open(directory, map_bytes=map_bytes)
+
+
+def reopen_environment(environment: lmdb.Environment, *, map_bytes: int) -> lmdb.Environment:
+    """Close an environment that has no reader, and open it with a map for the present size of its file."""
+    directory = Path(environment.path())
+    environment.close()
+    return _open(directory, map_bytes=map_bytes)
+
+
+def map_bytes_of(environment: lmdb.Environment) -> int:
+    with lmdb_errors("LMDB statistics"):
+        return environment.info()["map_size"]
 
 
 def page_bytes_of(environment: lmdb.Environment) -> int:
@@ -138,8 +152,8 @@ def _translate(where: str, error: BaseException) -> None:
         raise CorruptData(where, f"{error}; {REBUILD_HINT}") from error
     if isinstance(error, lmdb.MapFullError):
         raise StorageFailed(
-            f"{where}: {error}: the map is full, nothing of this commit was written; raise the size "
-            f"limit in the configuration or shorten retention, then start again"
+            f"{where}: {error}: the map is full, nothing of this commit was written; the next start "
+            "makes a larger map, unless this machine or `ulimit -v` has no addresses for it"
         ) from error
     if isinstance(error, lmdb.Error):
         raise StorageFailed(
@@ -173,6 +187,7 @@ def _open(directory: Path, *, map_bytes: int) -> lmdb.Environment:
             _requiring(directory, "shared memory maps, as mergerfs does with cache.files=off", errno.ENODEV),
         ):
             mmap.mmap(file.fileno(), 1, prot=mmap.PROT_READ).close()
+            file_bytes = file.seek(0, os.SEEK_END)
         try:
             lock_path.unlink(missing_ok=True)
             with _requiring(
@@ -182,7 +197,7 @@ def _open(directory: Path, *, map_bytes: int) -> lmdb.Environment:
             with lmdb_errors(f"opening {directory}"):
                 return lmdb.Environment(
                     str(directory),
-                    map_size=map_bytes,
+                    map_size=map_size_bytes(wanted_bytes=map_bytes, file_bytes=file_bytes),
                     mode=0o600,
                     sync=True,
                     metasync=True,

@@ -47,7 +47,7 @@ from appliance.storage.lmdb_page_size import open_with_usual_pages
 from appliance.storage.records import REBUILD_HINT
 
 JOURNAL_MAP_BYTES: Final = 4 * GIB
-"""The map's address space, not disk space: well above any `journal.size_max`."""
+"""The map of a journal whose limit is not known, as in a recovery. A larger file gets a larger one."""
 
 SWEEP_ENTRIES_MAX: Final = 2_000
 SWEEP_BYTES_MAX: Final = 64 << 20

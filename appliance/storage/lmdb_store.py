@@ -29,12 +29,15 @@ from appliance.storage.lmdb_environment import (
     allocated_bytes,
     create_environment,
     lmdb_errors,
+    map_bytes_of,
     open_environment,
     page_bytes_of,
+    reopen_environment,
     used_bytes,
     write_transaction,
 )
 from appliance.storage.lmdb_files import DATA_FILE, check_data_file
+from appliance.storage.lmdb_maps import is_nearly_full
 from appliance.storage.lmdb_prefetch import Prefetcher
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record, sound_payload
 from appliance.storage.store import (
@@ -51,7 +54,7 @@ from appliance.storage.wear import ThreadWrites
 
 CURRENT_FILE: Final = "CURRENT"
 STORE_MAP_BYTES: Final = 64 * GIB
-"""The map's address space, not disk space. Two are mapped during an install, and arm64 may have only 512 GiB."""
+"""The map of a store whose quota is not known, as in a restore. A larger file gets a larger one."""
 
 INSTALL_TRANSACTION_BYTES: Final = 16 * MIB
 """The limit of the dirty pages that an install holds in memory."""
@@ -103,7 +106,8 @@ class LmdbStore:
         self._parent = parent
         self._number = number
         self._data_path = _directory(parent, number) / DATA_FILE
-        self._map_bytes = map_bytes
+        self._wanted_map_bytes = map_bytes
+        self._map_bytes = map_bytes_of(environment)
         self._environment: lmdb.Environment | None = environment
         self._free_pages = _FreePages(environment)
         self._has_failed = False
@@ -158,7 +162,7 @@ class LmdbStore:
 
     def begin_install(self, position: Position) -> LmdbInstaller:
         return LmdbInstaller(
-            self._parent, number=self._number + 1, position=position, map_bytes=self._map_bytes
+            self._parent, number=self._number + 1, position=position, map_bytes=self._wanted_map_bytes
         )
 
     def page_bytes(self) -> int:
@@ -169,6 +173,10 @@ class LmdbStore:
 
     def pages(self) -> StorePages:
         return self._free_pages.pages()
+
+    def is_map_nearly_full(self) -> bool:
+        """Return whether the store should be opened anew, with a larger map. Any thread."""
+        return is_nearly_full(map_bytes=self._map_bytes, file_bytes=self.pages().file_bytes)
 
     def close(self) -> None:
         """Drop the reference to the environment. It closes when all open readers are closed too."""
@@ -310,7 +318,7 @@ class LmdbInstaller:
             pass
 
     def finish(self) -> LmdbStore:
-        environment = self._opened()
+        environment = self._with_room()
         with lmdb_errors("store install"), write_transaction(environment) as transaction:
             transaction.put(POSITION_KEY, _encode_position(self._position))
         _write_current(self._parent, self._number)
@@ -329,9 +337,18 @@ class LmdbInstaller:
         assert self._environment is not None, "the installer has ended"
         return self._environment
 
+    def _with_room(self) -> lmdb.Environment:
+        """Return the environment, with a larger map if it needs one. Nobody knows an install's size in advance."""
+        environment = self._opened()
+        # Pages may be half empty, and a transaction's last record may be as large as all before it.
+        next_bytes = allocated_bytes(environment) + 4 * INSTALL_TRANSACTION_BYTES
+        if is_nearly_full(map_bytes=map_bytes_of(environment), file_bytes=next_bytes):
+            self._environment = reopen_environment(environment, map_bytes=2 * next_bytes)
+        return self._opened()
+
     def _add_some(self, records: Iterator[Record]) -> bool:
         """Write records in one transaction, up to INSTALL_TRANSACTION_BYTES. Return False if the iterator has ended."""
-        environment = self._opened()
+        environment = self._with_room()
         written: set[bytes] = set()
         size_bytes = 0
         with lmdb_errors("store install"), write_transaction(environment) as transaction:

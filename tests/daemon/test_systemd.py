@@ -130,13 +130,17 @@ def reload_with(fresh: Config | ConfigurationError) -> tuple[list[str], list[Run
             raise fresh
         return fresh
 
-    reload = Reload(Config(), read, Notifier(sent.append), CLOCK)
-    reload.run(applied.append, lambda config: RunningOptions(store_bytes_max=config.storage.size_max_bytes))
+    def apply(config: Config) -> RunningOptions:
+        assert needing_restart(Config(), config) == []
+        applied.append(RunningOptions(store_bytes_max=config.storage.size_max_bytes))
+        return applied[-1]
+
+    Reload(Config(), read, Notifier(sent.append), CLOCK).run(apply)
     return sent, applied
 
 
 def test_a_reload_applies_the_new_quota() -> None:
-    sent, applied = reload_with(Config(storage=StorageOptions(size_max_bytes=Size(1 << 30))))
+    sent, applied = reload_with(Config(storage=StorageOptions(data="/srv", size_max_bytes=Size(1 << 30))))
     assert applied == [RunningOptions(store_bytes_max=1 << 30)]
     assert sent == [f"RELOADING=1\nMONOTONIC_USEC={NOW_NS // 1_000}", "READY=1\nSTATUS=reloaded"]
 

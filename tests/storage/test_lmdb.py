@@ -164,7 +164,7 @@ def test_a_flipped_bit_in_the_store_names_table_and_key(tmp_path: Path) -> None:
 
 def test_a_full_map_is_fatal_and_says_what_to_do(tmp_path: Path) -> None:
     journal = LmdbJournal.create(tmp_path / "journal", map_bytes=MIB)
-    with pytest.raises(StorageFailed, match=r"journal commit: .*map is full.*raise the size limit"):
+    with pytest.raises(StorageFailed, match=r"journal commit: .*map is full.*makes a larger map"):
         journal.commit([Append(entries(2, 3, 2 * MIB))])
     assert journal.recover().last == Position(1, 0)
 

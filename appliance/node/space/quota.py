@@ -22,7 +22,7 @@ QUOTA_BYTES_MIN: Final = 8 * GIB
 """The quota on small disks. There `storage.disk_free_min` refuses writes before the quota does."""
 
 QUOTA_BYTES_MAX: Final = 48 * GIB
-"""The quota on large disks. It leaves a quarter of the store's map (STORE_MAP_BYTES) for pages to be reused."""
+"""The quota on large disks. It fits the 64 GiB that a member of 0.6.0 or earlier can store."""
 
 
 def quota_of_disk(disk_bytes: int | None) -> int:
@@ -125,27 +125,33 @@ class Space:
 
     @property
     def _quotas_bytes(self) -> tuple[int, ...]:
-        """The configured quota, or else those that the disks of the voters allow."""
+        """The configured quota, or else those that the disks of the voters allow, as far as they can be mapped."""
         options = self._options()
-        return options.store_bytes_max, *(self.disk_quotas_bytes if options.is_quota_of_disk else ())
+        quotas = options.store_bytes_max, *(self.disk_quotas_bytes if options.is_quota_of_disk else ())
+        return tuple(min(quota, options.mappable_quota_bytes) for quota in quotas)
 
     @property
     def quota_bytes(self) -> int:
         """Return the configured quota, or else the one that all disks of the cluster allow.
 
-        A disk that is too small for the store must not make the cluster refuse. With `drop_oldest` the quota is
+        A disk or map that is too small for the store must not make the cluster refuse. With `drop_oldest` the quota is
         therefore never less than the kept size needs. Otherwise such a disk does not count, unless all are too small.
         """
         quotas = self._quotas_bytes
-        if self.drops_oldest and self._options().is_quota_of_disk:
-            return max(min(quotas), (self.kept.size_bytes + self.journal_bytes) * 100 // DROP_AT_PERCENT)
+        if self.drops_oldest:
+            options = self._options()
+            kept_quota_bytes = (self.kept.size_bytes + self.journal_bytes) * 100 // DROP_AT_PERCENT
+            quota_bytes = max(min(quotas), kept_quota_bytes)
+            return quota_bytes if options.is_quota_of_disk else min(quota_bytes, options.store_bytes_max)
         return min((quota for quota in quotas if quota >= self.used_bytes), default=max(quotas))
 
     # drop_oldest -----------------------------------------------------------------------------------------
 
     def _quota_limit_bytes(self) -> int:
         """Return the store size at which `drop_oldest` begins by the quota alone, leaving room for the log."""
-        quota_bytes = min(self._quotas_bytes)
+        return self._limit_of_quota_bytes(min(self._quotas_bytes))
+
+    def _limit_of_quota_bytes(self, quota_bytes: int) -> int:
         # The log counts at its usual size, so that its ups and downs cost no readings.
         log_bytes = min(
             self._options().watch_keep_bytes, quota_bytes // LOG_PART + quota_bytes // LOG_SLACK_PART
@@ -188,7 +194,9 @@ class Space:
     def own_excess_bytes(self) -> int:
         """The bytes to drop if this node leads: `excess_bytes`, or more if `storage.size_max` was lowered."""
         if self.drops_oldest and not self._options().is_quota_of_disk:
-            return max(self.excess_bytes, self.store_bytes - self._quota_limit_bytes())
+            # Only the owner's own figure shrinks a store, not one that was lowered to fit the map.
+            limit_bytes = self._limit_of_quota_bytes(self._options().store_bytes_max)
+            return max(self.excess_bytes, self.store_bytes - limit_bytes)
         return self.excess_bytes
 
     @property

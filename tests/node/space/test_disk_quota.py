@@ -72,3 +72,14 @@ def test_the_leader_learns_what_the_followers_disks_allow() -> None:
         )
         made.run_for(25_000)
         assert leader.core.housekeeping.space.quota_bytes == 9 * GIB
+
+
+@pytest.mark.parametrize("is_quota_of_disk", [False, True])
+@pytest.mark.parametrize("size", [12, 14, 20])
+def test_a_quota_that_is_lowered_to_the_map_stops_the_growth_and_cuts_nothing(is_quota_of_disk, size):
+    lowered = replace(DEFAULT, is_quota_of_disk=is_quota_of_disk, mappable_quota_bytes=14 * GIB)
+    space = space_of(replace(lowered, when_full=DROP_OLDEST), size * GIB)
+    assert (space.own_excess_bytes, space.excess_bytes, space.refusal()) == (0, 0, "")
+    space.store_bytes += 7
+    assert (space.own_excess_bytes, space.excess_bytes) == (7, 7)
+    assert "refusing writes" in space_of(lowered, size * GIB).refusal()
