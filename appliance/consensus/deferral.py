@@ -7,7 +7,6 @@ the others stalls. What counts as committed does not change. Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
 from typing import Final
 
 from appliance.consensus.core import Core
@@ -38,22 +37,9 @@ SUSPENSION_NS: Final = SECOND_NS
 class Deferral:
     """Decides, on the leader, which followers get the next entries late and in one batch."""
 
-    def __init__(
-        self,
-        replica: Replica,
-        core: Core,
-        watching: Container[MemberId],
-        up_to_date: Callable[[], list[MemberId]],
-    ) -> None:
-        """Defer nobody yet.
-
-        watching: the followers that have watchers. up_to_date: returns the other voters that have the whole log, the
-        quickest first.
-        """
+    def __init__(self, replica: Replica, core: Core) -> None:
         self._replica = replica
         self._core = core
-        self._watching = watching
-        self._up_to_date = up_to_date
         self._last_entry_ns = 0
         self._was_quick = False
         """True if the last entry was committed within QUICK_COMMIT_NS_MAX."""
@@ -89,11 +75,26 @@ class Deferral:
         """Defer the voters that are neither among the quickest majority nor have watchers, if there are any."""
         replica = self._replica
         needed = self._up_to_date()[: replica.majority - 1]
-        spare = [member for member in replica.others if not (member in needed or member in self._watching)]
+        spare = [
+            member
+            for member in replica.others
+            if not (member in needed or replica.followers[member].has_watchers)
+        ]
         if spare and len(needed) == replica.majority - 1:
             self.ends_ns = now_ns + PAUSE_NS
             self._limit_ns = now_ns + DEFERRAL_NS_MAX
             self._core.send_nothing_to(spare)
+
+    def _up_to_date(self) -> list[MemberId]:
+        """Return the connected other voters that have acknowledged the whole log, the quickest first."""
+        replica = self._replica
+        members = [
+            member
+            for member in replica.others
+            if member in replica.connected
+            and replica.followers[member].acknowledged_index == replica.log.last_index
+        ]
+        return sorted(members, key=lambda member: replica.followers[member].ack_order)
 
     def tick(self) -> None:
         """Send the deferred entries if their time has come."""

@@ -31,6 +31,8 @@ from raftberry.internal.v1 import peer_pb2
 
 _ROLES = {0: Role.FOLLOWER, 1: Role.CANDIDATE, 2: Role.LEADER}
 
+_HAS_WATCHERS = attrgetter("has_watchers")
+
 _SETTLED_PARTS = 4
 """Entries that no follower needs keep 1/n of `hot_bytes_max` in memory: for watches, and for after an election."""
 
@@ -91,10 +93,10 @@ class Engine:
         )
         self._election = Election(self._replica, self._core)
         self._reads = Reads(self._replica, self._core, on_confirmed)
-        self._flow = Flow(self._core, self._reschedule, self._guard.send_probe)
+        self._flow = Flow(self._replica, self._core, self._reschedule, self._guard.send_probe)
         self._overtaking = Overtaking(self._replica, self._reads, send_bulk)
         self._guard.attach(self._core, self._election, self._reads, self._flow, self._overtaking)
-        self._deferral = Deferral(self._replica, self._core, self._guard.watching, self._guard.up_to_date)
+        self._deferral = Deferral(self._replica, self._core)
         self.led_before = log.term if log.vote == self_id else log.term - 1
         """The last term that this node may have led before it started."""
 
@@ -149,7 +151,7 @@ class Engine:
 
     def snapshot_targets(self) -> set[MemberId]:
         """Return the followers that are being sent a snapshot."""
-        return self._guard.snapshot_targets
+        return {member for member, progress in self._replica.followers.items() if progress.is_sent_snapshot}
 
     def _reschedule(self) -> None:
         self._schedule_tick(self._next_tick_ns())
@@ -213,8 +215,8 @@ class Engine:
             return False
         if self._deferral.ends_ns is not None or self._has_skipped_followers():
             return False
-        for member in replica.members & replica.connected:
-            if self._guard.follower_commits.get(member) != last_index:
+        for member, progress in replica.followers.items():
+            if member in replica.connected and progress.commit_index != last_index:
                 return False
         # Otherwise PySyncObj must get its tick, in which a leader without a majority steps down.
         confirmed_ns = self._reads.confirmed_in_term_ns()
@@ -259,10 +261,11 @@ class Engine:
 
         A follower with watchers needs it, and so do the learners of a single voter.
         """
+        if not self.is_leader or self._core.sent_commit_index >= self.commit_index:
+            return False
         # If the only voter's disk goes back in time, its learners are the only ones to know what it had committed.
-        has_witnesses = self._replica.learners and not self._replica.others
-        is_wanted = bool(self._guard.watching or has_witnesses)
-        return is_wanted and self.is_leader and self._core.sent_commit_index < self.commit_index
+        has_witnesses = bool(self._replica.learners) and not self._replica.others
+        return has_witnesses or any(map(_HAS_WATCHERS, self._replica.followers.values()))
 
     def set_watchers(self, *, has_watchers: bool) -> None:
         """Set whether clients watch for changes on this node. Its acks then ask the leader for each commit at once."""
@@ -436,7 +439,7 @@ class Engine:
 
     def begin_snapshot_for(self, member: MemberId) -> None:
         """Record that a snapshot is being sent to a follower, whose rejections are ignored meanwhile."""
-        self._guard.snapshot_targets.add(member)
+        self._replica.followers[member].is_sent_snapshot = True
         self._reschedule()
 
     def end_snapshot_for(self, member: MemberId, installed: Position | None) -> None:
@@ -444,8 +447,11 @@ class Engine:
 
         `installed` is None if the transfer failed (H8: nothing else moves its nextIndex).
         """
-        self._guard.snapshot_targets.discard(member)
-        self._flow.forget(member, is_connected=member in self._replica.connected)
+        progress = self._replica.followers.get(member)
+        if progress is None:
+            return  # it was removed meanwhile
+        progress.is_sent_snapshot = False
+        self._flow.forget(member)
         if installed is not None and self.is_leader:
             self._core.receive(
                 member,
@@ -483,7 +489,7 @@ class Engine:
         self._replica.record("installed", position.index)
 
     def _snapshot_needed(self, member: MemberId) -> None:
-        if member not in self._guard.snapshot_targets:
+        if not self._replica.followers[member].is_sent_snapshot:
             self._report_snapshot_needed(member)
 
     # helpers ---------------------------------------------------------------------------------------------
@@ -491,14 +497,14 @@ class Engine:
     def _configure(self) -> None:
         """Put the log's configuration into effect after it was appended, truncated, or installed with a snapshot."""
         configuration = self._replica.log.configuration
-        for member in self._replica.adopt(configuration):
-            self._guard.forget_member(member)
+        for member, progress in self._replica.adopt(configuration).items():
+            self._guard.forget_vote(member)
+            self._flow.on_removed(member, progress.window)
         if not self._replica.is_voter:
             # H51: a request to take over may have come just before. PySyncObj always counts this node's own vote.
             self._core.call_off_election()
         self._election.shorten_if_alone()
         self._core.set_members(self._replica.others, self._replica.learners)
-        self._flow.set_members(self._replica.others + self._replica.learners)
         self._replica.record(
             "configured",
             configuration.index,
@@ -524,14 +530,17 @@ class Engine:
 
     def _has_skipped_followers(self) -> bool:
         """Return whether PySyncObj skips a follower, which is paused by flow control or is being sent a snapshot."""
-        return bool(self._guard.snapshot_targets or self._flow.paused)
+        for progress in self._replica.followers.values():
+            if progress.is_sent_snapshot or progress.window.is_paused:
+                return True
+        return False
 
     def _heartbeat_skipped_followers(self) -> None:
         """Once per period, send heartbeats in PySyncObj's place if it skips a follower, and retry the paused ones."""
         if self._has_skipped_followers() and (now_ns := self._replica.now_ns()) >= self._heartbeat_due_ns:
             self._heartbeat_due_ns = now_ns + self._replica.options.heartbeat_ns
             self._reads.send_heartbeats(self._replica.learners)
-            self._flow.retry(self._replica.connected)
+            self._flow.retry()
 
     def _on_state_changed(self, old: int, new: int) -> None:
         """Record a change of role, and reset flow control, deferral and the election timer for the new one."""
@@ -539,9 +548,10 @@ class Engine:
         # first.
         term = self._replica.log.term + (_ROLES[new] is Role.CANDIDATE)
         self._replica.events.record(f"became_{_ROLES[new].value}", term, self._replica.log.last_index)
-        self._flow.reset(self._replica.connected)
-        self._guard.watching.clear()
-        self._guard.follower_commits.clear()
+        for member, progress in self._replica.followers.items():
+            progress.forget_term()
+            # A peer that stayed paused could never be asked for its vote.
+            self._flow.forget(member)
         self._deferral.clear()
         if _ROLES[old] is Role.LEADER:
             self._election.in_contact()

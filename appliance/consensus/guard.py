@@ -54,13 +54,7 @@ class Guard:
         self._promises = promises
         self._on_snapshot_needed = on_snapshot_needed
         self._voters_for_me: set[MemberId] = set()
-        self._acknowledged: dict[MemberId, int] = {}
-        """The highest index that each follower has acknowledged, in the order in which these acks came."""
-
-        self._acknowledged_term = 0
-        self._resent_in: dict[MemberId, int] = {}
-        """The last term in which each follower's rejection was answered with entries at once."""
-
+        self._ack_count = 0
         self._verdict: Accepted | Rejected | None = None
         """The result of `reconcile` for the AppendEntries that PySyncObj is processing now."""
 
@@ -92,20 +86,11 @@ class Guard:
         self.has_watchers = False
         """True on a follower whose clients watch for changes. Its acks say so, and it then gets each commit at once."""
 
-        self.watching: set[MemberId] = set()
-        """The followers whose last ack said that they have watchers."""
-
-        self.follower_commits: dict[MemberId, int] = {}
-        """The commit index in each follower's last answer to this leader, on its present link."""
-
         self._acked = (0, 0)
         """The term and index of this follower's last ack."""
 
         self._acked_ns = 0
         """When that ack was made. It may still wait for the disk."""
-
-        self.snapshot_targets: set[MemberId] = set()
-        """Followers that are being sent a snapshot. Their rejections say nothing new."""
 
     def attach(
         self, core: Core, election: Election, reads: Reads, flow: Flow, overtaking: Overtaking
@@ -239,7 +224,7 @@ class Guard:
     def receive(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         """Dispatch a peer's frame by its kind. Frames of older terms, and responses of non-members, are dropped."""
         kind = frame.WhichOneof("kind")
-        if kind in _COUNTED and member not in self._replica.members:
+        if kind in _COUNTED and member not in self._replica.followers:
             self._replica.drop("not_a_member", member)
             return
         if frame.term < self._replica.log.term and kind not in ("pre_vote", "pre_vote_reply"):
@@ -455,8 +440,7 @@ class Guard:
             answer = frame.heartbeat_reply
             self.core.heard(member)
             if not answer.is_overtaking:
-                self.follower_commits[member] = answer.commit_index
-                self.overtaking.note_live_echo(member, answer.round)
+                self._replica.followers[member].note_live_answer(answer.commit_index, answer.round)
             self.reads.echoed(member, answer.round)
 
     def _on_append_entries_reply(self, member: MemberId, frame: peer_pb2.Frame) -> None:
@@ -470,66 +454,44 @@ class Guard:
         if answer.success and answer.next_index > self._replica.log.last_index + 1:
             self._replica.drop("ack_beyond_log", member)
             return
-        self.follower_commits[member] = answer.commit_index
-        self.overtaking.note_live_echo(member, answer.round)
+        progress = self._replica.followers[member]
+        progress.note_live_answer(answer.commit_index, answer.round)
         self.reads.echoed(member, answer.round)
         if answer.success:
-            self._note_watchers(member, has_watchers=answer.wants_news)
+            # With its first watcher, the entry that it acknowledges may be committed already, and not announced.
+            self.needs_tick |= answer.wants_news and not progress.has_watchers
+            progress.has_watchers = answer.wants_news
             self._note_ack(member, answer.next_index - 1)
-        elif member in self.snapshot_targets:
+        elif progress.is_sent_snapshot:
             self.core.heard(member)
         else:
             self._step_back(member, answer.next_index)
 
-    def _note_watchers(self, member: MemberId, *, has_watchers: bool) -> None:
-        if not has_watchers:
-            self.watching.discard(member)
-        elif member not in self.watching:
-            # The entry that it acknowledges may be committed already, and not announced.
-            self.watching.add(member)
-            self.needs_tick = True
-
     def _step_back(self, member: MemberId, next_index: int) -> None:
         """Move nextIndex back after a rejection, but never to or below what is known to match (H4)."""
-        matched = max(self.core.match_index(member), self._acknowledged_by(member))
+        progress = self._replica.followers[member]
+        matched = max(self.core.match_index(member), progress.acknowledged_index)
         following = self.core.next_index(member)
         target = max(matched + 1, min(following, next_index))
-        self.flow.forget(member, is_connected=member in self._replica.connected)
+        self.flow.forget(member)
         self.core.receive(
             member, {"type": "next_node_idx", "reset": True, "success": False, "next_node_idx": target}
         )
         # A new leader commits nothing until a follower has caught up, so it does not wait for the next heartbeat.
         # Only once per follower, because each frame that is sent again may bring another rejection.
-        term = self._replica.log.term
-        if self.core.raftCommitIndex < self.core.noop_index and self._resent_in.get(member) != term:
-            self._resent_in[member] = term
+        if self.core.raftCommitIndex < self.core.noop_index and not progress.was_resent_at_once:
+            progress.was_resent_at_once = True
             self.core.send_entries()
-
-    def _acknowledged_by(self, member: MemberId) -> int:
-        return self._acknowledged.get(member, 0) if self._acknowledged_term == self._replica.log.term else 0
-
-    def up_to_date(self) -> list[MemberId]:
-        """Return the connected other voters that have acknowledged the whole log, the quickest first."""
-        replica = self._replica
-        return [
-            member
-            for member in self._acknowledged
-            if self._acknowledged_by(member) == replica.log.last_index
-            and member in replica.others
-            and member in replica.connected
-        ]
 
     def _note_ack(self, member: MemberId, index: int) -> None:
         """Record that a follower has stored the log up to `index`, for flow control and for the commit index."""
-        if self._acknowledged_term != self._replica.log.term:
-            self._acknowledged = {}
-            self._acknowledged_term = self._replica.log.term
-        if index > self._acknowledged.get(member, 0):
-            self._acknowledged.pop(member, None)
-            self._acknowledged[member] = index
+        progress = self._replica.followers[member]
+        if index > progress.acknowledged_index:
+            self._ack_count += 1
+            progress.acknowledged_index = index
+            progress.ack_order = self._ack_count
             self.needs_tick |= self._moves_commit(index)
             self._replica.record("matched", index, member)
-        self._acknowledged.setdefault(member, index)
         self.needs_tick |= self.flow.acknowledged(member, index)
         self.core.heard(member)
         self._count_ack(member)
@@ -544,13 +506,16 @@ class Guard:
     @property
     def waits_for_acks(self) -> bool:
         """Whether this leader has uncommitted entries that no ack so far can commit, so that a tick is useless."""
-        acknowledged = max(map(self._acknowledged_by, self._replica.others), default=0)
+        followers = self._replica.followers
+        acknowledged = max(
+            [followers[member].acknowledged_index for member in self._replica.others], default=0
+        )
         is_on_its_way = self._replica.others and self._replica.log.last_index > self.core.raftCommitIndex
         return bool(self.core.is_leader and is_on_its_way and not self._moves_commit(acknowledged))
 
     def _count_ack(self, member: MemberId) -> None:
         """Pass an ack to PySyncObj, capped at this leader's durable index (H1). nextIndex never falls (H3)."""
-        counted = min(self._acknowledged[member], self._replica.log.durable_index)
+        counted = min(self._replica.followers[member].acknowledged_index, self._replica.log.durable_index)
         if counted <= self.core.match_index(member):
             return
         following = self.core.next_index(member)
@@ -569,30 +534,23 @@ class Guard:
         self._promises.release()
         log = self._replica.log
         if self.core.is_leader:
-            if self._acknowledged_term == log.term:
-                for member in sorted(self._acknowledged):
-                    self._count_ack(member)
+            for member in self._replica.followers:
+                self._count_ack(member)
             return
         term, commit = self._known_commit
         if term == log.term:
             self.core.raise_commit(min(commit, log.durable_index))
 
-    def forget_member(self, member: MemberId) -> None:
-        """Drop the acks, votes and other state of a node that is no longer a member (H5)."""
-        self._acknowledged.pop(member, None)
-        self._resent_in.pop(member, None)
+    def forget_vote(self, member: MemberId) -> None:
+        """Drop the vote of a node that is no longer a member (H5)."""
         self._voters_for_me.discard(member)
-        self.watching.discard(member)
-        self.follower_commits.pop(member, None)
-        self.snapshot_targets.discard(member)
-        self.overtaking.forget_member(member)
 
     def on_disconnected(self, member: MemberId) -> None:
         self._promises.withdraw(member)
         self._acked = (0, 0)
-        self.watching.discard(member)
-        self.follower_commits.pop(member, None)
-        self.flow.forget(member, is_connected=False)
+        if progress := self._replica.followers.get(member):
+            progress.forget_link()
+            self.flow.forget(member)
 
 
 def _diverged(leader: MemberId, index: int) -> Diverged:

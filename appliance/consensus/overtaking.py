@@ -26,14 +26,8 @@ class Overtaking:
         self._replica = replica
         self._reads = reads
         self._send_bulk = send_bulk
-        self._live_echoes: dict[MemberId, int] = {}
-        """The latest round that each follower has echoed on the live lane."""
-
         self._awaited_round = 0
         self._due_ns = 0
-
-    def note_live_echo(self, member: MemberId, round_number: int) -> None:
-        self._live_echoes[member] = max(round_number, self._live_echoes.get(member, 0))
 
     def send_heartbeats(self) -> None:
         """Send the latest round to the followers whose echo on the live lane is overdue, at most once per period.
@@ -45,8 +39,11 @@ class Overtaking:
         if now_ns < self._due_ns:
             return
         self._due_ns = now_ns + replica.options.heartbeat_ns
-        followers = replica.others + replica.learners
-        overdue = [member for member in followers if self._live_echoes.get(member, 0) < self._awaited_round]
+        overdue = [
+            member
+            for member, progress in replica.followers.items()
+            if progress.live_echoed_round < self._awaited_round
+        ]
         self._awaited_round = reads.begun
         for member in overdue:
             frame = replica.frame(replica.log.term)
@@ -62,6 +59,3 @@ class Overtaking:
         frame.heartbeat_reply.is_overtaking = True
         frame.heartbeat_reply.round = round_number
         self._send_bulk(leader, frame)
-
-    def forget_member(self, member: MemberId) -> None:
-        self._live_echoes.pop(member, None)

@@ -41,7 +41,6 @@ class Reads:
         self._early: list[ReadDone] = []
         """The reads that arrived before this term's NO_OP was committed."""
 
-        self._echoed: dict[MemberId, int] = {}
         self._unconfirmed: deque[_Round] = deque()
         """The rounds of this term that were sent out, and that no majority has echoed yet. The oldest is first."""
 
@@ -88,7 +87,8 @@ class Reads:
         if self._term != self._replica.log.term:
             self._fail_all()
             self._term = self._replica.log.term
-            self._echoed.clear()
+            for progress in self._replica.followers.values():
+                progress.echoed_round = 0
             self._unconfirmed.clear()
             self._confirmed = self.begun
         if self._early and self._core.raftCommitIndex >= self._core.noop_index:
@@ -147,14 +147,16 @@ class Reads:
 
     def echoed(self, member: MemberId, round_number: int) -> None:
         """Record that a follower has echoed a round in this term, and complete the reads that are now confirmed."""
-        if round_number > self._echoed.get(member, 0):
-            self._echoed[member] = round_number
+        progress = self._replica.followers[member]
+        if round_number > progress.echoed_round:
+            progress.echoed_round = round_number
             if round_number > self._confirmed:
                 self._confirm()
 
     def _confirm(self) -> None:
         """Find the highest round that a majority has echoed, and complete the reads up to that round."""
-        rounds = sorted((self._echoed.get(member, 0) for member in self._replica.others), reverse=True)
+        followers = self._replica.followers
+        rounds = sorted((followers[member].echoed_round for member in self._replica.others), reverse=True)
         needed = self._replica.majority - 1
         confirmed = self.begun if needed == 0 else rounds[needed - 1]
         latest: _Round | None = None

@@ -15,6 +15,7 @@ from appliance.consensus.confirmations import Confirmations
 from appliance.consensus.events import EventLog
 from appliance.consensus.log import LogImage
 from appliance.consensus.options import ConsensusOptions
+from appliance.consensus.progress import Progress
 from appliance.model import Configuration, MemberId
 from raftberry.internal.v1 import peer_pb2
 
@@ -46,15 +47,18 @@ class Replica(Struct):
     """The other learners."""
 
     members: frozenset[MemberId] = frozenset()
+    followers: dict[MemberId, Progress] = field(default_factory=dict)
+    """A record for each of `others` and `learners`, in that order."""
 
-    def adopt(self, configuration: Configuration) -> frozenset[MemberId]:
-        """Take voters and learners from a configuration. Return the nodes that are no longer members."""
-        before = self.members
+    def adopt(self, configuration: Configuration) -> dict[MemberId, Progress]:
+        """Take voters and learners from a configuration. Return the records of the peers that are no longer members."""
+        before = self.followers
         self.voters = configuration.voters
         self.others = tuple(member for member in configuration.voters if member != self.self_id)
         self.learners = tuple(member for member in configuration.learners if member != self.self_id)
         self.members = frozenset(configuration.voters + configuration.learners)
-        return before - self.members
+        self.followers = {member: before.get(member, Progress()) for member in self.others + self.learners}
+        return {member: progress for member, progress in before.items() if member not in self.members}
 
     @property
     def is_voter(self) -> bool:

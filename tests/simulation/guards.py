@@ -65,7 +65,7 @@ def watched(counts: Counter[str]) -> list[tuple[Owner, str, object]]:
         before(Engine, "install", "h7_log_kept", lambda engine, at, _: engine._replica.log.holds(at)),
         after(NodeCore, "_is_snapshot_needed", "h7_snapshot_ignored", lambda is_needed, *_: not is_needed),
         before(Proposals, "_requeue", "h9_sent_again", lambda _, requests: bool(requests)),
-        before(Flow, "_pause", "h15_peer_paused", lambda flow, member: member not in flow.paused),
+        before(Flow, "_pause", "h15_peer_paused", lambda _flow, _member, window: not window.is_paused),
         before(Guard, "_answer_older_term", "h16_older_term_answered", _is_older_term_answered),
         before(Reads, "ask", "h18_read_before_the_first_commit", _is_read_early),
         before(Core, "send_nothing_to", "follower_deferred", lambda _, members: bool(members)),
@@ -96,7 +96,7 @@ RULES = tuple(
 
 
 def _is_ack_capped(rule: Guard, member: Any) -> bool:
-    return rule._acknowledged[member] > rule._replica.log.durable_index
+    return rule._replica.followers[member].acknowledged_index > rule._replica.log.durable_index
 
 
 def _are_entries_held(verdict: object, _log: object, _previous: object, entries: Any, *_: object) -> bool:
@@ -108,7 +108,7 @@ def _is_next_index_kept(core: Any, member: Any, at_least: int) -> bool:
 
 
 def _is_rejection_bounded(rule: Guard, member: Any, next_index: int) -> bool:
-    matched = max(rule.core.match_index(member), rule._acknowledged_by(member))
+    matched = max(rule.core.match_index(member), rule._replica.followers[member].acknowledged_index)
     return not matched < next_index <= rule.core.next_index(member)
 
 

@@ -37,7 +37,7 @@ def test_a_paused_member_whose_removal_is_truncated_receives_the_log_again(is_pa
             s.wait(5)
         s.wait(50)
         core = process_of(a).core
-        assert (m.member_id in core.engine._flow.paused) is is_paused
+        assert core.engine._replica.followers[m.member_id].window.is_paused is is_paused
         s.cut(a, b)
         remove_by_force(a, m)
         s.wait(30)
@@ -96,7 +96,7 @@ def test_a_stall_during_a_catch_up_causes_no_snapshot_and_no_repetition() -> Non
         s.stall(old, 5_000)
         leader, returned = process_of(new).core, process_of(old).core
         s.wait(1_000)
-        assert old.member_id in leader.engine._flow.paused
+        assert leader.engine._replica.followers[old.member_id].window.is_paused
         assert leader.engine.match_index(old.member_id) < leader.log.anchor.index < returned.log.last_index
         sent_count = entries_sent(s, new, old)
         s.wait(3_500)
@@ -115,7 +115,7 @@ def test_a_paused_follower_that_has_dropped_its_entries_gets_them_again() -> Non
         follower.receiver.is_finishing = True
         s.propose(a, 10, size=1_000)
         s.wait(100)
-        assert f.member_id in leader.engine._flow.paused
+        assert leader.engine._replica.followers[f.member_id].window.is_paused
         follower.receiver.is_finishing = False
         s.until(lambda: follower.log.last_index == leader.log.last_index, "converged", within_ms=500)
         s.finish()

@@ -96,7 +96,9 @@ class WakeupCheck:
         has_majority = (engine.confirmed_ns() or 0) > core.scheduler.now_ns() - timeout_ns
         # A confirmation by a member that has lost its vote since then proves none.
         reads, replica = engine._reads, engine._replica
-        confirming = [one for one in replica.others if reads._echoed.get(one, 0) >= reads._confirmed]
+        confirming = [
+            one for one in replica.others if replica.followers[one].echoed_round >= reads._confirmed
+        ]
         has_majority &= len(confirming) + 1 >= replica.majority
         return not has_majority or core.pipeline.busy_ns() > timeout_ns
 

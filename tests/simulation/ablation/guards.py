@@ -68,8 +68,8 @@ def count_acks_beyond_own_disk(patch: Patch) -> None:
         patch,
         Guard,
         "_count_ack",
-        "min(self._acknowledged[member], self._replica.log.durable_index)",
-        "self._acknowledged[member]",
+        "min(self._replica.followers[member].acknowledged_index, self._replica.log.durable_index)",
+        "self._replica.followers[member].acknowledged_index",
     )
 
 
@@ -127,7 +127,7 @@ def count_acks_of_older_terms(patch: Patch) -> None:
 
 def hear_strangers(patch: Patch) -> None:
     """Pass answers of non-members to PySyncObj (H5)."""
-    mutate(patch, Guard, "receive", "kind in _COUNTED and member not in self._replica.members", "False")
+    mutate(patch, Guard, "receive", "kind in _COUNTED and member not in self._replica.followers", "False")
 
 
 def commit_what_was_not_matched(patch: Patch) -> None:

@@ -13,6 +13,7 @@ from appliance.consensus.core import Core
 from appliance.consensus.engine import Engine
 from appliance.consensus.guard import Guard
 from appliance.consensus.log import LogImage
+from appliance.consensus.progress import Progress
 from appliance.consensus.reads import Reads
 from appliance.model import Entry
 from appliance.node.core import NodeCore
@@ -78,7 +79,7 @@ def a_learner_is_asked_to_take_over() -> None:
 
 
 def acks_survive_the_term(patch: Patch) -> None:
-    mutate(patch, Guard, "_note_ack", "self._acknowledged = {}", "pass")
+    mutate(patch, Progress, "forget_term", "self.acknowledged_index = 0", "pass")
 
 
 def a_leader_returns_after_its_entries_were_replaced() -> None:

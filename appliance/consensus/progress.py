@@ -1,0 +1,68 @@
+"""What a leader knows of one follower. PySyncObj keeps nextIndex, matchIndex and the time of the last response."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from msgspec import Struct, field
+
+from appliance.model import Position
+
+
+class Window(Struct):
+    """The unacknowledged frames of one follower, which flow.py bounds."""
+
+    sent: deque[tuple[Position, int]] = field(default_factory=deque)
+    """The last entry and the size of each frame, oldest first."""
+
+    bytes: int = 0
+    is_refused: bool = False
+    """Whether entries could not be sent, and must be offered again."""
+
+    is_paused: bool = False
+    """Whether the follower is hidden from PySyncObj."""
+
+
+class Progress(Struct):
+    """The record of one other member, voter or learner. It is dropped when the member leaves the configuration (H5)."""
+
+    acknowledged_index: int = 0
+    """The highest index that it has acknowledged in this term. matchIndex is capped at the leader's disk (H1)."""
+
+    ack_order: int = 0
+    """The position of that ack among those of all followers. Of two with the same index, the lower was quicker."""
+
+    was_resent_at_once: bool = False
+    """Whether one of its rejections in this term was answered with entries at once."""
+
+    commit_index: int | None = None
+    """The commit index in its last answer on the present link."""
+
+    has_watchers: bool = False
+    """Whether its last ack on the present link said that clients watch for changes."""
+
+    echoed_round: int = 0
+    """The latest ReadIndex round that it has echoed in this term, on either lane."""
+
+    live_echoed_round: int = 0
+    """The latest round that it has echoed on the live lane. Rounds are numbered across terms."""
+
+    is_sent_snapshot: bool = False
+    """Whether it is being sent a snapshot. Its rejections then say nothing new."""
+
+    window: Window = field(default_factory=Window)
+
+    def note_live_answer(self, commit_index: int, round_number: int) -> None:
+        self.commit_index = commit_index
+        self.live_echoed_round = max(round_number, self.live_echoed_round)
+
+    def forget_link(self) -> None:
+        """Forget what the follower has said of itself, since it may restart before the next link."""
+        self.commit_index = None
+        self.has_watchers = False
+
+    def forget_term(self) -> None:
+        """Forget the answers to this node's last leadership. Another leader may replace the acknowledged entries."""
+        self.forget_link()
+        self.acknowledged_index = 0
+        self.was_resent_at_once = False
