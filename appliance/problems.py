@@ -108,6 +108,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "moved_cards": _public(OUTAGE, _WITH_MINORITY),
     "not_connected": _public(WARNING, _IN_LOG),
     "peer_refused": _public(WARNING, _IN_LOG),
+    "catching_up": _public(WARNING, _IN_LOG),
     "copy_off": _public(WARNING, _IN_LOG),
     "copy_behind": _public(WARNING, _IN_LOG),
     "snapshot_failed": _public(WARNING, Notify(NODE, "it no longer waits for a snapshot", CHORE_NS)),

@@ -205,6 +205,7 @@ def peer_message(peer: PeerStatus) -> cluster_pb2.Peer:
         promote=peer.promote,
         refused=peer.refused,
         differing_settings=peer.differing_settings,
+        catch_up=None if peer.catch_up is None else cluster_pb2.CatchUp(**asdict(peer.catch_up)),
     )
 
 

@@ -137,9 +137,13 @@
   serial: 1
   tasks:
     - &whole
-      name: Wait until all hosts vote, and this one has caught up
+      name: Wait until all hosts vote, and have caught up
+      # A snapshot may take hours, so time with progress uses up no retry. Nodes before 0.7.0 report none.
       # Listing the tokens needs a majority, and all that it has committed.
-      ansible.builtin.shell: raftberry token list >/dev/null && raftberry members list -o json
+      ansible.builtin.shell: |
+        while raftberry status -o json 2>/dev/null | grep -q '"catch_up_progressing": *true'; do sleep 3; done
+        ! raftberry status -o json | grep -q '"catching_up"' &&
+          raftberry token list >/dev/null && raftberry members list -o json
       register: members
       changed_when: false
       check_mode: false

@@ -10,7 +10,7 @@ import click
 from appliance import errors
 from appliance.cli.cluster.own_service import START_TIMEOUT_S, service_config
 from appliance.cli.cluster.stopped_join import asks_own_service, stopped_directory, store_join
-from appliance.cli.cluster.survey import copy_line
+from appliance.cli.cluster.survey import Answer, catch_up_of, copy_line
 from appliance.cli.common import DurationType, note, whole_seconds
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_OK
@@ -19,6 +19,7 @@ from appliance.host import discovery, service
 from appliance.host.machine_id import primary_address
 from appliance.limits import INVITE_TTL_S_MAX
 from appliance.node.access.tokens import INVITE_PREFIX, parse_invite
+from appliance.node.status.catch_up_problems import progress_text
 from appliance.node.status.report import TWO_VOTERS
 from appliance.rpc.methods import CANCEL_JOIN, CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
 from appliance.util.addresses import split_address
@@ -35,11 +36,35 @@ DISCOVERY_S: Final = 15.0
 PAUSE_S: Final = 0.2
 """The polling interval while a node restarts its ports or joins."""
 
+PATIENCE_S: Final = 600.0
+"""How long `join` waits without progress. A node that reports none gets this time in all."""
+
+PROGRESS_EVERY_S: Final = 10.0
+"""The least time between two lines about the progress of a join, which may take hours."""
+
 _JOIN_USAGE: Final = (
     "Give HOST and INVITE, or --discover and INVITE, or HOST alone with a cluster's secret, or nothing: "
     "to watch a join."
 )
 _MEMBER_ROLES: Final = (cluster_pb2.ROLE_FOLLOWER, cluster_pb2.ROLE_LEADER, cluster_pb2.ROLE_CANDIDATE)
+
+
+class _Deadline:
+    """The end of the wait for a join. Progress postpones it, unless the user has given a time."""
+
+    def __init__(self, wait: Duration | None) -> None:
+        self._is_fixed = wait is not None
+        self._end_s = time.monotonic() + (PATIENCE_S if wait is None else wait / 1e9)
+
+    def note_progress(self) -> None:
+        if not self._is_fixed:
+            self._end_s = time.monotonic() + PATIENCE_S
+
+    def sleep_or_give_up(self, state: str) -> None:
+        """Sleep until the next poll. Past the deadline, raise OutcomeUnknown with the join's `state`."""
+        if time.monotonic() > self._end_s:
+            raise errors.OutcomeUnknown(f"{state}; it goes on by itself: look with `raftberry status`")
+        time.sleep(PAUSE_S)
 
 
 @click.command()
@@ -131,7 +156,9 @@ def invite(
     help="Name or address at which the members reach this machine.  [default: detected]",
 )
 @click.option(
-    "--wait", type=DurationType(), default="10m", show_default=True, help="How long to wait for the join."
+    "--wait",
+    type=DurationType(),
+    help="How long to wait for the join.  [default: until it has made no progress for 10m]",
 )
 @pass_connection
 def join(
@@ -142,7 +169,7 @@ def join(
     discard_data: bool,
     cancel: bool,
     advertise: str,
-    wait: Duration,
+    wait: Duration | None,
 ) -> int:
     """Make this machine's node a member of the cluster of HOST, with the INVITE that `raftberry invite` showed there.
 
@@ -173,19 +200,19 @@ def join(
     if discover:
         invite = host
         host = _discover_host(host)
-    deadline_s = time.monotonic() + wait / 1e9
+    deadline = _Deadline(wait)
     if is_watching:
         _check_joining(connection)
-        _report_join(connection, deadline_s)
+        _report_join(connection, deadline)
     else:
         request = local_pb2.StartJoinRequest(
             host=host, invite=invite, discard_data=discard_data, advertised_host=advertise
         )
-        _join(connection, request, deadline_s)
+        _join(connection, request, deadline)
     return EXIT_OK
 
 
-def _join(connection: Connection, request: local_pb2.StartJoinRequest, deadline_s: float) -> None:
+def _join(connection: Connection, request: local_pb2.StartJoinRequest, deadline: _Deadline) -> None:
     # An invite in the place of HOST must not go to the name server.
     if request.host.startswith(INVITE_PREFIX):
         raise click.UsageError(_JOIN_USAGE)
@@ -204,7 +231,7 @@ def _join(connection: Connection, request: local_pb2.StartJoinRequest, deadline_
             f"the stopped node joins before it serves again; the data that it gives up stays in a folder in {data}"
         )
         if asks_own_service() and service.is_installed():
-            _start_service(deadline_s)
+            _start_service(deadline)
         else:
             note("start the node now; `raftberry join` then shows how far it is")
         return
@@ -213,21 +240,21 @@ def _join(connection: Connection, request: local_pb2.StartJoinRequest, deadline_
         return
     if started.remark:
         note(started.remark)
-    _report_join(connection, deadline_s)
+    _report_join(connection, deadline)
 
 
-def _start_service(deadline_s: float) -> None:
+def _start_service(deadline: _Deadline) -> None:
     service.start()
     with Connection(
         [f"{UNIX_PREFIX}{service_config().client.socket}"], timeout_s=START_TIMEOUT_S
     ) as connection:
-        _report_join(connection, deadline_s)
+        _report_join(connection, deadline)
 
 
-def _report_join(connection: Connection, deadline_s: float) -> None:
+def _report_join(connection: Connection, deadline: _Deadline) -> None:
     """Show the progress of a join until the node has caught up, and then its place in the cluster."""
-    _watch_join(connection, deadline_s)
-    status = _watch_catching_up(connection, deadline_s)
+    _watch_join(connection, deadline)
+    status = _watch_catching_up(connection, deadline)
     is_voter = any(peer.voter and peer.member_id == status.member_id for peer in status.peers)
     note(f"{status.name} is a {'voting member' if is_voter else 'copy'} of cluster {status.cluster_id}")
     if line := copy_line(status.peers):
@@ -311,14 +338,14 @@ def _check_joining(connection: Connection) -> None:
         )
 
 
-def _watch_join(connection: Connection, deadline_s: float) -> None:
+def _watch_join(connection: Connection, deadline: _Deadline) -> None:
     """Poll until the cluster has accepted this node, and print each new step of the join."""
     last_printed = ""
     while True:
         try:
             progress = connection.call(GET_JOIN, local_pb2.GetJoinRequest())
         except (errors.NoLeader, errors.OutcomeUnknown) as error:
-            _sleep_or_give_up(deadline_s, str(error))
+            deadline.sleep_or_give_up(str(error))
             continue
         if progress.failure and progress.active:
             raise errors.ConditionFailed(
@@ -332,40 +359,40 @@ def _watch_join(connection: Connection, deadline_s: float) -> None:
         if progress.state != last_printed:
             last_printed = progress.state
             note(last_printed)
-        _sleep_or_give_up(
-            deadline_s,
+        deadline.sleep_or_give_up(
             f"{last_printed}; if that is the wrong place, give the right line now, or `join --cancel`",
         )
 
 
-def _watch_catching_up(connection: Connection, deadline_s: float) -> cluster_pb2.GetStatusResponse:
+def _watch_catching_up(connection: Connection, deadline: _Deadline) -> cluster_pb2.GetStatusResponse:
     """Poll until this node votes, or has caught up as a permanent learner. Return its status."""
     last_printed = ""
+    print_due_s = 0.0
     while True:
         try:
-            status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
+            status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest(asks_peers=True))
         except (Unreachable, errors.OutcomeUnknown) as error:
-            _sleep_or_give_up(deadline_s, str(error))
+            deadline.sleep_or_give_up(str(error))
             continue
         own = next((peer for peer in status.peers if peer.member_id == status.member_id), None)
-        if own is not None and status.has_quorum:
+        catch_up = catch_up_of([Answer("", status)], status.name)
+        if own is not None and status.has_quorum and catch_up is None:
             is_copy = status.role == cluster_pb2.ROLE_LEARNER and not own.promote
             if (status.role in _MEMBER_ROLES and own.voter) or (
                 is_copy and status.applied_index >= status.commit_index
             ):
                 return status
         state = f"catching up as a learner: index {status.applied_index}"
-        if not last_printed:
+        if catch_up is not None:
+            state = f"catching up as a learner: {progress_text(catch_up)}"
+            if catch_up.progressing:
+                deadline.note_progress()
+        is_news = catch_up is not None and state != last_printed and time.monotonic() >= print_due_s
+        if is_news or not last_printed:
             last_printed = state
+            print_due_s = time.monotonic() + PROGRESS_EVERY_S
             note(last_printed)
-        _sleep_or_give_up(deadline_s, state)
-
-
-def _sleep_or_give_up(deadline_s: float, state: str) -> None:
-    """Sleep until the next poll. Past the deadline, raise OutcomeUnknown with the join's `state`."""
-    if time.monotonic() > deadline_s:
-        raise errors.OutcomeUnknown(f"{state}; it goes on by itself: look with `raftberry status`")
-    time.sleep(PAUSE_S)
+        deadline.sleep_or_give_up(state)
 
 
 def _format_ttl(seconds: int) -> str:

@@ -18,6 +18,7 @@ from msgspec import Struct
 from appliance import errors
 from appliance.cli.cluster.silent_nodes import nodes_behind
 from appliance.cli.output import Row
+from appliance.node.status.status import CatchUpStatus
 from appliance.problems import Severity, kind_of
 from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
@@ -158,6 +159,15 @@ def members_of(responses: Sequence[Answer]) -> Sequence[cluster_pb2.Peer]:
     return source.peers if source else ()
 
 
+def catch_up_of(responses: Sequence[Answer], name: str) -> CatchUpStatus | None:
+    """Return the progress of a member that is behind: by the leader, or by itself if the leader reports none."""
+    own_peers = [peer for _, status in statuses_of(responses) if status.name == name for peer in status.peers]
+    for peer in (*members_of(responses), *own_peers):
+        if peer.name == name and peer.HasField("catch_up"):
+            return CatchUpStatus(**{field.name: value for field, value in peer.catch_up.ListFields()})
+    return None
+
+
 def has_quorum(responses: Sequence[Answer]) -> bool:
     """Return whether any node that answered reports a quorum."""
     return any(one.status is not None and one.status.has_quorum for one in responses)
@@ -199,8 +209,10 @@ def rows(responses: Sequence[Answer]) -> list[Row]:
     ]
     failed = {peer.name: silent[endpoint] for endpoint, peer in behind.items()}
     for index, row in enumerate(found):
+        if catch_up := catch_up_of(responses, str(row["name"])):
+            found[index] = {**row, **_catch_up_cells(catch_up)}
         if failure := failed.get(str(row["name"])):
-            found[index] = _silent_peer_row(row, failure)
+            found[index] = _silent_peer_row(found[index], failure)
     return found + [_silent_row(one) for endpoint, one in silent.items() if endpoint not in behind]
 
 
@@ -311,6 +323,15 @@ def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, last_index
         "room_until": room_until(status, time.time()),
         "alarms": list(status.alarms),
         "problem_codes": [problem.code for problem in _problems(status)],
+        **dict.fromkeys(_catch_up_cells(CatchUpStatus())),
+    }
+
+
+def _catch_up_cells(catch_up: CatchUpStatus) -> Row:
+    return {
+        "catch_up_percent": catch_up.percent,
+        "catch_up_seconds_left": catch_up.seconds_left,
+        "catch_up_progressing": catch_up.progressing,
     }
 
 

@@ -43,6 +43,15 @@ class Problem(Struct, frozen=True):
         force_setattr(self, "stops_writes", severity is Severity.OUTAGE)
 
 
+class CatchUpStatus(Struct, frozen=True):
+    """The progress of a member that is behind, with the fields of raftberry.v1.CatchUp."""
+
+    progressing: bool = False
+    snapshot_bytes: int | None = None
+    percent: int | None = None
+    seconds_left: int | None = None
+
+
 class PeerStatus(Struct, frozen=True):
     """A member as this node sees it.
 
@@ -61,6 +70,7 @@ class PeerStatus(Struct, frozen=True):
     refused: str
     differing_settings: tuple[str, ...] = ()
     promote: bool = False
+    catch_up: CatchUpStatus | None = None
 
 
 class SecurityStatus(Struct, frozen=True):

@@ -11,7 +11,7 @@ import { rolesOf } from "./members.js";
 import { leaderStatus, problemsOf } from "./problems.js";
 import { WearCard } from "./wear.js";
 
-/** @import { ObservedStatus } from "#api" */
+/** @import { CatchUpStatus, ObservedStatus } from "#api" */
 /** @import { Pace } from "../live.js" */
 
 const SPAN_S = 300;
@@ -109,17 +109,19 @@ function NodeCard({ name, best }) {
   const isSilent = live.isSilent(name);
   const isCopy = rolesOf(live).copies.includes(name);
   const role = isCopy && status?.role === "learner" ? "replica" : status?.role;
-  const look = isSilent ? (isCopy ? "warn" : "bad") : role && (ROLE_LOOKS[role] ?? "warn");
+  const catchUp = isSilent ? null : (catchUpOf(name, best) ?? catchUpOf(name, status));
+  const roleLook = catchUp ? "warn" : role && (ROLE_LOOKS[role] ?? "warn");
+  const look = isSilent ? (isCopy ? "warn" : "bad") : roleLook;
   // A change of the members needs a majority.
   const mayChange = isSilent && isOwner() && !live.isNew && live.statusOf(live.own)?.has_quorum;
-  const facts = status && hasFigures(status) ? factsOf(status, best) : [];
+  const facts = status && hasFigures(status) ? [...progressOf(name, catchUp), ...factsOf(status, best)] : [];
   const why = status
     ? `Last seen ${format.ago(live.silentSince(name))}. What follows is from then.`
     : `${live.own} has no link to it.`;
   return html`<li class=${isSilent ? "card node away" : "card node"}>
     <h3>
       <${Dot} colour=${live.colourOf(name)} />${name}
-      <span class="pill ${look}">${isSilent ? "unreachable" : role}</span>
+      <span class="pill ${look}">${isSilent ? "unreachable" : catchUp ? "catching up" : role}</span>
     </h3>
     ${isSilent && html`<p class="why">${why}</p>`}
     ${mayChange && html`<${DeadNodeActions} name=${name} />`}
@@ -127,6 +129,22 @@ function NodeCard({ name, best }) {
       ${facts.map(([label, text, meter]) => html`<dt>${label}</dt><dd><span>${text}</span>${meter}</dd>`)}
     </dl>
   </li>`;
+}
+
+/** Return a member's progress as a node reports it. @param {string} name @param {ObservedStatus | null} [reporter] */
+const catchUpOf = (name, reporter) => reporter?.peers.find((peer) => peer.name === name)?.catch_up ?? null;
+
+/** Return the facts about a node that catches up. @param {string} name @param {CatchUpStatus | null} catchUp */
+function progressOf(name, catchUp) {
+  if (!catchUp) return [];
+  const { percent, snapshot_bytes, seconds_left, progressing } = catchUp;
+  const label = snapshot_bytes === null ? "Missed log" : "Snapshot";
+  const meter = html`<meter min="0" max="100" value=${percent} aria-label="Progress of ${name}" />`;
+  const left = seconds_left === null ? "not known" : `about ${format.duration(seconds_left)}`;
+  return [
+    percent === null ? [label, format.bytes(snapshot_bytes)] : [label, `${percent}%`, meter],
+    ["Time left", progressing ? left : "no progress"],
+  ];
 }
 
 /** @param {ObservedStatus} status @param {ObservedStatus} best */

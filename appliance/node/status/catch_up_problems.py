@@ -1,0 +1,48 @@
+"""The problems of members that catch up, with their progress in words."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from appliance.limits import MIB
+from appliance.node.core import NodeCore
+from appliance.node.status.status import CatchUpStatus, Problem
+from appliance.state.alarms.texts import duration_text
+from appliance.times.nanoseconds import SECOND_NS
+
+
+def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
+    """Yield a problem for each connected member that is behind this leader, or for this node's own snapshot."""
+    for member in sorted(core.members.values(), key=lambda member: member.name):
+        status = core.catch_up.status_of(member.member_id)
+        if status is None:
+            continue
+        progress = progress_text(status)
+        if member.member_id not in core.log.configuration.copies:
+            if member.member_id == core.me.member_id:
+                text = f"this node is catching up: {progress}; requests through it wait"
+            else:
+                text = f"{member.name} is catching up: {progress}"
+            yield Problem("catching_up", f"{text}; no other node may stop until it is done", node=member.name)
+        elif core.replicas.is_behind(member.member_id):
+            text = (
+                f"the copy {member.name} is more than a minute behind: {core.replicas.consequence()} until it has "
+                f"caught up; {progress}"
+            )
+            yield Problem("copy_behind", text, node=member.name)
+
+
+def progress_text(status: CatchUpStatus) -> str:
+    """Return a clause such as `it has 34% of a snapshot, about 1 h 20 min left`."""
+    if status.percent is None:
+        done = f"it has {(status.snapshot_bytes or 0) // MIB} MiB of a snapshot"
+    elif status.snapshot_bytes is None:
+        done = f"it has {status.percent}% of the log that it missed"
+    else:
+        done = f"it has {status.percent}% of a snapshot"
+    if not status.progressing:
+        return f"{done}, and gets no further: check its disk and its network"
+    if status.seconds_left is not None:
+        minutes = max(round(status.seconds_left / 60), 1)
+        return f"{done}, about {duration_text(minutes * 60 * SECOND_NS)} left"
+    return done if status.percent is None else f"{done}, time left not known"

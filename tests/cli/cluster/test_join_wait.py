@@ -1,0 +1,54 @@
+"""`join` waits for as long as the node makes progress, unless it was given a time."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import pytest
+
+from appliance.cli.cluster import forming
+from appliance.errors import OutcomeUnknown
+from appliance.util.units import parse_duration
+from raftberry.v1 import cluster_pb2
+
+
+class SlowJoin:
+    """The clock of the command, and a node that votes after three hours. Each poll takes a minute."""
+
+    def __init__(self, reporter: str, progress_minutes: int) -> None:
+        self.minutes = 0
+        self._reporter = reporter
+        self._progress_minutes = progress_minutes
+
+    def monotonic(self) -> float:
+        return 60.0 * self.minutes
+
+    def sleep(self, _seconds: float) -> None:
+        self.minutes += 1
+
+    def call(self, *_: object) -> cluster_pb2.GetStatusResponse:
+        status = cluster_pb2.GetStatusResponse(name="new", role=cluster_pb2.ROLE_FOLLOWER, has_quorum=True)
+        own = status.peers.add(name="new", promote=True, voter=self.minutes >= 180)
+        seen = status.peer_statuses.add(name="old", role=cluster_pb2.ROLE_LEADER).peers.add(name="new")
+        if self._reporter and not own.voter:
+            peer = seen if self._reporter == "leader" else own
+            peer.catch_up.progressing = self.minutes <= self._progress_minutes
+        return status
+
+
+@pytest.mark.parametrize(
+    ("reporter", "progress_minutes", "wait", "waited_minutes"),
+    [
+        ("leader", 180, "", 180),
+        ("itself", 180, "", 180),
+        ("leader", 60, "", 71),
+        ("leader", 180, "5m", 6),
+        ("", 0, "", 11),
+    ],
+)
+def test_join_waits_while_there_is_progress(monkeypatch, reporter, progress_minutes, wait, waited_minutes):
+    join = SlowJoin(reporter, progress_minutes)
+    monkeypatch.setattr(forming, "time", join)
+    with suppress(OutcomeUnknown):
+        forming._watch_catching_up(join, forming._Deadline(parse_duration(wait) if wait else None))
+    assert join.minutes == waited_minutes
