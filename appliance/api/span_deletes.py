@@ -1,8 +1,8 @@
 """Deletes readings in a span of time: reads which readings of each series remain, then builds the operation.
 
 The state machine cannot look that up when it applies the operation: see tsdb/series/span_deletes.py. Invariant: a
-series' readings and deletes are counted before the remaining readings are read. So after a write or another delete in
-between, the operation is refused and built again.
+series' readings and deletes are counted before the remaining readings are read. So an operation that a write or another
+delete has outdated is refused, and built again.
 
 The state cannot tell either whether a window that the span cuts has all its readings. If it has, it is deleted here,
 and the leader computes it again. Otherwise it would stay, as any window that counts more readings than there are.
@@ -11,6 +11,7 @@ and the leader computes it again. Otherwise it would stay, as any window that co
 from __future__ import annotations
 
 from collections import defaultdict
+from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -18,7 +19,7 @@ from msgspec.structs import replace
 from appliance import features
 from appliance.api.slices import result_batches
 from appliance.errors import ConditionFailed
-from appliance.model import TEXT_TYPE, Position
+from appliance.model import FLOAT_TYPE, TEXT_TYPE, Position
 from appliance.names.globs import matcher
 from appliance.names.roll_ups import ALL_FIGURES, Width, roll_up_metric
 from appliance.node.reads.newest import first_result
@@ -34,6 +35,9 @@ from raftberry.internal.v1 import command_pb2
 
 TRIES_MAX: Final = 8
 """The most attempts of a delete. Concurrent writes to a series may make the first ones fail."""
+
+RECOUNTED_NUMBERS_MAX: Final = 100_000
+"""A span with up to so many numbers is read to count its NaN too. Reading years at 100 Hz would outlast the request."""
 
 
 class Deleted(NamedTuple):
@@ -164,7 +168,7 @@ async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: i
         )
         if node.state.feature_level >= features.V0_3:
             operation.delete_count = node.state.delete_count(info.sensor, info.metric)
-        count = await _count(node, info, span)
+        count = await _count_with_nan(node, info, span)
         if not count:
             return 0
         # The operation carries the first and the last reading that remain, which `apply` cannot look up.
@@ -201,9 +205,18 @@ async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: i
     raise AssertionError("the last try returns or raises")
 
 
+async def _count_with_nan(node: AnyNode, info: SeriesInfo, span: Span) -> int:
+    """Count the readings in `span`. The result is 0 only if there is none."""
+    count = await _count(node, info, span)
+    if info.value_type is not FLOAT_TYPE or count > RECOUNTED_NUMBERS_MAX:
+        return count
+    async with aclosing(await node.query(_span_query(info, span))) as result:
+        return sum([len(chunk.times) async for chunks in result for chunk in chunks])
+
+
 async def _count(node: AnyNode, info: SeriesInfo, span: Span) -> int:
-    end = None if span.last == TIME_MAX else span.last + 1
-    spec = replace(_query(info, span.first, end), aggregations=(Aggregation.COUNT,))
+    """Count the readings in `span` as a roll-up does: without NaN."""
+    spec = replace(_span_query(info, span), aggregations=(Aggregation.COUNT,))
     counted = await first_result(node, spec)
     return int(counted.value) if counted else 0
 
@@ -213,6 +226,10 @@ async def _edge_reading(
 ) -> SeriesLatest | None:
     """Return the first raw reading in [start, end), or with `descending` the last. None if there is none."""
     return await first_result(node, replace(_query(info, start, end), descending=descending))
+
+
+def _span_query(info: SeriesInfo, span: Span) -> QuerySpec:
+    return _query(info, span.first, None if span.last == TIME_MAX else span.last + 1)
 
 
 def _query(info: SeriesInfo, start: int | None, end: int | None) -> QuerySpec:

@@ -594,7 +594,7 @@ class StateMachine(StateReads):
 
     def _delete_readings(self, operation: command_pb2.Operation) -> OperationResult:
         series_count = self._tables.series.count
-        delete_readings(self._tables.series, operation.delete_readings)
+        delete_readings(self._tables.series, operation.delete_readings, feature_level=self.feature_level)
         self._tables.retention.span_deleted(operation.delete_readings, self.position.index)
         # Below that level, an alarm outlives the series that a span deletes whole.
         if self._tables.series.count < series_count and self.feature_level >= features.V0_2:

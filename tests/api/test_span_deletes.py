@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 
 from appliance import features
+from appliance.api import span_deletes
 from appliance.api.span_deletes import TRIES_MAX, delete_span
 from appliance.errors import ConditionFailed, Overloaded
 from appliance.state.retention.policies import Policy, RollUp, set_policy
@@ -63,6 +65,25 @@ async def test_a_delete_is_retried_after_a_concurrent_write(node: MemoryNode) ->
     write_before_deletes(node, 2)
     deleted = await delete_span(node, "s", "m", Span(5, 99), deadline_ns=None)
     assert (await times(node, "m"), deleted.reading_count) == ([1], 4)
+
+
+async def test_the_oldest_readings_of_a_series_that_is_written_constantly_are_deleted(
+    node: MemoryNode,
+) -> None:
+    await node.commit(write([1, 5, 9], [1.0, 5.0, 9.0]))
+    write_before_deletes(node, 2 * TRIES_MAX)
+    deleted = await delete_span(node, "s", "m", Span(0, 5), deadline_ns=None)
+    assert (await times(node, "m"), deleted.reading_count) == ([9, 10], 2)
+
+
+@pytest.mark.parametrize(("last", "count"), [(2, 2), (3, 3), (4, 4), (5, 3)])
+async def test_nan_is_deleted_and_is_counted_unless_the_span_has_many_numbers(
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch, last: int, count: int
+) -> None:
+    monkeypatch.setattr(span_deletes, "RECOUNTED_NUMBERS_MAX", 2)
+    await node.commit(write([1, 2, 3, 4, 5, 6], [math.nan, math.nan, 3.0, 4.0, 5.0, math.nan]))
+    deleted = await delete_span(node, "s", "m", Span(1, last), deadline_ns=None)
+    assert (await times(node, "m"), deleted.reading_count) == (list(range(last + 1, 7)), count)
 
 
 async def test_a_delete_gives_up_on_a_series_that_is_written_constantly(node: MemoryNode) -> None:

@@ -2,7 +2,8 @@
 
 `apply` sees memory only, so it cannot look up what stays. The member that forms the operation reads that, and says how
 many readings and deletes the series had then. Invariant: if the span has the first or the last reading and one of these
-counts has changed meanwhile, nothing is deleted, on every node. Loop thread only.
+counts has changed meanwhile, nothing is deleted, on every node. From feature level 17, writes refuse only a span that
+has the last reading. Loop thread only.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from appliance import limits
+from appliance import features, limits
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.series.row import Series
@@ -21,7 +22,7 @@ _BITS: Final = struct.Struct("<q")
 _UNSIGNED: Final = struct.Struct("<Q")
 
 
-def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> None:
+def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings, *, feature_level: int) -> None:
     """Apply a DeleteReadings operation: delete a series' readings in a span, and the series if none stay.
 
     It is not an error if the series does not exist or has no readings in the span. Raises NotApplied, with nothing
@@ -37,7 +38,9 @@ def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> N
     is_counted = delete.HasField("delete_count")
     is_left_empty = False
     if any(span.first <= end <= span.last for end in ends[:2]):
-        if series.reading_count != delete.reading_count:
+        was_written = series.reading_count != delete.reading_count
+        tolerates_writes = feature_level >= features.V0_7 and span.last < ends.last_time
+        if was_written and not tolerates_writes:
             raise ConditionFailed(
                 f"series {series.name} was written to meanwhile: nothing was deleted; delete again"
             )
@@ -45,10 +48,15 @@ def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> N
             raise ConditionFailed(
                 f"another delete came before that of series {series.name}: nothing was deleted; delete again"
             )
-        is_left_empty = not delete.HasField("kept")
-        if not is_left_empty:
+        if was_written:
+            # A late reading may lie before the first one that was read. So the first time becomes a lower bound, as
+            # after a drop by retention.
+            ends = ends._replace(first_time=span.last + 1)
+        elif delete.HasField("kept"):
             kept = delete.kept
             ends = Ends(kept.first_unix_nano, kept.last_unix_nano, _last_bits(table, series, kept))
+        else:
+            is_left_empty = True
     if is_counted:
         table.delete_counts.add(delete.sensor, delete.metric)
     if is_left_empty:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from appliance import features
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.state.layouts import DELETES_KEY
 from raftberry.internal.v1 import command_pb2
@@ -62,10 +63,43 @@ def test_the_latest_reading_is_the_last_that_stays(node: Cluster) -> None:
     assert (latest.time, latest.value) == (30, 3.0)
 
 
-def test_a_delete_of_the_first_or_last_reading_is_refused_after_a_write(node: Cluster) -> None:
+def test_a_delete_of_the_last_reading_is_refused_after_a_write(node: Cluster) -> None:
     error = node.refusal(delete(35, 99, count=3, kept=(10, 30, 3.0)))
     assert isinstance(error, ConditionFailed)
     assert "written to meanwhile: nothing was deleted" in str(error)
+
+
+@pytest.mark.parametrize(
+    ("last", "kept", "left"),
+    [(20, (30, 40, 4.0), [21, 30, 40, 50]), (49, None, [50])],
+    ids=["some stayed", "none stayed"],
+)
+def test_a_delete_of_the_oldest_readings_keeps_all_that_was_written_after_its_span(
+    node: Cluster, last: int, kept: tuple[int, int, float] | None, left: list[int]
+) -> None:
+    node.commit(write([15, 21, 50], [1.5, 2.1, 5.0]))
+    node.commit(delete(0, last, count=4, kept=kept))
+    node.reopen()
+    assert list(node.readings()) == left
+    series = node.the_series()
+    assert (series.first_time, series.last_time, series.last_value) == (left[0], 50, 5.0)
+
+
+@pytest.mark.parametrize(("level", "last"), [(features.V0_6, 20), (features.V0_7, 30)])
+def test_a_write_refuses_a_delete_of_the_oldest_below_its_level_or_with_the_last_reading(
+    level: int, last: int
+) -> None:
+    node = Cluster(level=level)
+    node.commit(write([10, 20, 30], [1.0, 2.0, 3.0]))
+    assert "written to meanwhile" in str(node.refusal(delete(0, last, count=2)))
+
+
+@pytest.mark.parametrize("count", [3, 4], ids=["after a write", "without a write"])
+def test_a_delete_of_the_oldest_readings_that_missed_another_is_refused(node: Cluster, count: int) -> None:
+    middle, oldest = delete(20, 20), delete(0, 10, count=count, kept=(20, 40, 4.0))
+    middle.delete_readings.delete_count = oldest.delete_readings.delete_count = 0
+    node.commit(middle)
+    assert "another delete came before" in str(node.refusal(oldest))
 
 
 def test_a_series_without_remaining_readings_is_deleted(node: Cluster) -> None:
