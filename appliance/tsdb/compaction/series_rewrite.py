@@ -40,7 +40,7 @@ from appliance.tsdb.format.segments import Segment, read_segments, segment_of
 from appliance.tsdb.format.series import NamedSeries, decode_series, encode_series
 from appliance.tsdb.format.stats import GROUP_BITS, RollUps, StoredStats, stats_record
 from appliance.tsdb.format.tails import decode_tail, encode_tail
-from appliance.tsdb.format.texts import decode_texts, encode_texts, scan_texts
+from appliance.tsdb.format.texts import TextRecord, decode_texts, encode_texts, scan_texts
 from appliance.tsdb.format.tombstones import Tombstone
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.iterator import read_ascending, rechunk
@@ -153,7 +153,7 @@ class SeriesRewrite:
             rows.append(row)
             yield "series", encode_id(series.series_ref), encode_series(series)
             if series.value_type is TEXT_TYPE:
-                yield from self._texts(series.series_ref, row[stats.LAST_TIME])
+                yield from self._texts(view, readings, row[stats.LAST_TIME])
         yield from _stats_records(rows, self._roll_ups)
 
     # what is left ----------------------------------------------------------------------------------------
@@ -322,14 +322,19 @@ class SeriesRewrite:
                 break
         return has_text
 
-    def _texts(self, ref: int, last_time: int) -> Iterator[Record]:
-        for key, encoded in scan_texts(self._store, ref, TIME_MIN):
+    def _texts(self, view: SeriesView, readings: StoredReadings, last_time: int) -> Iterator[Record]:
+        """Yield a series' text records. The new store has no tombstones, so the texts that those hide go now."""
+        tombstones = readings.tombstones.of(view.series_ref)
+        for key, encoded in scan_texts(self._store, view.series_ref, TIME_MIN):
             record = decode_texts(key, encoded)
-            if record.last_time >= last_time:
+            if any(one.span.meets(record.first_time, record.last_time) for one in tombstones):
+                record = _with_used_texts(record, view, readings)
+            is_last = record.last_time >= last_time
+            if record.texts:
                 # The record of the last reading has an open end.
-                yield encode_texts(record._replace(last_time=TIME_MAX))
+                yield encode_texts(record._replace(last_time=TIME_MAX) if is_last else record)
+            if is_last:
                 return
-            yield "texts", key, encoded
 
     # what is missing -------------------------------------------------------------------------------------
 
@@ -365,6 +370,14 @@ class SeriesRewrite:
             for segment in self._segments:
                 if self._store.lost_in("sheets", segment.key, segment.key + KEYS_STOP):
                     yield segment.first_time, segment.last_time
+
+
+def _with_used_texts(record: TextRecord, view: SeriesView, readings: StoredReadings) -> TextRecord:
+    by_id = record.by_id()
+    unused = set(by_id)
+    for piece in read_ascending(view, readings, first=record.first_time, last=record.last_time):
+        unused.difference_update(np.unique(piece.values).tolist())
+    return record._replace(texts=[text for one, text in by_id.items() if one not in unused])
 
 
 def _time_in(block_key: bytes, ref: int, otherwise: int) -> int:
