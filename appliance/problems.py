@@ -153,6 +153,8 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "disk_low": _public(CRITICAL, Notify(NODE, "its disk is no longer low on space")),
     "quota_reached": _public(CRITICAL, Notify(NODE, "its store is no longer near its quota")),
     "size_lowered": _public(WARNING, Notify(NODE, "it uses the configured sizes", CHORE_NS)),
+    "quota_filling": _private(WARNING, Notify(LEADER, "it no longer expects the store to fill its quota")),
+    "disk_filling": _private(WARNING, Notify(NODE, "it no longer expects the store to fill its disk")),
     "data_in_memory": _public(CRITICAL, Notify(NODE, "its data directory is on a disk")),
     "disk_damaged": _public(WARNING, Notify(NODE, "it no longer reports a damaged disk")),
     "over_write_budget": _private(WARNING),

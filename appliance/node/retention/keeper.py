@@ -24,6 +24,7 @@ from appliance.node.parts import NodeParts
 from appliance.node.retention.eviction import Eviction
 from appliance.node.retention.increases import has_increases
 from appliance.node.retention.lag import retention_now_ns
+from appliance.node.retention.relief import Relief
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.node.retention.roll_ups import (
     Comparison,
@@ -73,8 +74,9 @@ class RetentionKeeper:
     Their space is freed after the next checkpoint (tsdb/compaction/reclaim.py).
     """
 
-    def __init__(self, node: NodeParts, space: Space) -> None:
+    def __init__(self, node: NodeParts, space: Space, relief: Relief) -> None:
         self._node = node
+        self._relief = relief
         self._next_search_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
         self._search_keys: Iterator[SeriesKey] | None = None
         """The series that the running search has yet to examine. None between searches."""
@@ -242,12 +244,16 @@ class RetentionKeeper:
                 self._rewound.add(name)
             if self._can_roll_up(series, policy, limit_ns) or name in self._rewound:
                 self._to_roll_up.append(name)
-        keep_ns = policy.keep_ns_of(width)
+        self._queue_drop(series, policy, policy.keep_ns_of(width), now)
+
+    def _queue_drop(self, series: Series, policy: Policy, keep_ns: int, now: int) -> None:
+        """Queue the drop of a series' readings that are too old, as far as roll-ups and alarms allow it."""
+        state = self._node.state
         step_ns = max(keep_ns // STEPS, 1)
         before = (now - keep_ns) // step_ns * step_ns
         if not keep_ns or series.first_time >= before:
             return
-        drop = Drop(*name, min(before, state.retention.droppable_before(series)), series.is_text)
+        drop = Drop(*series.names, min(before, state.retention.droppable_before(series)), series.is_text)
         if series.first_time >= drop.before:
             return
         if state.retention.guards_roll_ups(series, policy):
@@ -294,7 +300,10 @@ class RetentionKeeper:
         return before != rules
 
     def applied(self, applied: Applied) -> None:
-        """Record the roll-ups that were refused, if the applied entry is this leader's pending proposal."""
+        """Search at once if the entry begins a relief. If it is this leader's proposal, record refused roll-ups."""
+        if self._relief.applied(applied):
+            self._next_search_ns = self._node.clock.monotonic_ns()
+            self._job.wake()
         if applied.index != self._proposed_at or self._roll_up is None or applied.command is None:
             return
         for operation, result in zip(applied.command.operations, applied.results, strict=True):
@@ -328,10 +337,23 @@ class RetentionKeeper:
             self._roll_up = None
             self._eviction.paused_until_ns = 0  # readings that were rolled up may be dropped
             self._release(job, job.drops)
-            if job.again:
-                self._to_roll_up += job.again
+            if self._relief.is_active:
+                self._drop_rolled_up(job)
+            self._to_roll_up += job.again
+            if job.again or self._postponed:
                 self._search_keys = self._search_keys or iter(())
             self._job.wake()
+
+    def _drop_rolled_up(self, job: RollUpJob) -> None:
+        """Queue the drops that a finished round has made possible, which would otherwise wait for the next search."""
+        state = self._node.state
+        # A series whose drop has joined the round had its turn. With a refused roll-up, it would return without end.
+        left_out = {*job.again, *((drop.sensor, drop.metric) for drop in job.drops)}
+        for name in job.names:
+            series = state.find_series(*name)
+            policy = state.retention.policies.find(*name)
+            if series is not None and policy is not None and name not in left_out:
+                self._queue_drop(series, policy, policy.keep_ns, retention_now_ns(self._node))
 
     def _compare_windows(self, job: RollUpJob) -> None:
         """Let the pool check that the readings to drop are rolled up. Series with missing windows join the round."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 import statistics
 import struct
 from collections import deque
+from itertools import pairwise
 from typing import Final
 
 from appliance.model import MemberId
@@ -81,6 +82,24 @@ class StoreGrowth:
             return None
         pairs = zip(sizes, sizes[DAY_SAMPLES:], strict=False)
         return int(statistics.median(after - before for before, after in pairs))
+
+    def usual_day_bytes(self) -> int:
+        """Return the growth that most whole days have reached. 0 if there is none, or before two days are known.
+
+        These days do not overlap, so one import never counts, however short the history is.
+        """
+        if len(self._hourly_bytes) <= SAMPLES_MIN:
+            return 0
+        newest_first = list(self._hourly_bytes)[::-DAY_SAMPLES]
+        return max(statistics.median_low(after - before for after, before in pairwise(newest_first)), 0)
+
+    def peak_rise_per_day_bytes(self) -> int:
+        """Return how fast the days' largest sizes rise. A size that goes up and down within each day gives 0."""
+        sizes = list(self._hourly_bytes)
+        if len(sizes) <= SAMPLES_MIN:
+            return 0
+        rise_bytes = max(sizes[-DAY_SAMPLES:]) - max(sizes[:DAY_SAMPLES])
+        return rise_bytes * DAY_SAMPLES // (len(sizes) - DAY_SAMPLES)
 
     def seconds_until(self, capacity_bytes: int) -> int | None:
         """Return the time in which the store grows by `capacity_bytes`. None if it is not known or does not grow."""

@@ -1,0 +1,166 @@
+"""Finds a retention policy that makes the readings fit their space, for the owner to type.
+
+Invariant: the policy keeps the roll-ups that its series have, and takes series from one policy only. So it never keeps
+anything longer than the owner has chosen, and leaves the exceptions to that policy alone. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import numpy as np
+from msgspec import Struct
+from msgspec.structs import replace
+from numpy.typing import NDArray
+
+from appliance.names.globs import matcher
+from appliance.names.roll_ups import ROLL_UP_FIGURES, CalendarWidth, Width, usual_ns
+from appliance.node.space.usage import Usage
+from appliance.state.retention.policies import Policy, Retention, RollUp, precedence
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.times.time_slice import ITEMS_PER_STEP, Steps
+from appliance.tsdb.encoding.series_keys import Names, names_of
+from appliance.util.shell import shell_command
+from appliance.util.units import format_duration, parse_keep
+
+_DAYS: Final = (3650, 1825, 1095, 730, 545, 365, 270, 180, 120, 90, 60, 45, 30, 21, 14, 10, 7, 5, 3, 2, 1)
+KEEPS_NS: Final = (
+    *(days * DAY_NS for days in _DAYS),
+    *map(parse_keep, ("12h", "6h", "3h", "1h", "30m", "10m", "5m", "1m")),
+)
+"""The periods that are suggested, the longest first."""
+
+LASTS_NS: Final = 90 * DAY_NS
+"""The time for which a suggestion leaves the other series space to grow."""
+
+HOURLY: Final = RollUp(HOUR_NS, 0)
+HOURLY_FROM_BYTES: Final = 1_000
+"""The bytes of a series per hour from which hourly roll-ups are suggested. They take about 3% of that."""
+
+
+class _Candidate(Struct, frozen=True):
+    """The series whose retention one pair of globs would shorten."""
+
+    policy: Policy
+    """The globs, with the periods that these series have now."""
+
+    width: Width | None
+    """The roll-up to shorten, or None for the readings."""
+
+    rows: NDArray[np.int64]
+
+
+def suggest_policy(usage: Usage, retention: Retention, wanted_bytes: float) -> Steps[Policy | None]:
+    """Return a policy for the largest series and its like, with which all series stay within `wanted_bytes`.
+
+    If no single policy does that, it halves these series. None if they need no shorter one, or none can help.
+    """
+    if not usage.keys:
+        return None
+    peaks_bytes = usage.peaks_bytes(LASTS_NS)
+    candidates = yield from _candidates(usage, retention, int(peaks_bytes.argmax()))
+    fitting: list[tuple[_Candidate, int]] = []
+    for candidate in candidates:
+        others_bytes = peaks_bytes.sum() - peaks_bytes[candidate.rows].sum()
+        if keep_ns := (yield from _longest_keep_ns(usage, candidate, wanted_bytes - others_bytes)):
+            fitting.append((candidate, keep_ns))
+    if fitting:
+        # Narrow globs spare the history of small series, and are worth a somewhat shorter period.
+        longest_ns = max(keep_ns for _, keep_ns in fitting)
+        candidate, keep_ns = next(one for one in fitting if 2 * one[1] > longest_ns)
+    else:
+        candidate = candidates[-1]
+        keep_ns = yield from _longest_keep_ns(usage, candidate, usage.sizes_bytes[candidate.rows].sum() / 2)
+    if not keep_ns or 0 < candidate.policy.keep_ns_of(candidate.width) <= keep_ns:
+        return None
+    return _shortened(usage, retention, candidate, keep_ns)
+
+
+def policy_command(own_command: str, policy: Policy) -> str:
+    """Return the command that sets a policy. It has no --yes: the owner must see what it deletes."""
+    options = ["--keep", format_duration(policy.keep_ns)] if policy.keep_ns else []
+    for one in policy.roll_ups:
+        width = str(one.width.step) if isinstance(one.width, CalendarWidth) else format_duration(one.width)
+        options += ["--rollup", f"{width}:{format_duration(one.keep_ns)}" if one.keep_ns else width]
+    widths = [one.width for one in policy.roll_ups]
+    # With --timezone, every width follows the calendar. A mix of both kinds is typed without it.
+    if widths and isinstance(widths[0], CalendarWidth) and not any(isinstance(one, int) for one in widths):
+        options += ["--timezone", widths[0].zone]
+    # The command splits its pattern at the last slash.
+    pattern = f"{policy.sensor}/{policy.metric.replace('/', '?')}"
+    return shell_command(f"{own_command} policy set", pattern, options=options)
+
+
+def _candidates(usage: Usage, retention: Retention, row: int) -> Steps[list[_Candidate]]:
+    """Return the sets of series around this one that a policy can shorten, the smallest first. There is always one."""
+    sensor, name = names_of(usage.keys[row])
+    metric, width = retention.policies.rolled_from(name)
+    present = usage.policies[row]
+    unchanged = present or Policy("*", "*")
+    numbered = re.sub(r"\d+", "*", sensor)
+    all_globs: list[Names] = [(one, other) for one in (sensor, numbered, "*") for other in (metric, "*")]
+    found = []
+    for globs in dict.fromkeys([*all_globs, (unchanged.sensor, unchanged.metric)]):
+        policy = replace(unchanged, sensor=globs[0], metric=globs[1])
+        if rows := (yield from _rows_taken(usage, retention, policy, present, width)):
+            found.append(_Candidate(policy, width, np.asarray(rows)))
+    return sorted(found, key=lambda one: len(one.rows))
+
+
+def _rows_taken(
+    usage: Usage, retention: Retention, policy: Policy, present: Policy | None, width: Width | None
+) -> Steps[list[int]]:
+    """Return the series of this width that `policy` would decide, or none if it displaced another than `present`."""
+    matches_sensor = matcher(policy.sensor)
+    matches_metric = matcher(policy.metric)
+    rows = []
+    for row, (key, before) in enumerate(zip(usage.keys, usage.policies, strict=True)):
+        if row % ITEMS_PER_STEP == 0:
+            yield
+        sensor, name = names_of(key)
+        if not matches_sensor(sensor) or (before and precedence(before) < precedence(policy)):
+            continue
+        metric, own_width = retention.policies.rolled_from(name)
+        if not matches_metric(metric):
+            continue
+        if before != present:
+            return []
+        if own_width == width:
+            rows.append(row)
+    return rows
+
+
+def _longest_keep_ns(usage: Usage, candidate: _Candidate, bytes_max: float) -> Steps[int]:
+    """Return the longest period with which these series take at most `bytes_max`, now and later. 0 if there is none."""
+    rows = candidate.rows
+    sizes_bytes = usage.sizes_bytes[rows]
+    rates = usage.bytes_per_ns[rows]
+    last_ages_ns = usage.last_ages_ns[rows]
+    spans_ns = np.maximum(usage.first_ages_ns[rows] - last_ages_ns, 1)
+    # A period must hold a whole window.
+    widths = [candidate.width] if candidate.width else [one.width for one in candidate.policy.roll_ups]
+    for keep_ns in KEEPS_NS:
+        if any(keep_ns < usual_ns(width) for width in widths):
+            break
+        left_bytes = sizes_bytes * np.clip((keep_ns - last_ages_ns) / spans_ns, 0, 1)
+        if np.maximum(left_bytes, rates * keep_ns).sum() <= bytes_max:
+            return keep_ns
+        yield
+    return 0
+
+
+def _shortened(usage: Usage, retention: Retention, candidate: _Candidate, keep_ns: int) -> Policy:
+    """Return the candidate's policy with this period. Dense series that had no policy also get hourly roll-ups."""
+    policy = candidate.policy
+    if candidate.width:
+        others = [one for one in policy.roll_ups if one.width != candidate.width]
+        roll_ups = sorted([*others, RollUp(candidate.width, keep_ns)], key=lambda one: usual_ns(one.width))
+        return replace(policy, roll_ups=tuple(roll_ups))
+    rows = candidate.rows
+    hour_count = (usage.first_ages_ns[rows] - usage.last_ages_ns[rows]).sum() / HOUR_NS
+    is_dense = usage.sizes_bytes[rows].sum() >= HOURLY_FROM_BYTES * hour_count
+    can_roll_up = keep_ns >= HOUR_NS and len(ROLL_UP_FIGURES) * len(rows) <= retention.roll_ups_left
+    if usage.policies[rows[0]] is None and is_dense and can_roll_up:
+        return replace(policy, keep_ns=keep_ns, roll_ups=(HOURLY,))
+    return replace(policy, keep_ns=keep_ns)

@@ -1,0 +1,24 @@
+"""The store's share of the space that it can have. The log does not count, since it shrinks to make way."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance.node.space.quota import Space
+
+NEARLY_FULL_SHARE: Final = 0.7
+
+
+def store_bytes_max(space: Space) -> int:
+    """Return the size of the store at which quota or disk begins to refuse writes. Other files can make it negative."""
+    by_quota = space.limit_bytes - space.usual_log_bytes()
+    by_disk = space.disk.store_bytes_max
+    return by_quota if by_disk is None else min(by_quota, by_disk)
+
+
+def is_nearly_full(space: Space) -> bool:
+    return (
+        space.is_tight
+        or space.disk.is_full
+        or space.store_bytes >= NEARLY_FULL_SHARE * store_bytes_max(space)
+    )
