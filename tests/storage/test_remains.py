@@ -126,7 +126,7 @@ def test_a_sound_journal_has_all_after_its_anchor(tmp_path, commit_index, commit
     hard_state = SetHardState(HardState(2, None, commit_index))
     journal_with(tmp_path / "j", [append(2, 1, 1, 1, 2), hard_state], [TrimTo(3, 1)])
     with closing(JournalRemains(tmp_path / "j")) as remains:
-        assert (remains.indexes(), remains.last_index, remains.committed()) == ([4, 5], 5, committed)
+        assert (list(remains.indexes()), remains.last_index, remains.committed()) == ([4, 5], 5, committed)
         assert [remains.has_all_after(2), remains.has_all_after(3), remains.has_dropped_records] == [0, 1, 0]
 
 
@@ -137,7 +137,7 @@ def test_the_entries_of_a_lost_commit_are_proven_only_by_the_newest_term(tmp_pat
     path = journal_with(tmp_path / "j", [append(2, *terms)])
     overwrite(path, PAGE, bytes(PAGE))
     with closing(JournalRemains(tmp_path / "j")) as remains:
-        assert (remains.indexes(), remains.last_index, remains.unproven) == ([2, 3, 4], 4, unproven)
+        assert (list(remains.indexes()), remains.last_index, remains.unproven) == ([2, 3, 4], 4, unproven)
         assert (remains.is_end_known, remains.has_all_after(4)) == (False, False)
 
 

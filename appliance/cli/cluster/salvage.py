@@ -14,6 +14,7 @@ from appliance.node.salvage.backup import Losses, salvage_directory
 from appliance.node.salvage.replay import Gap
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.times.text import format_local_time
+from appliance.tools.importer.sorted_runs import temporary_folder
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR, SeriesLoss
 
 SERIES_LISTED_MAX: Final = 20
@@ -31,7 +32,10 @@ def salvaged(data: Path | None, file: Path | None) -> Generator[bytes, None, Non
         raise click.UsageError(f"--salvage writes nothing into {data}: name a FILE on another disk")
     # The file's disk must have room for the data anyway, and the damaged disk may be the system's.
     is_on_disk = file is not None and (file.is_file() or not file.exists())
-    return _read(data, file.resolve().parent if file and is_on_disk else None)
+    if file and is_on_disk:
+        return _read(data, file.resolve().parent)
+    folder = temporary_folder()
+    return _read(data, Path(folder) if folder else None)
 
 
 def _read(data: Path, scratch: Path | None) -> Generator[bytes, None, None]:

@@ -6,7 +6,6 @@ votes in the old one.
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from itertools import chain
@@ -23,11 +22,10 @@ from appliance.node.salvage.replay import Gap, Replay
 from appliance.node.salvage.tables import SETTINGS, other_records
 from appliance.storage.batch import LOG_START
 from appliance.storage.directory import IDENTITY_FILE, JOURNAL_DIRECTORY
-from appliance.storage.files import file_errors
 from appliance.storage.identity import decode_identity
-from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.overlay import Overlay
 from appliance.storage.remains.at_rest import at_rest
+from appliance.storage.remains.indexed_store import temporary_store
 from appliance.storage.remains.journal import JournalRemains
 from appliance.storage.remains.lmdb_pages import UnreliableFile
 from appliance.storage.remains.store import StoreRemains
@@ -64,13 +62,14 @@ def salvage_directory(
 ) -> Generator[bytes, None, None]:
     """Yield the bytes of the backup, and fill `losses` in before the first.
 
-    scratch: a folder for a temporary store, or None for the system's. Raises DataDirectoryRefused, StorageFailed.
+    scratch: a folder for the index of the keys and for a temporary store. With None, the first is in memory and the
+    second in the system's folder. Raises DataDirectoryRefused, OSError, StorageFailed.
     """
     with ExitStack() as stack:
         stack.enter_context(at_rest(data))
         header = _header(data, wall_ns)
-        journal = stack.enter_context(closing(JournalRemains(data / JOURNAL_DIRECTORY)))
-        store = stack.enter_context(StoreRemains.of_data_directory(data))
+        journal = stack.enter_context(closing(JournalRemains(data / JOURNAL_DIRECTORY, scratch=scratch)))
+        store = stack.enter_context(StoreRemains.of_data_directory(data, scratch=scratch))
         if not journal.has_all_after(store.position.index):
             store.assume_later_commit()
         # A log that has every entry since the cluster began needs no store.
@@ -114,12 +113,7 @@ def _rewritten(
     """Yield a sound store of what is left of a damaged one, and the finished replay of the log onto it."""
     series = SeriesRewrite(store, logged_batches(journal, store))
     others, incomplete = other_records(store, series.next_ref)
-    with ExitStack() as stack:
-        with file_errors("making a temporary folder"):
-            folder = stack.enter_context(tempfile.TemporaryDirectory(prefix=".salvage-", dir=scratch))
-        installer = stack.enter_context(closing(LmdbStore.create(Path(folder)))).begin_install(store.position)
-        installer.add(chain(others, series.records()))
-        checkpoint = stack.enter_context(stack.enter_context(closing(installer.finish())).snapshot())
+    with temporary_store(chain(others, series.records()), store.position, scratch) as checkpoint:
         replay = Replay(checkpoint, series.emptied)
         losses.has_lost_series = bool(store.lost_in("series") and store.lost_in("facts"))
         # The log is applied as it is only where each of its writes has the effect that it had in the cluster.

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import struct
+import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
@@ -19,10 +20,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from appliance.errors import CorruptData, DataDirectoryRefused
-from appliance.limits import KIB, PAGE_BYTES
+from appliance.limits import KIB, MIB, PAGE_BYTES
 from appliance.storage.lmdb_extents import BIG_DATA, BRANCH, LEAF, NO_PAGE, NODE, PAGE_HEADER, PAGE_NUMBER
 from appliance.storage.lmdb_files import MetaPage, parse_meta
-from appliance.storage.records import decode_record
+from appliance.storage.records import HEADER, decode_record
+from appliance.storage.remains.index import Location, RecordIndex, VersionIndex
+from appliance.storage.remains.page_set import PageSet
 
 KEYS_STOP: Final = b"\xff"
 """A key after all keys of journal and store."""
@@ -32,12 +35,8 @@ _PAGE_SIZES: Final = (PAGE_BYTES, 16 * KIB, 32 * KIB)
 
 _META_COUNT: Final = 2
 
-
-class Location(NamedTuple):
-    """The bytes of a record in the file."""
-
-    offset: int
-    size_bytes: int
+_PIECE_BYTES: Final = MIB
+"""The most that is read at once on the word of a node. A damaged one may claim 4 GiB."""
 
 
 class KeyRange(NamedTuple):
@@ -98,20 +97,28 @@ class UnreliableFile:
 class LmdbPages:
     """The sound records of a data.mdb, as of the newest commit whose meta page is left."""
 
-    def __init__(self, path: Path, *, prefixes: tuple[bytes, ...] = (b"",)) -> None:
+    def __init__(
+        self, path: Path, *, prefixes: tuple[bytes, ...] = (b"",), scratch: Path | None = None
+    ) -> None:
         """Walk the file's tree, and collect the records with valid checksums and the key ranges that are lost.
 
-        prefixes: the records of other keys are not read, and count as lost. Raises DataDirectoryRefused, also for a
-        later version's data.
+        prefixes: the records of other keys are not read, and count as lost. scratch: a folder for the index of the
+        keys, which is otherwise in memory. Raises StorageFailed, and DataDirectoryRefused, also for a later version's
+        data.
         """
         self._prefixes = prefixes
+        self._scratch = scratch
+        self.records = RecordIndex(scratch)
         self._file = UnreliableFile(path)
-        self.records: dict[bytes, Location] = {}
         self.lost: list[KeyRange] = []
         """The keys of which records may be missing."""
 
-        self._tree: set[int] = set()
         self.page_bytes = self._find_page_bytes()
+        self._page_count = self._file.size_bytes // self.page_bytes
+        self._tree = PageSet(self._page_count)
+        self._value_pages = PageSet(self._page_count)
+        """The pages of the tree's large values. They are most of a store, and a search for leaves skips them."""
+
         metas = [meta for number in range(_META_COUNT) if (meta := self._meta(number * self.page_bytes))]
         self.is_newest = len(metas) == _META_COUNT and abs(metas[0].transaction - metas[1].transaction) <= 1
         """False if a later commit may have been lost with its meta page."""
@@ -130,13 +137,12 @@ class LmdbPages:
         return self._file.read(*location)
 
     @cached_property
-    def stale(self) -> dict[bytes, list[Location]]:
+    def stale(self) -> VersionIndex:
         """The sound records in pages outside the tree: earlier versions, deleted ones, and those of a lost commit."""
-        found: dict[bytes, list[Location]] = {}
-        for number in range(_META_COUNT, self._file.size_bytes // self.page_bytes):
-            if number not in self._tree:
-                for node in self._sound_nodes(number):
-                    found.setdefault(node.key, []).append(node.value)
+        found = VersionIndex(self._scratch)
+        for number in self._unreached_pages():
+            for node in self._sound_nodes(number):
+                found.add(node.key, node.value)
         return found
 
     def close(self) -> None:
@@ -161,24 +167,33 @@ class LmdbPages:
         free_root, root = meta.roots
         has_damaged_node = self._read_records(root)
         free = self._free_pages(free_root)
-        if free and not free.isdisjoint(self._tree):
+        if free is not None and not free.isdisjoint(self._tree):
             # A branch may lead to an earlier version of a page, whose records have right checksums.
             self.lost = [ALL_KEYS]
             return
         if len(self.records) < meta.record_count and free is not None:
             # The leaves below a bad branch are still there. They are the pages that are neither reached nor free.
-            for number in range(
-                _META_COUNT, min(meta.last_page + 1, self._file.size_bytes // self.page_bytes)
-            ):
-                if number not in self._tree and number not in free:
+            for number in self._unreached_pages():
+                if number <= meta.last_page and number not in free:
                     self._tree.add(number)
                     for node in self._sound_nodes(number):
-                        self.records.setdefault(node.key, node.value)
+                        if node.key not in self.records:
+                            self.records[node.key] = node.value
         # In a damaged leaf, the remains of a deleted record can make up the count.
         if len(self.records) == meta.record_count and not has_damaged_node:
             self.lost.clear()
         elif not self.lost:
             self.lost.append(ALL_KEYS)
+
+    def _unreached_pages(self) -> Iterator[int]:
+        numbers = range(_META_COUNT, self._page_count)
+        return (one for one in numbers if one not in self._value_pages and one not in self._tree)
+
+    def _note_value_pages(self, node: _Node) -> None:
+        offset, size_bytes = node.value
+        if node.inline_bytes < size_bytes <= _PIECE_BYTES:
+            last = (offset + size_bytes - 1) // self.page_bytes
+            self._value_pages.update(range(offset // self.page_bytes, last + 1))
 
     def _leaf_nodes(self, root: int) -> Iterator[_Node | None]:
         """Yield the nodes of a tree's leaves in the order of their keys, and None where some are missing."""
@@ -204,11 +219,14 @@ class LmdbPages:
         start = b""
         is_missing_some = False
         for node in self._leaf_nodes(root):
+            if node is not None and not node.key.startswith(self._prefixes):
+                self._note_value_pages(node)
             if node is None or not self._is_sound(node):
                 has_damaged_node |= node is not None
                 is_missing_some = True
                 continue
             self.records[node.key] = node.value
+            self._note_value_pages(node)
             if node.key < start:
                 # A damaged pointer has led elsewhere, so neighbours prove nothing.
                 self.lost.append(ALL_KEYS)
@@ -220,16 +238,39 @@ class LmdbPages:
             self.lost.append(KeyRange(start, KEYS_STOP))
         return has_damaged_node
 
-    def _free_pages(self, root: int) -> set[int] | None:
+    def _free_pages(self, root: int) -> PageSet | None:
         """Return the numbers in LMDB's tree of free pages, or None if that is damaged too."""
-        free: set[int] = set()
+        free = PageSet(self._page_count)
         for node in self._leaf_nodes(root):
-            value = self.record(node.value) if node else b""
-            if not value or len(value) % PAGE_NUMBER.size:
+            if node is None or not node.value.size_bytes or node.value.size_bytes % PAGE_NUMBER.size:
                 return None
-            count, *numbers = (one for (one,) in PAGE_NUMBER.iter_unpack(value))
-            free.update(numbers[:count])
+            numbers = (one for piece in self._pieces(node.value) for (one,) in PAGE_NUMBER.iter_unpack(piece))
+            try:
+                count = next(numbers)
+                free.update(number for place, number in enumerate(numbers) if place < count)
+            except CorruptData:
+                return None
         return free
+
+    def _pieces(self, location: Location) -> Iterator[bytes]:
+        """Yield the bytes at a location in pieces. Raises CorruptData if some cannot be read."""
+        end = location.offset + location.size_bytes
+        if end > self._file.size_bytes:
+            raise CorruptData(f"byte {end}", "it lies beyond the file")
+        for offset in range(location.offset, end, _PIECE_BYTES):
+            if not (piece := self._file.read(offset, min(end - offset, _PIECE_BYTES))):
+                raise CorruptData(f"byte {offset}", "it cannot be read")
+            yield piece
+
+    def _has_right_checksum(self, node: _Node) -> bool:
+        """Verify a large record's envelope without holding the record. Raises CorruptData if it cannot be read."""
+        pieces = self._pieces(node.value)
+        first = next(pieces)
+        _, stored = HEADER.unpack_from(first)
+        computed = zlib.crc32(first[:1] + node.key + first[HEADER.size :])
+        for piece in pieces:
+            computed = zlib.crc32(piece, computed)
+        return bool(computed == stored)
 
     def _sound_nodes(self, number: int) -> list[_Node]:
         page = self._page(number)
@@ -240,6 +281,8 @@ class LmdbPages:
         if not node.key.startswith(self._prefixes):
             return False
         try:
+            if node.value.size_bytes > _PIECE_BYTES and not self._has_right_checksum(node):
+                return False
             decode_record(node.key, self.record(node.value), where=f"record {node.key.hex()}")
         except CorruptData:
             return False

@@ -5,58 +5,49 @@ Invariant: it shows the records of the tree, and only on request stale or new on
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Self
 
 from appliance.model import Position
 from appliance.storage.batch import LOG_START
 from appliance.storage.lmdb_files import DATA_FILE
 from appliance.storage.lmdb_store import CURRENT_FILE, POSITION_KEY, decode_position, stores_in
-from appliance.storage.records import decode_record
-from appliance.storage.remains.lmdb_pages import (
-    ALL_KEYS,
-    KEYS_STOP,
-    KeyRange,
-    LmdbPages,
-    Location,
-    UnreliableFile,
-)
-from appliance.storage.store import TABLE_BYTES, Record, all_records, full_key, prefix_stop
+from appliance.storage.remains.indexed_store import IndexedStore, range_of
+from appliance.storage.remains.lmdb_pages import ALL_KEYS, KEYS_STOP, KeyRange, LmdbPages, UnreliableFile
+from appliance.storage.store import full_key
 
 
-class StoreRemains:
-    def __init__(self, directory: Path, *, only: bytes = b"") -> None:
+class StoreRemains(IndexedStore):
+    """Its `position` is that of the checkpoint. If that record is lost, it is that of an earlier one."""
+
+    def __init__(self, directory: Path, *, only: bytes = b"", scratch: Path | None = None) -> None:
         """Collect the readable records of a store's directory. only: a prefix of the full keys to read.
 
-        Raises DataDirectoryRefused.
+        scratch: a folder for their index, which is otherwise in memory. Raises DataDirectoryRefused, StorageFailed.
         """
-        self._pages = LmdbPages(directory / DATA_FILE, prefixes=(only, POSITION_KEY))
-        self._records: dict[bytes, Location | bytes] = dict(self._pages.records)
-        self._keys = sorted(self._records)
+        self._pages = LmdbPages(directory / DATA_FILE, prefixes=(only, POSITION_KEY), scratch=scratch)
         self.page_bytes = self._pages.page_bytes
         self.lost = self._pages.lost
         self.has_stale = False
         own = self._pages.records.get(POSITION_KEY)
-        self.position = self._stale_position() if own is None else decode_position(self._pages.record(own))
-        """The position of the checkpoint. If its record is lost, that of an earlier one."""
-
-        is_used = bool(self._records) or self.position != LOG_START
+        position = self._stale_position() if own is None else decode_position(self._pages.record(own))
+        super().__init__(self._pages.records, self._pages.record, position)
+        is_used = bool(self._index) or self.position != LOG_START
         if own is None and is_used and not (self.lost and self._pages.is_newest):
             # The position is that of a lost commit, or an install never ended. The log cannot say what is missing.
             self.lost = [ALL_KEYS]
 
     @classmethod
-    def of_data_directory(cls, path: Path, *, only: bytes = b"") -> StoreRemains:
+    def of_data_directory(cls, path: Path, *, only: bytes = b"", scratch: Path | None = None) -> StoreRemains:
         """Read the store that CURRENT names. If it names none, read the one with the latest checkpoint."""
         stores = stores_in(path)
         with closing(UnreliableFile(path / CURRENT_FILE)) as current:
             name = current.read(0, current.size_bytes).strip()
         named = [one for one in stores if one.name.encode() == name]
         found = sorted(
-            (cls(one, only=only) for one in named or stores or [path]), key=lambda one: one.position.index
+            (cls(one, only=only, scratch=scratch) for one in named or stores or [path]),
+            key=lambda one: one.position.index,
         )
         for other in found[:-1]:
             other.close()
@@ -69,7 +60,7 @@ class StoreRemains:
 
     def lost_in(self, table: str, start: bytes = b"", stop: bytes | None = None) -> list[KeyRange]:
         """Return the ranges within a table's keys [start, stop) in which records may be missing."""
-        wanted = _range_of(table, start, stop)
+        wanted = range_of(table, start, stop)
         return [
             KeyRange(
                 max(keys.start, wanted.start)[1:],
@@ -80,12 +71,7 @@ class StoreRemains:
         ]
 
     def has_lost(self, table: str, key: bytes) -> bool:
-        return full_key(table, key) not in self._records and bool(self.lost_in(table, key, key + b"\0"))
-
-    def put(self, records: Iterable[Record]) -> None:
-        """Add or override records in memory, so that reads return them. The file is not changed."""
-        self._records.update([(full_key(table, key), value) for table, key, value in records])
-        self._keys = sorted(self._records)
+        return self._find(full_key(table, key)) is None and bool(self.lost_in(table, key, key + b"\0"))
 
     def restore_stale(self, table: str, recency: Callable[[bytes], int]) -> None:
         """Replace each lost record of a table by the old version in a free page with the highest `recency`.
@@ -94,60 +80,17 @@ class StoreRemains:
         """
         if not self.lost_in(table):
             return
-        for key, locations in self._pages.stale.items():
-            if key.startswith(TABLE_BYTES[table]) and self.lost_in(table, key[1:], key[1:] + b"\0"):
+        stale = self._pages.stale
+        for key in stale.keys_descending(*range_of(table)):
+            if self.lost_in(table, key[1:], key[1:] + b"\0"):
                 # After a lost commit, the tree's own version may be the older one.
-                versions = [*locations, *filter(None, [self._pages.records.get(key)])]
-                self._records[key] = max((recency(self._value(key, one)), one) for one in versions)[1]
+                versions = [*stale[key], *filter(None, [self._index.get(key)])]
+                self._index[key] = max((recency(self._value(key, one)), one) for one in versions)[1]
                 self.has_stale = True
-        self._keys = sorted(self._records)
 
     def _stale_position(self) -> Position:
         found = [decode_position(self._pages.record(one)) for one in self._pages.stale.get(POSITION_KEY, ())]
         return max(found, key=lambda position: position.index, default=LOG_START)
 
-    def _value(self, key: bytes, found: Location | bytes) -> bytes:
-        """Return a record's verified value. Raises CorruptData if it can no longer be read from the disk."""
-        if isinstance(found, bytes):
-            return found
-        return bytes(decode_record(key, self._pages.record(found), where=f"store {key.hex()}"))
-
-    # StoreReader
-
-    def get(self, table: str, key: bytes) -> bytes | None:
-        stored = full_key(table, key)
-        found = self._records.get(stored)
-        return None if found is None else self._value(stored, found)
-
-    def scan(
-        self, table: str, start: bytes = b"", stop: bytes | None = None
-    ) -> Iterator[tuple[bytes, bytes]]:
-        return ((key[1:], self._value(key, self._records[key])) for key in self._keys_in(table, start, stop))
-
-    def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return self.scan(table, start, stop)
-
-    def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
-        return (key[1:] for key in self._keys_in(table, start, stop))
-
-    def _keys_in(self, table: str, start: bytes, stop: bytes | None) -> Iterator[bytes]:
-        keys = self._keys
-        begin, end = (bisect_left(keys, bound) for bound in _range_of(table, start, stop))
-        return (keys[index] for index in range(begin, end))
-
-    def records(self) -> Iterator[Record]:
-        return all_records(self)
-
     def close(self) -> None:
         self._pages.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
-def _range_of(table: str, start: bytes, stop: bytes | None) -> KeyRange:
-    prefix = TABLE_BYTES[table]
-    return KeyRange(prefix + start, (prefix_stop(prefix) or KEYS_STOP) if stop is None else prefix + stop)

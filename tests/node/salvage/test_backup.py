@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -292,3 +293,11 @@ def test_without_its_stats_a_series_keeps_the_readings_that_were_written_into_a_
     salvaged = salvage(house.path)
     assert salvaged.readings().keys() >= set(times)
     assert salvaged.losses.has_stale_readings
+
+
+def test_a_damaged_store_is_salvaged_to_a_stick_without_symbolic_links(
+    original: House, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    zero(data / STORE, pages_of(data, "blocks")[0])
+    monkeypatch.setattr(os, "symlink", Mock(side_effect=OSError(errno.EPERM, "as on FAT and exFAT")))
+    assert check(original, data)[0]
