@@ -18,15 +18,15 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance.errors import CorruptData, StorageFailed
 from appliance.host import container
-from appliance.host.filesystem import missing_mount
-from appliance.host.whole_file import partial_files, whole_file
+from appliance.host.filesystem import file_bytes_max, missing_mount
+from appliance.host.whole_file import partial_files, sync_file, whole_file
 from appliance.limits import MIB
 from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader
@@ -51,6 +51,9 @@ The file is renamed because its index shows that only until the cluster's log ha
 
 STALL_S_MAX: Final = 120.0
 """The timeout of one file operation. A stalled backup is aborted, as it pins pages that the store cannot reuse."""
+
+SYNC_EVERY_BYTES: Final = 32 * MIB
+"""The kernel may cache gigabytes of a backup, which a slow disk could not write in one sync within STALL_S_MAX."""
 
 SERVICE_ROOTS: Final = ("/media", "/mnt", "/srv")
 """The systemd unit's ReadWritePaths. It can also write to /tmp, /dev/shm and /run, but files there do not last."""
@@ -119,6 +122,13 @@ def _was_mounted(folder: Path, data: Path) -> bool:
     return False
 
 
+class Disk(NamedTuple):
+    """The file system below a folder."""
+
+    device: int = 0
+    file_bytes_max: int | None = None
+
+
 class BackupFile(Struct):
     """The header and file metadata of one backup. `cluster_id` is 0 if the header is damaged.
 
@@ -150,6 +160,7 @@ class BackupFolder:
         self._cluster_id = 0
         self._free_bytes = 0
         self._knows_space = False
+        self.disk = Disk()
         self.damage_marker = data / "BACKUP_DAMAGED"
         """Names the last backup that was found damaged, so that the warning outlasts that file and a restart."""
 
@@ -167,6 +178,7 @@ class BackupFolder:
         if trouble := await self._in_thread(partial(folder_trouble, self._folder, self._data)):
             raise OSError(trouble)
         await self._in_thread(self._note_disk)
+        self.disk = await self._in_thread(self._read_disk)
         known = {one.cluster_id for one in self.others()}
         self._files = await self._in_thread(self._list)
         self._cluster_id = cluster_id
@@ -179,7 +191,7 @@ class BackupFolder:
 
     async def newest_ns(self, now_unix_nano: int) -> int:
         """Return the time of this node's newest complete backup that is not dated in the future, or 0."""
-        for file in self._past(now_unix_nano):
+        for file in self.past(now_unix_nano):
             if await self._is_complete(file):
                 return file.time_unix_nano
         return 0
@@ -248,9 +260,13 @@ class BackupFolder:
         path = self._folder / f"raftberry-{self._node}-{timestamp}-{hex_id(self._cluster_id)}.backup"
         writing = whole_file(path, is_secret=True)
         out = await self._in_thread(writing.__enter__)
+        unsynced_bytes = 0
         try:
             async for chunks in backup:
-                await self._in_thread(partial(out.write, b"".join(chunks)))
+                unsynced_bytes += await self._in_thread(partial(out.write, b"".join(chunks)))
+                if unsynced_bytes >= SYNC_EVERY_BYTES:
+                    await self._in_thread(partial(sync_file, out))
+                    unsynced_bytes = 0
         except BaseException as error:
             # A disk that fails here too must not hide the first error, which may be a cancellation.
             with suppress(OSError):
@@ -280,7 +296,7 @@ class BackupFolder:
         """
         for file in await self._surplus(count, now_unix_nano, index):
             await self._delete(file)
-        for file in self._past(now_unix_nano):
+        for file in self.past(now_unix_nano):
             await self._is_complete(file)
         await self._measure_space()
 
@@ -317,7 +333,7 @@ class BackupFolder:
 
     async def _surplus(self, count: int, now_unix_nano: int, index: int) -> list[BackupFile]:
         """Return the damaged backups, and those older than `count` complete ones. Empty if none is complete."""
-        past = [file for file in self._past(now_unix_nano) if file.index <= index]
+        past = [file for file in self.past(now_unix_nano) if file.index <= index]
         if len(past) <= count:
             return []
         kept_count = 0
@@ -349,7 +365,7 @@ class BackupFolder:
             if file.cluster_id == self._cluster_id and self._is_named_for_node(file.path.name)
         ]
 
-    def _past(self, now_unix_nano: int) -> list[BackupFile]:
+    def past(self, now_unix_nano: int) -> list[BackupFile]:
         """Return this node's backups in the rotation that are not dated in the future, the newest first."""
         return [
             file for file in self._in_rotation() if not is_of_the_future(file.time_unix_nano, now_unix_nano)
@@ -397,6 +413,9 @@ class BackupFolder:
         with suppress(OSError):
             return [Path(self.damage_marker.read_text(errors="replace"))]
         return []
+
+    def _read_disk(self) -> Disk:
+        return Disk(self._folder.stat().st_dev, file_bytes_max(self._folder))
 
     def _note_disk(self) -> None:
         """Remember that the folder is on a disk of its own, or warn at the first scan that it is not. Blocks."""

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import math
 from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import Final
 
 from appliance.daemon.backup_folder import STALL_S_MAX, BackupFolder
+from appliance.daemon.backup_size import TooLarge, is_near
 from appliance.errors import NoLeader, RaftberryError
+from appliance.host.filesystem import FAT_ADVICE
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.node.recovery.last_backup import is_of_the_future, last_backup, record_backup
 from appliance.node.runtime import Node
@@ -25,6 +28,9 @@ POLL_EVERY_S: Final = 60.0
 
 RETRY_S: Final = 600.0
 """The delay after a due backup has failed. It is longer, because each attempt may read the whole store."""
+
+RETRY_PER_ATTEMPT: Final = 3
+"""The least delay after a failure, in durations of that attempt. With a large store, one may take hours."""
 
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
@@ -53,12 +59,18 @@ class Backups:
         self._is_at_quota = False
         """Whether older backups had to go for the last one, although the disk shows space for another."""
 
+        self._too_large: TooLarge | None = None
+        self._is_near_file_limit = False
+
     async def run(self) -> None:
         """Poll until cancelled, taking a backup whenever one is due."""
+        loop = asyncio.get_running_loop()
         while True:
+            began_s = loop.time()
             await self.poll()
+            retry_s = max(RETRY_S, RETRY_PER_ATTEMPT * (loop.time() - began_s))
             is_retry = self._failure and not self._is_fresh(self._newest_ns or 0)
-            await asyncio.sleep(RETRY_S if is_retry else POLL_EVERY_S)
+            await asyncio.sleep(retry_s if is_retry else POLL_EVERY_S)
 
     async def poll(self) -> None:
         """Take a backup if one is due, and commit the newest backup's time to the replicated state.
@@ -83,7 +95,7 @@ class Backups:
         return schedule == self._schedule and not self._failure
 
     def problem(self) -> str:
-        """Return the status text for an overdue, ahead, future or damaged backup, or for a full disk, or ""."""
+        """Return the status text for an overdue, ahead, future or damaged backup, or for a disk's limits, or ""."""
         # The record knows manual backups, and this node's last one before its start. Another node's backups would
         # hide for ever that this one writes none.
         last = last_backup(self._node)
@@ -102,6 +114,8 @@ class Backups:
                 f"a backup was found damaged: {_listed(damaged)}; its disk may be failing: check or replace it. "
                 f"`{shell_command('sudo rm -f', damaged[0], self.folder.damage_marker)}` ends this warning"
             )
+        if self._is_near_file_limit:
+            return f"backups will soon be too large for {self._schedule.folder}. {FAT_ADVICE}"
         count, keep = self.folder.count(), self._schedule.keep
         if count < keep and (self._is_at_quota or self.folder.is_full()):
             return f"only {count} of {keep} backups fit, so the oldest go early: {self._describe_full()}"
@@ -118,8 +132,12 @@ class Backups:
             await self.folder.scan(self._node.cluster_id)
             await self._mark_lost_history()
             self._newest_ns = await self.folder.newest_ns(self._clock.wall_ns())
-            if not self._is_fresh(self._newest_ns):
-                await self._take_and_rotate()
+            limit_bytes = self.folder.disk.file_bytes_max
+            self._is_near_file_limit = limit_bytes is not None and is_near(
+                limit_bytes, self._store_bytes(), self.folder.past(self._clock.wall_ns())
+            )
+            if not self._is_fresh(self._newest_ns) and not await self._take_if_it_fits():
+                return f"it is too large for {self._schedule.folder}. {FAT_ADVICE}"
         except TimeoutError:
             return f"{self._schedule.folder} does not answer for {STALL_S_MAX:g} s"
         except OSError as error:
@@ -141,6 +159,28 @@ class Backups:
                 )
                 await self.folder.mark_ahead(self.folder.beyond(position.index))
 
+    async def _take_if_it_fits(self) -> bool:
+        """Take a backup and rotate. Return False if the disk takes no file of its size."""
+        disk, store_bytes, now_ns = self.folder.disk, self._store_bytes(), self._clock.wall_ns()
+        if self._too_large and self._too_large.still_holds(disk, store_bytes, now_ns):
+            return False
+        self._too_large = None
+        limit_bytes = disk.file_bytes_max or math.inf
+        # A backup lacks the unused parts of the store's pages, so that of a larger store may still fit.
+        if store_bytes <= limit_bytes or await self._measure(up_to_bytes=limit_bytes) <= limit_bytes:
+            try:
+                await self._take_and_rotate()
+                return True
+            except OSError as error:
+                # A share does not tell its limit beforehand.
+                if error.errno != errno.EFBIG:
+                    raise
+        self._too_large = TooLarge(disk, store_bytes, now_ns)
+        return False
+
+    def _store_bytes(self) -> int:
+        return self._node.status().store_size_bytes
+
     async def _take_and_rotate(self) -> None:
         """Take a backup and delete the surplus ones. If the disk is full, make space, and try once more."""
         try:
@@ -155,12 +195,21 @@ class Backups:
         self._is_at_quota = self._has_made_space and not self.folder.is_full()
         self._has_made_space = False
 
-    async def _make_space(self) -> bool:
-        """Measure a backup without writing it, and delete old ones for it. Return whether any was deleted."""
+    async def _measure(self, *, up_to_bytes: float = math.inf) -> int:
+        """Return the size of a backup without writing it. The count ends once it has passed `up_to_bytes`."""
+        size_bytes = 0
         async with aclosing(
             await self._node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
         ) as backup:
-            size_bytes = sum([len(chunk) async for chunks in backup for chunk in chunks])
+            async for chunks in backup:
+                size_bytes += sum(map(len, chunks))
+                if size_bytes > up_to_bytes:
+                    break
+        return size_bytes
+
+    async def _make_space(self) -> bool:
+        """Delete old backups for a new one. Return whether any was deleted."""
+        size_bytes = await self._measure()
         index = self._node.state.position.index
         return await self.folder.make_space(size_bytes, self._clock.wall_ns(), index=index)
 

@@ -15,10 +15,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from appliance.host.kernel import ROOT
+from appliance.limits import GIB
 
 RECOMMENDED_TYPES: Final = frozenset({"ext4", "xfs"})
 """The file systems that keep synced writes, and on which the device gets about what storage/wear.py counts."""
 
+FAT_FILE_BYTES_MAX: Final = 4 * GIB - 1
+FAT_ADVICE: Final = "FAT takes no file of 4 GiB or more: use a disk with exFAT or ext4"
+
+_FAT_TYPES: Final = frozenset({"vfat", "msdos"})
 _MEMORY_TYPES: Final = frozenset({"tmpfs", "ramfs", "rootfs", "devtmpfs"})
 
 
@@ -44,6 +49,12 @@ def mount_of(path: Path, root: Path = ROOT) -> Mount | None:
             if path.is_relative_to(point) and (found is None or Path(point).is_relative_to(found.point)):
                 found = Mount(Path(point), type_, number, source, options)
     return found
+
+
+def file_bytes_max(folder: Path, root: Path = ROOT) -> int | None:
+    """Return the size of the largest file that a folder takes, or None if no limit is known."""
+    mount = mount_of(folder, root)
+    return FAT_FILE_BYTES_MAX if mount and mount.type in _FAT_TYPES else None
 
 
 def missing_mount(path: Path, root: Path = ROOT) -> Path | None:

@@ -7,6 +7,7 @@ deleted when the same file is written again.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import re
@@ -17,6 +18,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from appliance.errors import RaftberryError
+from appliance.host.filesystem import FAT_ADVICE
 from appliance.storage.files import sync_directory
 
 _PARTIAL: Final = re.compile(r"\.(.+)\.[0-9a-f]{8}\.partial", re.DOTALL)
@@ -51,13 +53,17 @@ def whole_file(file: Path, *, encoding: str | None = None, is_secret: bool = Fal
             with suppress(OSError):
                 fcntl.flock(out.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             yield out
-            out.flush()
-            os.fsync(out.fileno())
+            sync_file(out)
             partial.replace(target)
         except BaseException:
             partial.unlink(missing_ok=True)
             raise
     sync_directory(target.parent)
+
+
+def sync_file(out: IO[Any]) -> None:
+    out.flush()
+    os.fsync(out.fileno())
 
 
 def partial_files(folder: Path) -> Iterator[tuple[str, Path]]:
@@ -91,7 +97,8 @@ def _named(file: Path, partial: Path) -> Iterator[None]:
         yield
     except OSError as error:
         if error.filename in (None, str(partial)):
-            raise OSError(error.errno, error.strerror, str(file)) from error
+            text = f"{error.strerror}. {FAT_ADVICE}" if error.errno == errno.EFBIG else error.strerror
+            raise OSError(error.errno, text, str(file)) from error
         raise
 
 

@@ -17,8 +17,10 @@ from unittest.mock import Mock
 import pytest
 
 from appliance.daemon import backup_folder
-from appliance.daemon.backup_folder import BackupFolder, folder_trouble
+from appliance.daemon.backup_folder import BackupFile, BackupFolder, folder_trouble
+from appliance.daemon.backup_size import is_near
 from appliance.daemon.backups import Backups
+from appliance.host.filesystem import FAT_ADVICE, file_bytes_max
 from appliance.host.whole_file import whole_file
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.last_backup import last_backup, record_backup
@@ -26,6 +28,7 @@ from appliance.state.settings.backups import BackupSchedule
 from raftberry.internal.v1 import backup_pb2
 from tests.memory_node import CLUSTER_ID, NOW_NS, MemoryNode, memory_node
 from tests.storage.memory import MemoryDisk, MemoryStore
+from tests.virtual_loop import in_virtual_time
 
 MINUTE_NS = 60 * 10**9
 DAY_NS = 86_400 * 10**9
@@ -486,3 +489,94 @@ async def test_what_a_power_cut_left_is_deleted_if_it_is_of_this_node_and_cluste
     }
     assert await home.later() == ""
     assert set(home.disk.glob(".*")) == others
+
+
+@pytest.mark.parametrize(("kind", "limit"), [("vfat", 2**32 - 1), ("exfat", None), ("cifs", None)])
+def test_only_fat_has_a_known_largest_file(tmp_path, kind, limit):
+    (tmp_path / "proc/self").mkdir(parents=True)
+    (tmp_path / "proc/self/mountinfo").write_text(f"2 1 8:1 / /media/usb rw - {kind} /dev/sda1 rw\n")
+    assert file_bytes_max(Path("/media/usb/raftberry"), tmp_path) == limit
+
+
+async def test_a_backup_beyond_the_largest_file_is_not_begun_until_the_disk_changes(home, monkeypatch):
+    await home.later()
+    limit = Mock(return_value=10)
+    writing = Mock(wraps=home.whole_file)
+    reading = Mock(wraps=home.node.backup)
+    monkeypatch.setattr(backup_folder, "file_bytes_max", limit)
+    monkeypatch.setattr(backup_folder, "whole_file", writing)
+    monkeypatch.setattr(home.node, "backup", reading)
+    assert await home.later() == f"backups will soon be too large for {home.disk}. {FAT_ADVICE}"
+    for pause_ns in (DAY_NS, 10 * MINUTE_NS):
+        assert await home.later(pause_ns) == f"no fresh backup: it is too large for {home.disk}. {FAT_ADVICE}"
+    assert (home.days, writing.call_count, reading.call_count) == ([0], 0, 1)
+    limit.return_value = None
+    assert (await home.later(10 * MINUTE_NS), home.days) == ("", [0, 1])
+
+
+@pytest.mark.parametrize(("spare_bytes", "days"), [(-1, []), (0, [0]), (1, [0])])
+async def test_a_backup_that_fits_is_written_although_its_store_is_larger(
+    home, monkeypatch, spare_bytes, days
+):
+    limit_bytes = await home.backups._measure() + spare_bytes
+    monkeypatch.setattr(backup_folder, "file_bytes_max", lambda _: limit_bytes)
+    monkeypatch.setattr(home.backups, "_store_bytes", lambda: 2 * limit_bytes)
+    await home.later()
+    assert home.days == days
+
+
+async def test_a_share_that_refuses_the_size_is_tried_daily_or_when_the_store_has_shrunk(home, monkeypatch):
+    writing = Mock(side_effect=OSError(errno.EFBIG, "File too large"))
+    monkeypatch.setattr(backup_folder, "whole_file", writing)
+    for pause_ns, store_bytes, count in ((0, 100, 1), (DAY_NS - 1, 95, 1), (1, 100, 2), (1, 94, 3)):
+        monkeypatch.setattr(home.backups, "_store_bytes", Mock(return_value=store_bytes))
+        assert FAT_ADVICE in await home.later(pause_ns)
+        assert writing.call_count == count
+
+
+@pytest.mark.parametrize(
+    ("store_bytes", "daily_sizes", "is_warned"),
+    [
+        (2_999, [], False),
+        (3_000, [], True),
+        (2_900, [2_900, 2_900], False),
+        (1_200, [1_200, 1_000, 800], False),
+        (1_201, [1_201, 1_000, 800], True),
+    ],
+)
+def test_the_largest_file_is_near_at_three_quarters_or_two_weeks_ahead(store_bytes, daily_sizes, is_warned):
+    files = [BackupFile(Path(), size, 0, 1, NOW_NS - age * DAY_NS, 0) for age, size in enumerate(daily_sizes)]
+    assert is_near(4_000, store_bytes, files) is is_warned
+
+
+async def test_a_large_backup_is_synced_in_parts(home, monkeypatch):
+    synced_at = []
+    monkeypatch.setattr(backup_folder, "SYNC_EVERY_BYTES", 20)
+    monkeypatch.setattr(backup_folder, "sync_file", lambda out: synced_at.append(out.tell()))
+
+    async def chunks():
+        for _ in range(5):
+            yield [bytes(10)]
+
+    await home.backups.folder.write(chunks(), NOW_NS)
+    assert synced_at == [20, 40]
+
+
+@pytest.mark.parametrize(("attempt_s", "period_s"), [(1, 7), (3, 12)])
+@in_virtual_time
+async def test_a_long_attempt_that_fails_is_followed_by_a_longer_pause(monkeypatch, attempt_s, period_s):
+    monkeypatch.setattr("appliance.daemon.backups.RETRY_S", 6)
+    began_s = asyncio.Queue()
+
+    async def scan(_):
+        began_s.put_nowait(asyncio.get_running_loop().time())
+        await asyncio.sleep(attempt_s)
+        raise OSError(errno.EIO, "Input/output error")
+
+    node = Mock(**{"cluster_clock.wall_ns.return_value": NOW_NS})
+    backups = Backups(BackupSchedule("node-1", "/media/usb", DAY_NS, 2), Mock(scan=scan), node)
+    running = asyncio.create_task(backups.run())
+    first_s = await began_s.get()
+    assert await began_s.get() - first_s == pytest.approx(period_s)
+    running.cancel()
+    await asyncio.wait([running])

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
+
+import pytest
 
 from appliance.host.whole_file import whole_file
 
@@ -23,3 +26,8 @@ def test_a_write_that_is_under_way_is_left_alone(tmp_path: Path) -> None:
             quick.write(b"quick")
         slow.write(b"slow")
     assert file.read_bytes() == b"slow"
+
+
+def test_a_file_that_is_too_large_for_its_disk_gets_a_remedy(tmp_path):
+    with pytest.raises(OSError, match=r"4 GiB.*exFAT"), whole_file(tmp_path / "backup"):
+        raise OSError(errno.EFBIG, "File too large")

@@ -15,6 +15,7 @@ from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import changed_field, emit_one
 from appliance.cli.resets import duration_option, warn_of_resets
 from appliance.errors import RaftberryError
+from appliance.host.filesystem import FAT_ADVICE, file_bytes_max
 from appliance.limits import MIB
 from appliance.rpc.methods import GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
 from appliance.storage.files import make_directory
@@ -102,6 +103,8 @@ def on(connection: Connection, folder: Path, every_nano: Duration, keep: int) ->
             f"warning: {folder} is on the system's disk, so these backups are lost with this machine. If you meant "
             "another disk, mount it, and type this command again"
         )
+    if file_bytes_max(folder):
+        note(f"warning: backups to {folder} end when the store has grown. {FAT_ADVICE}")
     warn_of_resets(
         {"--every": duration_option(earlier.every_nano), "--keep": str(earlier.keep or "")},
         {"--every": duration_option(every_nano), "--keep": str(keep)},
