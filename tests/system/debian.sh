@@ -48,6 +48,7 @@ in_root() {
 #   sensor is a house with what the Python SDK needs
 #   devices has Mosquitto, its clients and MicroPython
 #   managed is a house with SSH and what Ansible needs
+#   usb    has what script/install needs, udev, and the tools for ext4, FAT and exFAT
 #   cloud  has only cloud-init, and is never booted
 #   plain  has no systemd, as the base of a container image
 #   python has no systemd either, but Python with venv, git and tmux
@@ -63,6 +64,7 @@ unpack_debian() {
     sensor) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping,python3-grpcio,python3-protobuf ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;
     managed) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping,openssh-server,python3-apt ;;
+    usb) packages+=,sudo,python3,python3-venv,python3-systemd,iputils-arping,udev,kmod,e2fsprogs,dosfstools,exfatprogs ;;
     cloud) packages=cloud-init ;;
     plain) packages=apt ;;
     python) packages=python3,python3-venv,git,tmux ;;

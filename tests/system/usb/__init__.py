@@ -1,0 +1,1 @@
+"""The code of `script/check usb-disk`: a virtual machine whose USB disks come and go."""
