@@ -33,6 +33,7 @@ from appliance.node.identity import Self
 from appliance.node.integrity.scrub import Scrub
 from appliance.node.integrity.verification import Verification
 from appliance.node.isolated_jobs import IsolatedJobs
+from appliance.node.membership.catch_up import CatchUp
 from appliance.node.membership.changes import ChangeDone, Changes
 from appliance.node.membership.contacts import Contacts
 from appliance.node.membership.divergence import DivergenceCheck
@@ -166,6 +167,7 @@ class NodeCore:
         self.receiver = SnapshotReceiver(
             workers,
             lambda: self.store,
+            lambda: self.log.term,
             self._is_snapshot_needed,
             self._restore,
             self._installed,
@@ -173,6 +175,7 @@ class NodeCore:
             clock,
             self.scheduler,
         )
+        self.catch_up: CatchUp = CatchUp(self)
         self.housekeeping: Housekeeping = Housekeeping(
             self,
             plan.checkpoint,
@@ -181,7 +184,7 @@ class NodeCore:
             is_dropping=lambda: self.retention.is_dropping,
         )
         self.clock_exchange: ClockExchange = ClockExchange(
-            self, self.housekeeping.add_space_report, lambda: self.housekeeping.shortage
+            self, self._add_reports, lambda: (self.housekeeping.shortage, self.catch_up.own_late_index)
         )
         self.scrub: Scrub = Scrub(self, me.member_id, journal, self.housekeeping.checkpoints.backfill.rebuild)
         self.key_expiry = KeyExpiry(self, self.housekeeping.checkpoints)
@@ -191,7 +194,7 @@ class NodeCore:
         self.handover = Handover(self, self.housekeeping)
         self.levels = Levels(self, state_options.feature_level_max)
         self.changes = Changes(self, self.handover.begin, self.levels, first_number=first_request_number)
-        self.replicas = Replicas(self)
+        self.replicas = Replicas(self, self.catch_up)
         self.superseding = Superseding(self, hooks)
         self.shared_settings = SharedSettings(me.shared_settings)
         exchange = HelloExchange(
@@ -223,6 +226,7 @@ class NodeCore:
             self._lack_of_space,
             self.serving,
             self.replicas,
+            self.catch_up,
         )
         self.interruption_listeners: list[Callable[[], None]] = []
         """Callbacks for the moment when the state is replaced, or the node stops serving."""
@@ -377,7 +381,6 @@ class NodeCore:
     def on_down(self, member: MemberId) -> None:
         self.engine.peer_down(member)
         self.sender.on_peer_down(member)
-        self.receiver.on_peer_down(member)
         self._divergence.store_evidence()
         self.scheduler.emit(Event.LINKS)
 
@@ -499,9 +502,14 @@ class NodeCore:
         silence_ns = self.clock.monotonic_ns() - self.heard_ns.get(member, 0)
         return silence_ns > self.consensus_options.leader_fallback_ns
 
+    def _add_reports(self, sample: peer_pb2.ClockSample) -> None:
+        self.housekeeping.add_space_report(sample)
+        self.catch_up.add_report(sample)
+
     def on_clock_sample(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
         """Process a peer's report on its clock and disk. The disk comes first, so that the reply reflects it."""
         self.housekeeping.on_space_report(member, sample)
+        self.catch_up.on_report(member, sample)
         self.clock_exchange.on_sample(member, sample)
 
     def _may_write_first(self) -> bool:
@@ -638,7 +646,7 @@ class NodeCore:
 
     def _on_snapshot_needed(self, member: MemberId) -> None:
         if self.engine.is_connected(member):
-            self.sender.begin(member, self.store.snapshot(), self.state.term_ends)
+            self.sender.begin(member, self.store, self.state.term_ends)
 
     def _is_snapshot_needed(self, position: Position) -> bool:
         return position.index > self.engine.applied_index and not self.log.holds(position)

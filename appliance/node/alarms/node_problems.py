@@ -17,6 +17,7 @@ from appliance.node.alarms.direct_notes import DirectNotes
 from appliance.node.alarms.interfaces import NotificationSender
 from appliance.node.alarms.problem_notifier import END_AFTER_NS, ProblemNotifier, backed_off_ns
 from appliance.node.clocks.problems import clock_faults
+from appliance.node.membership.catch_up import CatchUp
 from appliance.node.membership.replicas import Replicas
 from appliance.node.parts import NodeParts
 from appliance.node.serving.keeper import ServingKeeper
@@ -49,6 +50,7 @@ class NodeProblems:
         lack_of_space: Callable[[MemberId], str],
         serving: ServingKeeper,
         replicas: Replicas,
+        catch_up: CatchUp,
     ) -> None:
         """Watch the nodes.
 
@@ -60,6 +62,7 @@ class NodeProblems:
         self._lack_of_space = lack_of_space
         self._serving = serving
         self._replicas = replicas
+        self._catch_up = catch_up
         self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
         new_notes = partial(DirectNotes, lambda: node.state.alarms.targets, node.clock, sender)
         self._own_notes = new_notes()
@@ -294,17 +297,25 @@ class NodeProblems:
         """Yield the changes for a member that answers: it is back, far behind, full, or has space again."""
         begun = self._node.state.alarms.node_problems
         name = member.name
-        # A replica that is far behind protects as little as one that is off, so the two are one problem.
-        if self._replicas.is_behind(member.member_id):
-            if (name, DOWN) not in begun:
+        is_replica = member.member_id in self._node.log.configuration.copies
+        has_caught_up = self._catch_up.has_caught_up(member.member_id)
+        # A member that is far behind protects as little as one that is off, so the two are one problem.
+        if (name, DOWN) in begun:
+            if has_caught_up:
                 yield (
                     (name, DOWN),
-                    f"The copy {name} is far behind: {self._replicas.consequence()}",
-                    TELL_AFTER_NS,
+                    f"The copy {name} follows again" if is_replica else f"Node {name} is back",
+                    0,
                 )
-        elif (name, DOWN) in begun:
-            is_replica = member.member_id in self._node.log.configuration.copies
-            yield (name, DOWN), f"The copy {name} follows again" if is_replica else f"Node {name} is back", 0
+        elif self._replicas.is_behind(member.member_id):
+            yield (
+                (name, DOWN),
+                f"The copy {name} is far behind: {self._replicas.consequence()}",
+                TELL_AFTER_NS,
+            )
+        elif member.is_voter and not has_caught_up:
+            text = f"Node {name} is far behind: no other node may stop until it has caught up"
+            yield (name, DOWN), text, TELL_AFTER_NS
         reason = self._lack_of_space(member.member_id)
         if reason and (name, FULL) not in begun:
             yield (name, FULL), f"The disk of node {name} is full: {reason}", TELL_AFTER_NS

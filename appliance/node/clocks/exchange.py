@@ -38,18 +38,18 @@ class ClockExchange:
     def __init__(
         self,
         node: NodeParts,
-        add_space: Callable[[peer_pb2.ClockSample], None],
-        disk_state: Callable[[], object],
+        add_reports: Callable[[peer_pb2.ClockSample], None],
+        reported_state: Callable[[], object],
     ) -> None:
         """Register the job, and give the clock the time of the newest log entry.
 
-        add_space: fills in the fields about this node's disk. disk_state: returns a value that changes when they
-        must be sent at once.
+        add_reports: fills in the fields about this node's disk and log. reported_state: returns a value that changes
+        when they must be sent at once.
         """
         self._node = node
         self._clock = node.cluster_clock
-        self._add_space = add_space
-        self._disk_state = disk_state
+        self._add_reports = add_reports
+        self._reported_state = reported_state
         self._sent_ns = 0
         self._sent_facts: tuple[MemberId | None, bool, bool, object] | None = None
         self._sent_offsets_ns = (0, 0)
@@ -141,7 +141,7 @@ class ClockExchange:
     def _consume_change(self, leader: MemberId | None) -> bool:
         """Return whether the leader, the clocks or the disk have changed since the last True, and remember them."""
         clock = self._clock
-        facts = leader, clock.own.is_synchronized, clock.is_synchronized, self._disk_state()
+        facts = leader, clock.own.is_synchronized, clock.is_synchronized, self._reported_state()
         offsets_ns = clock.own.offset_ns, clock.offset_ns
         moved_ns = max(abs(new - old) for new, old in zip(offsets_ns, self._sent_offsets_ns, strict=True))
         if facts == self._sent_facts and moved_ns <= SECOND_NS:
@@ -153,7 +153,7 @@ class ClockExchange:
     def _send(self, members: Iterable[MemberId], *, is_answer: bool = False) -> None:
         for member in members:
             sample = self._clock.sample()
-            self._add_space(sample)
+            self._add_reports(sample)
             if is_answer:
                 sample.correction_nano = self._correction_ns(member)
             self._node.send_frame(member, lambda frame: frame.clock_sample.CopyFrom(sample))  # noqa: B023

@@ -7,47 +7,24 @@ Invariant: nothing here delays a write. A replica that is off or behind is only 
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterator
 from typing import Final
 
 from appliance.model import MemberId
+from appliance.node.membership.catch_up import CatchUp
 from appliance.node.parts import NodeParts
-from appliance.node.scheduler import Event
 from appliance.node.status.status import CONFIRM, Problem
 from appliance.times.nanoseconds import SECOND_NS
 
 BEHIND_AFTER_NS: Final = 60 * SECOND_NS
-"""A replica is far behind if it lacks an entry that was committed this long ago. `problems` says "a minute"."""
-
-SAMPLE_EVERY_NS: Final = SECOND_NS
+"""A replica is far behind if it lacks an entry that was committed this long ago. Its problem says "a minute"."""
 
 
 class Replicas:
-    """Samples the leader's commit index to find lagging replicas, and words their problems."""
+    """Finds lagging replicas, and words their problems."""
 
-    def __init__(self, node: NodeParts) -> None:
+    def __init__(self, node: NodeParts, catch_up: CatchUp) -> None:
         self._node = node
-        self._commits: deque[tuple[int, int]] = deque()
-        """Samples of time and commit index since this node leads, which are younger than BEHIND_AFTER_NS."""
-
-        self._due_index = 0
-        """The commit index of the newest sample that is older."""
-
-        self._job = node.isolated_jobs.add("the lag of replicas", self._sample, on=[Event.LEADERSHIP])
-
-    def _sample(self) -> None:
-        engine = self._node.engine
-        commits = self._commits
-        if not engine.has_committed_in_term:
-            commits.clear()
-            self._due_index = 0
-            return
-        now_ns = self._node.clock.monotonic_ns()
-        commits.append((now_ns, engine.commit_index))
-        while now_ns - commits[0][0] >= BEHIND_AFTER_NS:
-            _, self._due_index = commits.popleft()
-        self._job.poll_in(SAMPLE_EVERY_NS)
+        self._catch_up = catch_up
 
     @property
     def _is_replica(self) -> bool:
@@ -65,9 +42,8 @@ class Replicas:
 
     def is_behind(self, member: MemberId) -> bool:
         """Return whether a member is a replica that lags by BEHIND_AFTER_NS or more. False on all but the leader."""
-        engine = self._node.engine
         is_replica = member in self._node.log.configuration.copies
-        return is_replica and engine.is_leader and engine.match_index(member) < self._due_index
+        return is_replica and self._catch_up.lags_by(member, BEHIND_AFTER_NS)
 
     def consequence(self) -> str:
         """Return the clause that says where new readings are stored while a replica does not get them."""
@@ -93,12 +69,3 @@ class Replicas:
             f"nothing; if {voter} is gone for good, type `{node.options.own_command} recover` on {node.me.name}, which "
             "then goes on with all that it has"
         )
-
-    def problems(self) -> Iterator[Problem]:
-        """Yield a problem for each connected replica that is far behind."""
-        node = self._node
-        for member in node.log.configuration.copies:
-            if node.engine.is_connected(member) and self.is_behind(member):
-                name = node.contacts.name_of(member)
-                text = f"the copy {name} is more than a minute behind: {self.consequence()} until it has caught up"
-                yield Problem("copy_behind", text, node=name)

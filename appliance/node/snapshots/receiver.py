@@ -3,7 +3,8 @@
 Invariant: the state and the log change only when the whole snapshot is durable in a store of its own. A transfer that
 failed, or that the log has overtaken, leaves no trace and is never acknowledged as installed. A disk without space
 for a second store beside the first does not end the node: it discards what arrived and answers nothing for RETRY_NS,
-so that the disk is not filled again and again. Loop thread only; the installer works on the committer.
+so that the disk is not filled again and again. What has arrived outlasts a lost link, but not a new term or GIVE_UP_NS
+without data. Loop thread only; the installer works on the committer.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from appliance.consensus.snapshot_chunks import RecordDecoder, checksum
 from appliance.errors import CorruptData, StorageFailed
 from appliance.model import MemberId, Position
 from appliance.node.scheduler import Event, Scheduler
+from appliance.node.snapshots.timeouts import GIVE_UP_NS
 from appliance.node.workers import Workers
 from appliance.state import StateMachine
 from appliance.storage.store import Installer, Record, Store
@@ -34,6 +36,8 @@ class _Incoming(Struct):
     transfer_id: int
     position: Position
     installer: _LazyInstaller
+    term: int
+    moved_ns: int
     decoder: RecordDecoder = field(default_factory=RecordDecoder)
     offset: int = 0
 
@@ -50,6 +54,7 @@ class SnapshotReceiver:
         self,
         workers: Workers,
         store: Callable[[], Store],
+        term: Callable[[], int],
         is_needed: Callable[[Position], bool],
         restore: Callable[[Store], StateMachine],
         installed: Callable[[Store, StateMachine, Position], None],
@@ -59,12 +64,14 @@ class SnapshotReceiver:
     ) -> None:
         self._workers = workers
         self._store = store
+        self._term = term
         self._is_needed = is_needed
         self._restore = restore
         self._installed = installed
         self._reply = reply
         self._clock = clock
         self._scheduler = scheduler
+        self._job = scheduler.add(self._abandon_if_orphaned, on=[Event.LEADERSHIP])
         self._incoming: _Incoming | None = None
         self.is_finishing = False
         """True while the node switches to the new store. The log must not change meanwhile."""
@@ -85,6 +92,10 @@ class SnapshotReceiver:
     @property
     def is_receiving(self) -> bool:
         return self._incoming is not None
+
+    def progress(self) -> tuple[int, int] | None:
+        """Return the bytes that have arrived of the incoming snapshot, and the time of the last of them."""
+        return None if self._incoming is None else (self._incoming.offset, self._incoming.moved_ns)
 
     def abandon_if_overtaken(self) -> None:
         """Discard the incoming snapshot if the log has caught up without it. It would hold back checkpoints."""
@@ -113,6 +124,11 @@ class SnapshotReceiver:
                 return
             self.abandon()
             incoming = self._incoming = self._begin(member, chunk.transfer_id, position)
+        if self._is_out_of_order(incoming, chunk):
+            # Only a probe is answered, or each chunk after a gap would have the same ones sent again.
+            if chunk.offset > incoming.offset and not chunk.data:
+                self._answer(member, chunk.transfer_id, offset=incoming.offset, has_gap=True)
+            return
         try:
             records = self._take(incoming, chunk)
         except CorruptData:
@@ -138,12 +154,25 @@ class SnapshotReceiver:
             self._workers.write("install", incoming.installer.abort, lambda _: None)
             self._scheduler.emit(Event.STORAGE)
 
-    def on_peer_down(self, member: MemberId) -> None:
-        if self._incoming is not None and self._incoming.member == member and not self.is_finishing:
+    def _abandon_if_orphaned(self) -> None:
+        """Discard an incoming snapshot that its sender will not continue."""
+        incoming = self._incoming
+        if incoming is None or self.is_finishing:
+            return
+        if incoming.term != self._term() or self._clock.monotonic_ns() - incoming.moved_ns >= GIVE_UP_NS:
             self.abandon()
+        else:
+            self._job.wake_at(incoming.moved_ns + GIVE_UP_NS)
 
     def _begin(self, member: MemberId, transfer_id: int, position: Position) -> _Incoming:
-        return _Incoming(member, transfer_id, position, _LazyInstaller(self._store(), position))
+        now_ns = self._clock.monotonic_ns()
+        self._job.wake_at(now_ns + GIVE_UP_NS)
+        installer = _LazyInstaller(self._store(), position)
+        return _Incoming(member, transfer_id, position, installer, self._term(), now_ns)
+
+    def _is_out_of_order(self, incoming: _Incoming, chunk: peer_pb2.SnapshotChunk) -> bool:
+        """Return whether to skip a chunk that is not the next. If its sender cannot resume, it fails the transfer."""
+        return chunk.is_resumable and chunk.offset != incoming.offset
 
     def _take(self, incoming: _Incoming, chunk: peer_pb2.SnapshotChunk) -> list[Record]:
         """Check a chunk's offset and checksum, and return the records that it completes. Raises CorruptData."""
@@ -153,7 +182,9 @@ class SnapshotReceiver:
             )
         if checksum(chunk.data) != chunk.checksum:
             raise CorruptData("snapshot", f"chunk at {chunk.offset} has a wrong checksum; transfer ended")
-        incoming.offset += len(chunk.data)
+        if chunk.data:
+            incoming.offset += len(chunk.data)
+            incoming.moved_ns = self._clock.monotonic_ns()
         records = incoming.decoder.feed(chunk.data)
         if chunk.last and not incoming.decoder.is_complete:
             raise CorruptData("snapshot", "it ends within a record; transfer ended")
@@ -203,11 +234,12 @@ class SnapshotReceiver:
         offset: int = 0,
         installed: bool = False,
         failed: bool = False,
+        has_gap: bool = False,
     ) -> None:
         self._reply(
             member,
             peer_pb2.SnapshotReply(
-                transfer_id=transfer_id, offset=offset, installed=installed, failed=failed
+                transfer_id=transfer_id, offset=offset, installed=installed, failed=failed, has_gap=has_gap
             ),
         )
 

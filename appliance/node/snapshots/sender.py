@@ -1,15 +1,18 @@
 """Sending a checkpoint to a follower whose log ends before this node's log begins.
 
 Invariant: each follower has at most one transfer. The log after the checkpoint is kept meanwhile (housekeeping
-limits how much). At most WINDOW chunks are unanswered; the follower answers when a chunk is on its disk. A transfer
-that is not answered for RESPONSE_TIMEOUT_NS is ended, since its stream may break while the connection stays up. Chunks
-are read in the pool. Loop thread only.
+limits how much). At most WINDOW chunks are unanswered; the follower answers when a chunk is on its disk.
+
+A transfer outlasts a lost link. After one, and after a silence, an empty chunk probes the follower, which names the
+offset that it lacks. So no chunk is sent twice because a link or a disk is slow. A follower of 0.6.0 fails a transfer
+with a gap, which then begins anew. Chunks are read in the pool. Loop thread only.
 """
 
 from __future__ import annotations
 
 import random
 from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from msgspec import Struct, field
 
@@ -18,36 +21,53 @@ from appliance.consensus.snapshot_chunks import checksum, encode_records
 from appliance.model import MemberId, Position
 from appliance.node.hooks import SEND_RETRY_NS
 from appliance.node.scheduler import Event, Scheduler
+from appliance.node.snapshots.timeouts import GIVE_UP_NS, PROBE_AFTER_NS
 from appliance.node.workers import Workers
-from appliance.storage.store import StoreReader
+from appliance.storage.store import Store, StoreReader
 from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 
 WINDOW = 4
 """The most chunks in flight. Several keep network and disk busy at once, and each costs memory on both nodes."""
 
-RESPONSE_TIMEOUT_NS = 10_000_000_000
-"""The time for which a transfer may stay unanswered. An SD card may stall for five seconds. The follower waits
-meanwhile, and is sent a new transfer afterwards."""
-
 SendBulk = Callable[[MemberId, peer_pb2.Frame], bool]
+
+
+class TransferProgress(NamedTuple):
+    transfer_id: int
+    position: Position
+    stored_bytes: int
+    total_bytes: int
+    """The size of the store, which is somewhat more than its records take in the stream."""
+
+
+class _Chunk(NamedTuple):
+    offset: int
+    data: bytes
+    is_last: bool
+
+    @property
+    def end(self) -> int:
+        return self.offset + len(self.data)
 
 
 class _Transfer(Struct):
     transfer_id: int
     reader: StoreReader
-    chunks: Iterator[bytes]
-    moved_ns: int
+    chunks: Iterator[_Chunk]
+    total_bytes: int
     term_ends: Sequence[Position]
-    offset: int = 0
-    unanswered: int = 0
-    is_reading: bool = False
-    is_last_sent: bool = False
-    is_over: bool = False
-    held: bytes | None = None
-    """The next chunk, read ahead so that the last one is known to be the last."""
+    moved_ns: int
+    probe_due_ns: int
+    stored_bytes: int = 0
+    window: list[_Chunk] = field(default_factory=list)
+    """The chunks that were read and are not known to be stored. The last chunk stays until it is installed."""
 
-    ready: list[tuple[bytes, bool]] = field(default_factory=list)
+    sent_count: int = 0
+    """How many chunks at the window's start are on their way."""
+
+    is_reading: bool = False
+    is_over: bool = False
 
 
 class SnapshotSender:
@@ -68,21 +88,34 @@ class SnapshotSender:
         self._clock = clock
         self._rng = rng
         self._scheduler = scheduler
-        self._job = scheduler.add(self._step, on=[Event.LEADERSHIP])
+        self._job = scheduler.add(self._step, on=[Event.LEADERSHIP, Event.LINKS])
         self._transfers: dict[MemberId, _Transfer] = {}
 
-    def begin(self, member: MemberId, reader: StoreReader, term_ends: Sequence[Position]) -> None:
-        """Start sending a member the checkpoint in `reader`, which the transfer closes.
+    def begin(self, member: MemberId, store: Store, term_ends: Sequence[Position]) -> None:
+        """Start sending a member the store's present checkpoint.
 
         With `term_ends`, the follower checks that the snapshot has all that it has committed.
         """
-        transfer_id = self._rng.getrandbits(63) + 1
-        chunks = encode_records(reader.records())
+        now_ns = self._clock.monotonic_ns()
+        reader = store.snapshot()
         self._transfers[member] = _Transfer(
-            transfer_id, reader, chunks, self._clock.monotonic_ns(), term_ends
+            self._rng.getrandbits(63) + 1,
+            reader,
+            _chunks_of(reader),
+            store.size_bytes(),
+            term_ends,
+            moved_ns=now_ns,
+            probe_due_ns=now_ns + PROBE_AFTER_NS,
         )
         self._engine.begin_snapshot_for(member)
         self._job.wake()
+
+    def progress_of(self, member: MemberId) -> TransferProgress | None:
+        if (transfer := self._transfers.get(member)) is None:
+            return None
+        return TransferProgress(
+            transfer.transfer_id, transfer.reader.position, transfer.stored_bytes, transfer.total_bytes
+        )
 
     def oldest_index(self) -> int | None:
         """Return the lowest index of the snapshots being sent, after which the log must be kept.
@@ -96,30 +129,56 @@ class SnapshotSender:
 
         End those that have timed out, and all if this node no longer leads.
         """
-        now = self._clock.monotonic_ns()
+        now_ns = self._clock.monotonic_ns()
         for member, transfer in list(self._transfers.items()):
-            if not self._engine.is_leader or now - transfer.moved_ns >= RESPONSE_TIMEOUT_NS:
+            if not self._engine.is_leader or now_ns - transfer.moved_ns >= GIVE_UP_NS:
                 self._end(member, None)
-            else:
+                continue
+            self._job.wake_at(transfer.moved_ns + GIVE_UP_NS)
+            if self._engine.is_connected(member):
+                self._probe_if_due(member, transfer, now_ns)
                 self._advance(member, transfer)
-                self._job.wake_at(transfer.moved_ns + RESPONSE_TIMEOUT_NS)
+
+    def _probe_if_due(self, member: MemberId, transfer: _Transfer, now_ns: int) -> None:
+        if now_ns >= transfer.probe_due_ns:
+            offset = (
+                transfer.window[transfer.sent_count - 1].end if transfer.sent_count else transfer.stored_bytes
+            )
+            if not self._send(member, self._frame(transfer, _Chunk(offset, b"", is_last=False))):
+                self._job.poll_in(SEND_RETRY_NS, slack_ns=0)
+                return
+            transfer.probe_due_ns = now_ns + PROBE_AFTER_NS
+        self._job.wake_at(transfer.probe_due_ns)
 
     def on_reply(self, member: MemberId, reply: peer_pb2.SnapshotReply) -> None:
         transfer = self._transfers.get(member)
         if transfer is None or reply.transfer_id != transfer.transfer_id:
             return
-        transfer.moved_ns = self._clock.monotonic_ns()
-        if reply.installed:
-            self._end(member, transfer.reader.position)
-        elif reply.failed:
-            self._end(member, None)
-        else:
-            transfer.unanswered = max(0, transfer.unanswered - 1)
-            self._advance(member, transfer)
+        if reply.installed or reply.failed:
+            self._end(member, transfer.reader.position if reply.installed else None)
+            return
+        arrived_count = sum(chunk.end <= reply.offset and not chunk.is_last for chunk in transfer.window)
+        if reply.has_gap:
+            transfer.sent_count = arrived_count
+        elif arrived_count:
+            transfer.stored_bytes = transfer.window[arrived_count - 1].end
+            del transfer.window[:arrived_count]
+            transfer.sent_count = max(transfer.sent_count - arrived_count, 0)
+            transfer.moved_ns = self._clock.monotonic_ns()
+            transfer.probe_due_ns = transfer.moved_ns + PROBE_AFTER_NS
+        self._advance(member, transfer)
 
     def on_peer_down(self, member: MemberId) -> None:
-        if member in self._transfers:
-            self._end(member, None)
+        """Probe the follower as soon as its link is up again."""
+        if transfer := self._transfers.get(member):
+            transfer.probe_due_ns = 0
+
+    def end_stalled(self) -> None:
+        """End the transfers that do not move, because the pages that their readers hold are needed."""
+        now_ns = self._clock.monotonic_ns()
+        for member, transfer in list(self._transfers.items()):
+            if now_ns - transfer.moved_ns >= PROBE_AFTER_NS:
+                self._end(member, None)
 
     def keep(self, members: Collection[MemberId]) -> None:
         """End the transfers to all nodes but `members`, because the others were removed."""
@@ -130,39 +189,39 @@ class SnapshotSender:
         # A read or a reply may come before `_step` ends the transfer. A chunk would then carry the successor's term.
         if not self._engine.is_leader:
             return
-        while transfer.ready and transfer.unanswered < WINDOW:
-            data, is_last = transfer.ready[0]
-            if not self._send(member, self._chunk(transfer, data, is_last=is_last)):
+        window = transfer.window
+        while transfer.sent_count < len(window):
+            if not self._send(member, self._frame(transfer, window[transfer.sent_count])):
                 self._job.poll_in(SEND_RETRY_NS, slack_ns=0)
                 break
-            del transfer.ready[0]
-            transfer.offset += len(data)
-            transfer.unanswered += 1
-            transfer.is_last_sent = is_last
-        is_full = transfer.unanswered + len(transfer.ready) >= WINDOW
-        if not is_full and not transfer.is_reading and not transfer.is_last_sent:
+            transfer.sent_count += 1
+        is_all_read = bool(window) and window[-1].is_last
+        if len(window) < WINDOW and not transfer.is_reading and not is_all_read:
             transfer.is_reading = True
-            self._workers.read(lambda: _read(transfer), lambda chunk: self._was_read(member, transfer, chunk))
+            self._workers.read(
+                lambda: next(transfer.chunks), lambda chunk: self._was_read(member, transfer, chunk)
+            )
 
-    def _was_read(self, member: MemberId, transfer: _Transfer, chunk: tuple[bytes, bool] | None) -> None:
+    def _was_read(self, member: MemberId, transfer: _Transfer, chunk: _Chunk) -> None:
         transfer.is_reading = False
         if transfer.is_over:
             transfer.reader.close()
-        elif chunk is not None:
-            transfer.ready.append(chunk)
+        else:
+            transfer.window.append(chunk)
             self._advance(member, transfer)
 
-    def _chunk(self, transfer: _Transfer, data: bytes, *, is_last: bool) -> peer_pb2.Frame:
+    def _frame(self, transfer: _Transfer, content: _Chunk) -> peer_pb2.Frame:
         frame = self._new_frame()
         chunk = frame.snapshot_chunk
         chunk.transfer_id = transfer.transfer_id
-        chunk.offset = transfer.offset
-        chunk.data = data
+        chunk.offset = content.offset
+        chunk.data = content.data
         chunk.snapshot_index = transfer.reader.position.index
         chunk.snapshot_term = transfer.reader.position.term
-        chunk.checksum = checksum(data)
-        chunk.last = is_last
-        if not transfer.offset:
+        chunk.checksum = checksum(content.data)
+        chunk.last = content.is_last
+        chunk.is_resumable = True
+        if not content.offset:
             for end in transfer.term_ends:
                 chunk.term_ends.add(index=end.index, term=end.term)
         return frame
@@ -176,10 +235,13 @@ class SnapshotSender:
         self._scheduler.emit(Event.STORAGE)
 
 
-def _read(transfer: _Transfer) -> tuple[bytes, bool] | None:
-    """Return a chunk and whether it is the last, or None at the end. Reads one chunk ahead."""
-    data = transfer.held if transfer.held is not None else next(transfer.chunks, None)
-    if data is None:
-        return None
-    transfer.held = next(transfer.chunks, None)
-    return data, transfer.held is None
+def _chunks_of(reader: StoreReader) -> Iterator[_Chunk]:
+    """Yield the chunks of a store. None is empty, because a probe could not show that such a one was lost."""
+    pieces = encode_records(reader.records())
+    offset = 0
+    data = next(pieces)
+    for following in filter(None, pieces):
+        yield _Chunk(offset, data, is_last=False)
+        offset += len(data)
+        data = following
+    yield _Chunk(offset, data, is_last=True)

@@ -11,6 +11,7 @@ from appliance import features
 from appliance.errors import ConditionFailed
 from appliance.limits import GIB
 from appliance.model import ClusterId, MemberId
+from appliance.node.status.catch_up_problems import catch_up_problems
 from appliance.node.status.status import Problem
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.membership import AddLearner, DemoteMember
@@ -62,18 +63,20 @@ def test_the_note_of_an_outage_names_the_cards_that_wait_and_offers_no_recovery(
 
 
 def test_a_copy_that_answers_but_gets_no_entries_is_far_behind_after_a_minute(home: Cluster) -> None:
-    copies = home.leader.core.replicas
+    leader = home.leader.core
     home.refuses = lambda _from, _to, frame: bool(frame.append_entries.entries)
     submit(home, put())
     home.run_for(50 * SECOND_MS)
-    assert not list(copies.problems())
+    assert not list(catch_up_problems(leader))
     home.run_for(20 * SECOND_MS)
-    assert [(problem.code, problem.stops_writes) for problem in copies.problems()] == [("copy_behind", False)]
+    assert [(problem.code, problem.stops_writes) for problem in catch_up_problems(leader)] == [
+        ("copy_behind", False)
+    ]
     assert not home.machines[COPY].core.replicas.takeover()
     home.run_for(140 * SECOND_MS)
     home.refuses = lambda *_: False
     home.run_for(30 * SECOND_MS)
-    assert not list(copies.problems())
+    assert not list(catch_up_problems(leader))
     assert told(home) == [
         ("The copy n2 is far behind: new readings are stored on n1 only", True),
         ("The copy n2 follows again", False),

@@ -160,6 +160,7 @@ def splice_transfers(patch: Patch) -> None:
         "incoming is None or incoming.transfer_id != chunk.transfer_id or incoming.member != member",
         "incoming is None",
     )
+    mutate(patch, SnapshotReceiver, "_is_out_of_order", "chunk.is_resumable", "False")
     mutate(patch, SnapshotReceiver, "_take", "chunk.offset != incoming.offset", "False")
 
 

@@ -56,6 +56,7 @@ def a_second_transfer_follows_the_first() -> None:
     """
     with stage(node=SMALL) as s:
         s.patch.setattr(sender, "encode_records", whole_records)
+        s.patch.setattr(sender, "GIVE_UP_NS", 10_000_000_000)
         leader, follower = fall_behind_the_log(s)
         s.links.deliver(leader.member_id, follower.member_id, 4, "bulk")
         for number in range(40):

@@ -1,0 +1,193 @@
+"""Tracks the members that are behind the leader: how far they have got, and how long the rest will take.
+
+A member has caught up when it has stored and applied all that was committed BEHIND_AFTER_NS ago. The leader knows what
+it has stored from its acks. A follower that applies late says so in its clock samples: as a leader, it would make
+writes wait until it has applied everything.
+
+Invariant: nothing here delays a write. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from appliance.model import MemberId
+from appliance.node.parts import NodeParts
+from appliance.node.scheduler import Event
+from appliance.node.snapshots.timeouts import GIVE_UP_NS
+from appliance.node.status.status import CatchUpStatus
+from appliance.times.nanoseconds import SECOND_NS
+from raftberry.internal.v1 import peer_pb2
+
+SAMPLE_EVERY_NS: Final = SECOND_NS
+
+BEHIND_AFTER_NS: Final = 10 * SECOND_NS
+"""The lag from which a member is behind. A healthy SD card may stall for five seconds."""
+
+HISTORY_NS: Final = 60 * SECOND_NS
+"""The time for which samples are kept. A rate over this time evens out checkpoints and short losses of the link."""
+
+STALLED_AFTER_NS: Final = 60 * SECOND_NS
+
+SNAPSHOTS_MAX: Final = 3
+"""A restart makes a member begin its snapshot again. One that begins more goes in circles, which is no progress."""
+
+
+class _Stage:
+    """One snapshot, counted in bytes, or one run through the log, counted in entries."""
+
+    def __init__(self, transfer_id: int | None, position: int) -> None:
+        self.transfer_id = transfer_id
+        self.position = position
+        self._start = position
+        self._missing: deque[tuple[int, int]] = deque()
+        """Samples of the time and of the amount that was missing then."""
+
+    def add(self, now_ns: int, position: int, end: int) -> None:
+        self.position = position
+        # Until its first ack, the leader does not know where a member's log ends.
+        if self.transfer_id is None and (not self._start or position < self._start):
+            self._start = position
+            self._missing.clear()
+        self._missing.append((now_ns, max(end - position, 1)))
+        while now_ns - self._missing[0][0] > HISTORY_NS:
+            self._missing.popleft()
+
+    def percent(self) -> int:
+        done = self.position - self._start
+        return 100 * done // (done + self._missing[-1][1])
+
+    def seconds_left(self) -> int | None:
+        """Extrapolate how fast the gap closes. None if it does not."""
+        (began_ns, missing_before), (now_ns, missing) = self._missing[0], self._missing[-1]
+        if missing >= missing_before:
+            return None
+        return missing * (now_ns - began_ns) // (missing_before - missing) // SECOND_NS
+
+
+class _Lag:
+    """What the leader knows of one member that is behind."""
+
+    def __init__(self, now_ns: int) -> None:
+        self.stage = _Stage(None, 0)
+        self.moved_ns = now_ns
+        self.snapshot_count = 0
+        self.snapshot_index = 0
+        """The index of the last snapshot that it was sent."""
+
+    def add(self, now_ns: int, transfer_id: int | None, position: int, end: int) -> None:
+        """Record the member's position in a snapshot, or in the log if `transfer_id` is None."""
+        if transfer_id != self.stage.transfer_id:
+            self.stage = _Stage(transfer_id, position if transfer_id is None else 0)
+        if position > self.stage.position:
+            self.moved_ns = now_ns
+            if transfer_id is not None and not self.stage.position:
+                self.snapshot_count += 1
+        self.stage.add(now_ns, position, end)
+
+
+class CatchUp:
+    def __init__(self, node: NodeParts) -> None:
+        self._node = node
+        self._commits: deque[tuple[int, int]] = deque()
+        """Samples of time and commit index, of which one may be older than HISTORY_NS."""
+
+        self._lags: dict[MemberId, _Lag] = {}
+        self._late_applied: dict[MemberId, int] = {}
+        """The applied index of each follower that has reported itself as late."""
+
+        self.own_late_index: int | None = None
+        """This node's applied index, while it has not applied what it had committed at the sample before."""
+
+        self._leading_since_ns: int | None = None
+        self._job = node.isolated_jobs.add("the lag of members", self._sample, on=[Event.LEADERSHIP])
+
+    def add_report(self, sample: peer_pb2.ClockSample) -> None:
+        if self.own_late_index is not None:
+            sample.late_applied_index = self.own_late_index
+
+    def on_report(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
+        if sample.HasField("late_applied_index") and self._node.engine.is_leader:
+            self._late_applied[member] = sample.late_applied_index
+        else:
+            self._late_applied.pop(member, None)
+
+    def has_caught_up(self, member: MemberId) -> bool:
+        """Return whether this leader has evidence that a member is current."""
+        if member == self._node.me.member_id:
+            return True
+        return self._node.engine.match_index(member) > 0 and not self._is_behind(member)
+
+    def lags_by(self, member: MemberId, age_ns: int) -> bool:
+        """Return whether this node leads, and a member lacks an entry of this age, which is at most HISTORY_NS."""
+        now_ns = self._node.clock.monotonic_ns()
+        if self._leading_since_ns is None or not self._node.engine.is_leader:
+            return False
+        index = self._index_of(member)
+        if not index and now_ns - self._leading_since_ns < age_ns:
+            return False  # It has not answered this leader yet.
+        due_indexes = (commit for at_ns, commit in reversed(self._commits) if now_ns - at_ns >= age_ns)
+        return index < next(due_indexes, 0)
+
+    def status_of(self, member: MemberId) -> CatchUpStatus | None:
+        """Return the progress of a connected member that is behind, as far as this node knows it."""
+        node = self._node
+        now_ns = node.clock.monotonic_ns()
+        if member == node.me.member_id:
+            if (received := node.receiver.progress()) is None:
+                return None
+            size_bytes, moved_ns = received
+            return CatchUpStatus(snapshot_bytes=size_bytes, progressing=now_ns - moved_ns < STALLED_AFTER_NS)
+        lag = self._lags.get(member)
+        if lag is None or not node.engine.is_connected(member) or not self._is_behind(member):
+            return None
+        is_moving = now_ns - lag.moved_ns < STALLED_AFTER_NS
+        return CatchUpStatus(
+            snapshot_bytes=None if lag.stage.transfer_id is None else lag.stage.position,
+            percent=lag.stage.percent(),
+            seconds_left=lag.stage.seconds_left(),
+            progressing=is_moving and lag.snapshot_count <= SNAPSHOTS_MAX,
+        )
+
+    def _index_of(self, member: MemberId) -> int:
+        match_index = self._node.engine.match_index(member)
+        return min(match_index, self._late_applied.get(member, match_index))
+
+    def _is_behind(self, member: MemberId) -> bool:
+        return self._node.sender.progress_of(member) is not None or self.lags_by(member, BEHIND_AFTER_NS)
+
+    def _sample(self) -> None:
+        self._job.poll_in(SAMPLE_EVERY_NS)
+        engine = self._node.engine
+        now_ns = self._node.clock.monotonic_ns()
+        commits = self._commits
+        is_late = bool(commits) and engine.applied_index < commits[-1][1]
+        self.own_late_index = engine.applied_index if is_late else None
+        commits.append((now_ns, engine.commit_index))
+        while len(commits) > 1 and now_ns - commits[1][0] >= HISTORY_NS:
+            commits.popleft()
+        if engine.is_leader:
+            self._leading_since_ns = self._leading_since_ns or now_ns
+            self._sample_members(now_ns)
+        else:
+            self._leading_since_ns = None
+            self._lags.clear()
+            self._late_applied.clear()
+
+    def _sample_members(self, now_ns: int) -> None:
+        node = self._node
+        earlier, self._lags = self._lags, {}
+        for member in node.members:
+            lag = earlier.get(member)
+            # A record outlasts a lost link for as long as a transfer does.
+            has_moved_lately = lag is not None and now_ns - lag.moved_ns < GIVE_UP_NS
+            if not (node.engine.is_connected(member) or has_moved_lately) or not self._is_behind(member):
+                continue
+            lag = self._lags[member] = lag or _Lag(now_ns)
+            if transfer := node.sender.progress_of(member):
+                lag.snapshot_index = transfer.position.index
+                lag.add(now_ns, transfer.transfer_id, transfer.stored_bytes, transfer.total_bytes)
+            else:
+                index = max(self._index_of(member), lag.snapshot_index)
+                lag.add(now_ns, None, index, node.engine.commit_index)

@@ -1,0 +1,82 @@
+"""A member is back only when it has caught up. Until then the status shows its progress."""
+
+from __future__ import annotations
+
+import pytest
+
+from appliance.node.core import NodeCore
+from appliance.node.options import NodeOptions
+from appliance.node.status.catch_up_problems import catch_up_problems
+from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate
+from tests.node.alarms.test_node_problems import told_by_the_leader
+from tests.node.snapshots.test_resuming import CHUNK_BYTES, returning
+
+pytestmark = pytest.mark.slow
+
+
+def said(core: NodeCore) -> str:
+    return "\n".join(problem.text for problem in catch_up_problems(core))
+
+
+def test_a_voter_is_back_only_after_its_snapshot_whose_progress_is_shown() -> None:
+    with returning() as back:
+        name = back.machine.member.name
+        back.made.run_for(130 * SECOND_MS)
+        assert not said(back.leader)
+        back.connect()
+        for _ in range(8):
+            back.reach_bytes += 2 * CHUNK_BYTES
+            back.made.run_for(10 * SECOND_MS)
+        status = back.leader.catch_up.status_of(back.member)
+        total_bytes = back.leader.store.size_bytes()
+        assert status.snapshot_bytes == 66_000
+        assert status.seconds_left == pytest.approx((total_bytes - 66_000) / 200, rel=0.25)
+        assert said(back.leader).startswith(
+            f"{name} is catching up: it has {6_600_000 // total_bytes}% of a snapshot"
+        )
+        assert said(back.leader).endswith("min left; no other node may stop until it is done")
+        assert said(back.machine.core).startswith("this node is catching up")
+        back.made.run_for(MINUTE_MS)
+        assert "gets no further" in said(back.leader)
+        assert len(told_by_the_leader(back.made)) == 1
+        back.finish()
+        assert not said(back.leader) + said(back.machine.core)
+        assert told_by_the_leader(back.made)[1:] == [(f"Node {name} is back", False)]
+
+
+def test_a_new_leader_that_can_commit_nothing_names_the_voter_that_it_waits_for() -> None:
+    with returning() as back:
+        back.connect()
+        isolate(back.made, back.made.leader)
+        back.made.run_for(MINUTE_MS)
+        assert not back.made.leader.core.engine.has_committed_in_term
+        assert "is catching up" in said(back.made.leader.core)
+
+
+def test_a_voter_that_has_the_log_is_behind_until_it_has_applied_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    with returning(NodeOptions()) as back:
+        engine = back.machine.core.engine
+        engine.hold_apply(is_held=True)
+        monkeypatch.setattr(engine, "hold_apply", lambda is_held: None)
+        back.connect()
+        back.made.run_for(140 * SECOND_MS)
+        assert back.leader.engine.match_index(back.member) == back.leader.log.last_index
+        assert "0% of the log that it missed" in said(back.leader)
+        monkeypatch.undo()
+        back.machine.core.scheduler.wake_all()
+        back.finish()
+        name = back.machine.member.name
+        assert told_by_the_leader(back.made) == [
+            (f"Node {name} is far behind: no other node may stop until it has caught up", True),
+            (f"Node {name} is back", False),
+        ]
+
+
+def test_a_member_that_begins_again_and_again_makes_no_progress() -> None:
+    with returning() as back:
+        verdicts = []
+        for _ in range(4):
+            back.machine = back.made.restart(back.member)
+            back.connect()
+            verdicts.append(back.leader.catch_up.status_of(back.member).progressing)
+        assert verdicts == [True, True, True, False]

@@ -1,0 +1,134 @@
+"""A snapshot outlasts a lost link or a stalled disk, and ends when nobody will continue it."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from appliance.consensus import snapshot_chunks
+from appliance.model import MemberId
+from appliance.node.options import NodeOptions
+from appliance.node.snapshots.sender import WINDOW
+from appliance.node.upkeep import log_sizes
+from appliance.state.alarms.operations import set_alarm_target
+from raftberry.internal.v1 import peer_pb2
+from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
+from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster, put
+
+pytestmark = pytest.mark.slow
+
+CHUNK_BYTES = 1_000
+OPTIONS = NodeOptions(watch_keep_bytes=0, checkpoint_bytes_min=10_000, journal_bytes_max=20_000)
+
+
+class Return:
+    """A member that has missed about 100 kB. Its link loses the chunks from `reach_bytes` on."""
+
+    def __init__(self, made: Cluster) -> None:
+        self.made = made
+        self.leader = made.elect(MINUTE_MS).core
+        self.machine = made.followers[0]
+        self.member = self.machine.member.member_id
+        self.reach_bytes = 50_000
+        self._rng = random.Random(1)
+        submit(made, set_alarm_target(PHONE))
+        made.run_for(15 * SECOND_MS)
+        isolate(made, self.machine)
+        self.write(50)
+        made.loses = self._loses
+
+    def _loses(self, _sender: MemberId, _receiver: MemberId, frame: peer_pb2.Frame) -> bool:
+        return bool(frame.snapshot_chunk.data) and frame.snapshot_chunk.offset >= self.reach_bytes
+
+    def write(self, count: int) -> None:
+        """Write 2 kB to each of so many keys, the same ones each time."""
+        for number in range(count):
+            submit(self.made, put(f"k{number}", self._rng.randbytes(2_000)))
+
+    def connect(self) -> None:
+        self.made.connect()
+        self.made.run_for(8 * SECOND_MS)
+
+    def finish(self) -> None:
+        self.reach_bytes = 1 << 40
+        self.made.connect()
+        self.made.run_for(25 * SECOND_MS)
+        assert self.machine.core.state.position == self.made.leader.core.state.position
+
+    def offsets(self) -> list[int]:
+        return [frame.snapshot_chunk.offset for *_, frame in self.made.sent if frame.snapshot_chunk.data]
+
+
+@contextmanager
+def returning(options: NodeOptions = OPTIONS) -> Iterator[Return]:
+    with pytest.MonkeyPatch.context() as patch, cluster(options=options, consensus=RARE_HEARTBEATS) as made:
+        patch.setattr(log_sizes, "BUCKET_BYTES", 2_000)
+        patch.setattr(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", CHUNK_BYTES)
+        yield Return(made)
+
+
+@pytest.mark.parametrize(("outage_s", "transfer_count"), [(8, 1), (280, 1), (310, 2)])
+def test_a_transfer_resumes_after_a_lost_link_within_five_minutes(outage_s: int, transfer_count: int) -> None:
+    with returning() as back:
+        back.connect()
+        isolate(back.made, back.machine)
+        back.made.run_for(outage_s * SECOND_MS)
+        assert back.machine.core.receiver.is_receiving == (transfer_count == 1)
+        assert (back.leader.sender.oldest_index() is not None) == (transfer_count == 1)
+        back.finish()
+        assert back.offsets().count(0) == back.offsets().count(49_000) == transfer_count
+
+
+def test_a_stalled_disk_is_sent_no_chunk_twice() -> None:
+    with returning() as back:
+        back.machine.workers.is_stalled = True
+        back.connect()
+        back.made.run_for(2 * MINUTE_MS)
+        assert len(back.offsets()) == WINDOW
+        back.machine.workers.is_stalled = False
+        back.finish()
+        assert len(back.offsets()) == len(set(back.offsets()))
+
+
+def test_a_transfer_that_moves_has_no_time_limit() -> None:
+    with returning() as back:
+        back.connect()
+        for _ in range(4):
+            back.made.run_for(4 * MINUTE_MS)
+            back.reach_bytes += CHUNK_BYTES
+        back.finish()
+        assert back.offsets().count(0) == 1
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_transfer_survives_the_loss_of_any_chunks_and_answers(seed: int) -> None:
+    with returning() as back:
+        back.connect()
+        rng = random.Random(seed)
+        back.made.loses = lambda _from, _to, frame: (
+            "snapshot" in frame.WhichOneof("kind") and rng.random() < 0.2
+        )
+        back.made.run_for(8 * MINUTE_MS)
+        assert back.machine.core.state.key("k0") == back.leader.state.key("k0")
+        assert back.offsets().count(0) == 1
+
+
+def test_a_restarted_receiver_gets_a_new_transfer_at_once() -> None:
+    with returning() as back:
+        back.connect()
+        back.machine = back.made.restart(back.member)
+        back.connect()
+        assert back.offsets().count(0) == 2
+        back.finish()
+
+
+def test_a_new_term_discards_what_has_arrived() -> None:
+    with returning() as back:
+        back.connect()
+        back.made.loses = lambda _from, _to, frame: frame.HasField("snapshot_chunk")
+        isolate(back.made, back.made.leader)
+        back.made.run_for(MINUTE_MS)
+        assert not back.machine.core.receiver.is_receiving
