@@ -205,6 +205,7 @@ class Role(Enum):
     QUARANTINED = "quarantined"
     JOINING = "joining"
     REMOVED = "removed"
+    STARTING = "starting"
 
 
 class Verdict(Enum):

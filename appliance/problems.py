@@ -120,6 +120,8 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "founding": _public(OUTAGE),
     "joining": _public(OUTAGE),
     "removed": _public(OUTAGE),
+    # This one has not read its targets yet.
+    "starting": _public(OUTAGE),
     # Data in doubt
     "quarantined": _public(OUTAGE, Notify(Route.STANDBY)),
     "diverged": _public(OUTAGE, Notify(Route.STANDBY)),

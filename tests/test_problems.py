@@ -10,7 +10,7 @@ from appliance.node.status.status import Problem
 from appliance.problems import PROBLEMS, Route, Severity
 from tests.docs.pages import ROOT
 
-WITHOUT_CLUSTER = {Role.FOUNDING.value, Role.JOINING.value, Role.REMOVED.value}
+WITHOUT_CLUSTER = {Role.FOUNDING.value, Role.JOINING.value, Role.REMOVED.value, Role.STARTING.value}
 
 
 @pytest.mark.slow

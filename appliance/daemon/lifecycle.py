@@ -62,6 +62,7 @@ from appliance.security.proof import invite_public_key
 from appliance.state import StateMachine
 from appliance.storage.directory import DataDirectory, discarded_folders, discarded_name
 from appliance.storage.identity import Identity
+from appliance.storage.lmdb_files import CheckDepth
 from appliance.storage.replacement import BUILDING
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -103,6 +104,7 @@ class Lifecycle:
         self.read_again = read_again
         self.stopped = asyncio.Event()
         self.is_ending = False
+        self.is_checking_files = False
         self.serving: Serving | None = None
         self.parts: Parts | None = None
         self.moved_board: MovedBoard | None = None
@@ -205,7 +207,7 @@ class Lifecycle:
         cluster_id = ClusterId(self.rng.getrandbits(64) or 1)
         with (
             more_time(self.notifier, "reading the card of another board"),
-            DataDirectory.open_as_found(self.config.data) as directory,
+            DataDirectory.open_as_found(self.config.data, depth_min=CheckDepth.RECENT) as directory,
         ):
             old_id = directory.identity.cluster_id
             if not adopt_if_alone(directory, machine_id=machine_id(), cluster_id=cluster_id):
@@ -380,6 +382,11 @@ class Lifecycle:
         Return a remark on data that is set aside or settings that end with the join, or "". Without an invite it
         joins by the secret, and returns None if it is a member there. Raises ConditionFailed and InvalidArgument.
         """
+        if self.is_checking_files:
+            # It cannot tell yet whether it is a member of that cluster already.
+            raise ConditionFailed(
+                "this node is checking its data: nothing was changed; `raftberry status` shows how far it is"
+            )
         try:
             name, port = endpoint_of(host, DEFAULT_PORTS["client"])
         except ConfigurationError as error:

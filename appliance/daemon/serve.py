@@ -3,7 +3,7 @@
 0. An unfinished join is completed first, also after a power cut (joining.py).
 1. The data directory is opened and locked, or refused. An unused node may start anew first (founding/).
 2. The peer port opens. In a new cluster, the founders find each other.
-3. Journal and store are recovered. A node that finds damage serves only its status.
+3. Journal and store are checked (data_files/) and recovered. A node that finds damage serves only its status.
 4. The web and the client port open, and peers are dialled. systemd gets READY=1 when the committed log is applied.
 5. On SIGTERM the received MQTT messages are stored, leadership is transferred, a checkpoint is written, and the ports
    are closed.
@@ -37,6 +37,7 @@ from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
 from appliance.daemon.dashboard_link import own_url
 from appliance.daemon.data_files.maps import map_sizes, needs_larger_maps, remapping_listener
+from appliance.daemon.data_files.start_check import check_files, is_check_long
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
 from appliance.daemon.founding.preparing import check_configuration_read, give_up_if_expendable, take_secret
@@ -88,6 +89,7 @@ from appliance.peers.founding_exchange import found_cluster
 from appliance.peers.server import PeerServer
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import DataDirectory, finish_restore, stored_name
+from appliance.storage.lmdb_files import CheckDepth
 from appliance.times.clock import system_clock, system_random
 from appliance.web.devices_port import open_devices
 from appliance.web.process_info import ProcessInfo
@@ -223,7 +225,7 @@ async def _serve_own_directory(lifecycle: Lifecycle, failpoints: Failpoints | No
 async def _serve_moved_card(lifecycle: Lifecycle, moved: OnOtherMachine) -> None:
     """Run one serving phase in standby, on a member's data directory that another machine has written."""
     config, keyring = await _follow_machine(lifecycle)
-    with DataDirectory.open_as_found(config.data) as directory:
+    with DataDirectory.open_as_found(config.data, depth_min=CheckDepth.RECENT) as directory:
         async with _serving(lifecycle, config, keyring, directory) as serving:
             if directory.diverged_reason:
                 await stand_by_diverged(lifecycle, serving)
@@ -326,6 +328,9 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
             raise DataDirectoryRefused(serving.directory.quarantine_reason)
         if not await _join_cluster(lifecycle, serving):
             return
+        follows_crash = is_check_long(serving.directory)
+        if follows_crash and not await check_files(lifecycle, serving):
+            return
         with more_time(lifecycle.notifier, "recovering journal and store"):
             jump_ahead(serving.directory, time.time_ns())
             parts = assemble(
@@ -351,6 +356,8 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
         status = standby_status(lifecycle, Role.QUARANTINED, reason)
         await stand_by(lifecycle, serving.config, status)
         return
+    if follows_crash:
+        parts.core.scrub.follow_crash()
     await _serve_node(lifecycle, serving, parts)
 
 

@@ -95,7 +95,10 @@ async def stand_by(
     logins and tokens are valid, and the dashboard shows its latest values. `hints` takes the addresses that the owner
     gives by `members update`.
     """
-    lifecycle.wired.begin()
+    # A starting node is not ready, cannot date wired readings yet, and another thread has its files.
+    is_starting = status.role is Role.STARTING
+    if not is_starting:
+        lifecycle.wired.begin()
     status = lifecycle.wired.fill_in(status)
     assert status.problems, "a node that stands by says why"
     cause = status.problems[0]
@@ -124,8 +127,9 @@ async def stand_by(
         if trust and trust.is_secured
         else (),
     )
+    own_backup = None if is_starting else backups.stream
     local_server = make_local_server(
-        lifecycle, config, StandbyNode(status, backups.stream, problems, hints=hints)
+        lifecycle, config, StandbyNode(status, own_backup, problems, hints=hints)
     )
     async with aclosing(backups), local_socket(config, local_server):
         try:
@@ -138,7 +142,8 @@ async def stand_by(
             web = open_web(settled, node, process_info, access, tls=trust.web_tls() if trust else None)
             async with web:
                 await client.start()
-                lifecycle.notifier.ready(cause.text)
+                if not is_starting:
+                    lifecycle.notifier.ready(cause.text)
                 with notifying_systemd(lifecycle.notifier, lambda: problems()[0].text):
                     await lifecycle.stopped.wait()
         finally:

@@ -57,7 +57,7 @@ class StandbyNode:
         returns the present problems, in place of those in `status`. `state` has the logins and tokens. `hints` takes
         the addresses of `members update`, if the node looks for members.
         """
-        assert status.role in (Role.FOUNDING, Role.QUARANTINED, Role.REMOVED, Role.JOINING)
+        assert status.role in (Role.FOUNDING, Role.QUARANTINED, Role.REMOVED, Role.JOINING, Role.STARTING)
         self._status = status
         self._own_backup = own_backup
         self._problems = problems
@@ -184,7 +184,9 @@ class StandbyNode:
     def refuse(self) -> NoReturn:
         """Raise the error that says why this node takes no part."""
         reason = "; ".join(self.status().alarms)
-        raise NoLeader(reason) if self._status.role in (Role.FOUNDING, Role.JOINING) else Quarantined(reason)
+        raise (
+            Quarantined(reason) if self._status.role in (Role.QUARANTINED, Role.REMOVED) else NoLeader(reason)
+        )
 
 
 AnyNode: TypeAlias = Node | StandbyNode

@@ -1,6 +1,6 @@
 """The data directory: locked by one process, bound to one node, machine and cluster.
 
-    LOCK       held while a process uses the directory; names its pid, and is emptied at a clean end
+    LOCK       held while a process uses the directory; shows how the last one ended (lock.py)
     identity   this node's identity (identity.py)
     journal/   LMDB environment of the log, and the ring in front of it (ring_file.py)
     CURRENT    names the store in use
@@ -22,12 +22,10 @@ Called at the node's start, before any thread exists.
 
 from __future__ import annotations
 
-import errno
-import fcntl
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, Self
 
@@ -39,12 +37,12 @@ from appliance.limits import SUPERSEDED_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId, Position, ReturnedMember, hex_id
 from appliance.storage.files import make_directory, remove, write_file
 from appliance.storage.identity import RING_FORMAT, Identity, decode_identity, encode_identity
-from appliance.storage.lmdb_files import DATA_FILE, page_bytes_of_file
+from appliance.storage.lmdb_files import DATA_FILE, CheckDepth, FileCheck, is_large, page_bytes_of_file
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES, LmdbJournal
 from appliance.storage.lmdb_store import CURRENT_FILE, STORE_MAP_BYTES, LmdbStore
+from appliance.storage.lock import DirectoryLock
 from appliance.storage.replacement import (
     DISCARDED_PREFIX,
-    LOCK_FILE,
     NO_CONTENT,
     UNUSED_PREFIX,
     finish_replacement,
@@ -86,19 +84,18 @@ class DataDirectory:
         self,
         path: Path,
         *,
-        lock: int,
+        lock: DirectoryLock,
         identity: Identity,
         options: StorageOptions,
-        was_closed: bool,
-        always_walks: bool = False,
+        depth_min: CheckDepth | None = None,
     ) -> None:
-        """Walk the LMDB files at any size unless the directory `was_closed`: a bad page may have ended its process."""
-        self._is_suspect = always_walks or not was_closed
-        self._is_untouched = was_closed
-        """Whether nobody has tried to open an LMDB file since the last clean end."""
+        """depth_min: set for a directory that is opened as found. The node's own check then stays due."""
+        self._is_as_found = depth_min is not None
+        self.check = FileCheck(max(lock.due_depth, depth_min or CheckDepth.USUAL))
+        """The check that journal and store get when they are opened, and its progress."""
 
         self._path = path
-        self._lock: int | None = lock
+        self._lock: DirectoryLock | None = lock
         self._identity = identity
         self._options = options
         self._journal: RingJournal | None = None
@@ -124,8 +121,7 @@ class DataDirectory:
         directory = Path(path)
         ensure_directory(directory)
         finish_restore(directory)
-        was_closed = _was_closed(directory)
-        lock = _take_lock(directory)
+        lock = DirectoryLock(directory)
         try:
             expected = Identity(
                 member_id=MemberId(0),
@@ -137,42 +133,39 @@ class DataDirectory:
             )
             if _is_new(directory):
                 identity = _create(directory, expected, draw_member_id, options)
+                lock.clear()
             else:
                 identity = _read_identity(directory)
                 _check_parts(directory)
                 _check_identity(directory, identity, expected)
         except BaseException:
-            os.close(lock)
+            lock.release()
             raise
-        return cls(directory, lock=lock, identity=identity, options=options, was_closed=was_closed)
+        return cls(directory, lock=lock, identity=identity, options=options)
 
     @classmethod
-    def open_as_found(cls, path: Path, *, name: str = "") -> DataDirectory:
+    def open_as_found(
+        cls, path: Path, *, name: str = "", depth_min: CheckDepth = CheckDepth.FULL
+    ) -> DataDirectory:
         """Lock and open an existing directory without checking its machine, to read it or to make a new cluster of it.
 
         No node may run on it. name: the expected node, or empty for any. Raises DataDirectoryRefused, also if the
         directory holds no node.
+
+        depth_min: a command checks everything, because nothing starts it again after a bad sector has killed it.
         """
         finish_restore(path)
         check_holds_node(path)
         ensure_directory(path)
-        was_closed = _was_closed(path)
-        lock = _take_lock(path)
+        lock = DirectoryLock(path)
         try:
             identity = _read_identity(path)
             _check_parts(path)
             _check_name(path, identity, name or identity.name)
         except BaseException:
-            os.close(lock)
+            lock.release()
             raise
-        return cls(
-            path,
-            lock=lock,
-            identity=identity,
-            options=DEFAULT_OPTIONS,
-            was_closed=was_closed,
-            always_walks=True,
-        )
+        return cls(path, lock=lock, identity=identity, options=DEFAULT_OPTIONS, depth_min=depth_min)
 
     @property
     def path(self) -> Path:
@@ -191,13 +184,14 @@ class DataDirectory:
         """The journal, opened at first use. Raises CorruptData if its file is damaged."""
         assert self._lock is not None, "the data directory is closed"
         if self._journal is None:
-            self._is_untouched = False
+            self._begin_opening(self._lock)
             self._journal = open_journal(
                 self._path / JOURNAL_DIRECTORY,
                 map_bytes=self._options.journal_map_bytes,
-                is_suspect=self._is_suspect,
+                check=self.check,
                 raise_directory_format=self._raise_format,
             )
+            self._end_opening(self._lock)
         return self._journal
 
     def _raise_format(self) -> None:
@@ -212,11 +206,24 @@ class DataDirectory:
         """The store, opened at first use. Raises CorruptData if its file is damaged. See also `replace_store`."""
         assert self._lock is not None, "the data directory is closed"
         if self._store is None:
-            self._is_untouched = False
+            self._begin_opening(self._lock)
             self._store = LmdbStore.open(
-                self._path, map_bytes=self._options.store_map_bytes, is_suspect=self._is_suspect
+                self._path, map_bytes=self._options.store_map_bytes, check=self.check
             )
+            self._end_opening(self._lock)
         return self._store
+
+    def _begin_opening(self, lock: DirectoryLock) -> None:
+        if self._journal is None and self._store is None:
+            lock.begin_use()
+
+    def _end_opening(self, lock: DirectoryLock) -> None:
+        if self._journal is not None and self._store is not None and not self._is_as_found:
+            lock.note_checked()
+
+    def has_large_file(self) -> bool:
+        """Return whether journal or store is too large to be read whole at each start."""
+        return any(is_large(file.stat().st_size) for file in self._path.glob(f"*/{DATA_FILE}"))
 
     def replace_store(self, store: LmdbStore) -> None:
         """Switch to the store that a snapshot install has made, so that `store` returns it and `close` closes it."""
@@ -387,11 +394,7 @@ class DataDirectory:
         if self._store is not None:
             self._store.close()
         if self._lock is not None:
-            if self._is_untouched or (self._journal is not None and self._store is not None):
-                # Neither this nor the pid is synced. A power cut can cost one walk, or one crash before the walk.
-                with suppress(OSError):
-                    os.ftruncate(self._lock, 0)
-            os.close(self._lock)
+            self._lock.release()
             self._lock = None
 
     def __enter__(self) -> Self:
@@ -491,13 +494,13 @@ def check_holds_node(path: Path) -> None:
 
 
 @contextmanager
-def kept_from_others(path: Path) -> Iterator[None]:
+def kept_from_others(path: Path) -> Iterator[DirectoryLock]:
     """Hold the data directory's lock during a `with` block. Raises DataDirectoryRefused if another process has it."""
-    lock = _take_lock(path)
+    lock = DirectoryLock(path)
     try:
-        yield
+        yield lock
     finally:
-        os.close(lock)
+        lock.release()
 
 
 def _is_new_already(path: Path) -> bool:
@@ -524,46 +527,6 @@ def ensure_directory(path: Path) -> None:
             f"{path} cannot be created: {error.strerror}; create it, owned by the user that runs "
             f"Raftberry, or name another with --data"
         ) from error
-
-
-def _was_closed(path: Path) -> bool:
-    """Return whether the last user of journal or store has opened both, and closed them again."""
-    with suppress(OSError):
-        return (path / LOCK_FILE).stat().st_size == 0
-    return False
-
-
-def _take_lock(path: Path) -> int:
-    try:
-        lock = os.open(path / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
-    except OSError as error:
-        advice = {
-            errno.EROFS: "copy it to another disk with `sudo cp -a`, and name the copy with --data",
-            errno.ELOOP: f"its file {LOCK_FILE} is a link: remove that",
-        }.get(
-            error.errno or 0,
-            "give it to the user that runs Raftberry (chown -R), or name another with --data",
-        )
-        raise DataDirectoryRefused(
-            f"{path} is not writable for user id {os.geteuid()}: {error.strerror}; {advice}"
-        ) from error
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as error:
-        holder = os.pread(lock, 20, 0).decode("ascii", "replace").strip("\0\n") or "unknown"
-        os.close(lock)
-        raise DataDirectoryRefused(
-            f"{path} is in use by process {holder}; stop that node first, or name another with --data"
-        ) from error
-    pid = f"{os.getpid()}\n".encode()
-    # The pid is for the message above, and shows an unclean end. The lock itself ends with the process.
-    if os.pread(lock, 20, 0) != pid:
-        os.ftruncate(lock, 0)
-        # A full disk may have no block for the pid. The size alone needs none.
-        os.ftruncate(lock, len(pid))
-        with suppress(OSError):
-            os.pwrite(lock, pid, 0)
-    return lock
 
 
 def _is_new(path: Path) -> bool:

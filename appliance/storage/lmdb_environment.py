@@ -24,7 +24,7 @@ import lmdb
 from appliance.errors import ConfigurationError, CorruptData, InDoubt, StorageFailed
 from appliance.limits import PAGE_BYTES, SCANS_MAX
 from appliance.storage.files import disable_copy_on_write, file_errors, sync_directory, write_file
-from appliance.storage.lmdb_files import DATA_FILE, check_data_file, empty_data_file
+from appliance.storage.lmdb_files import DATA_FILE, FileCheck, check_data_file, empty_data_file
 from appliance.storage.lmdb_maps import map_size_bytes
 from appliance.storage.records import REBUILD_HINT
 from appliance.storage.wear import WRITTEN, ThreadWrites
@@ -68,13 +68,15 @@ def create_environment(directory: Path, *, map_bytes: int, page_bytes: int = PAG
     return _open(directory, map_bytes=map_bytes)
 
 
-def open_environment(directory: Path, *, map_bytes: int, is_suspect: bool = False) -> lmdb.Environment:
+def open_environment(
+    directory: Path, *, map_bytes: int, check: FileCheck | None = None, is_store: bool = False
+) -> lmdb.Environment:
     """Check an existing environment's file for damage, and open it. Raises InDoubt if it is missing, or CorruptData."""
     if not (directory / DATA_FILE).is_file():
         raise InDoubt(
             f"{directory / DATA_FILE} is missing: the data directory was partly wiped; {REBUILD_HINT}"
         )
-    check_data_file(directory, is_suspect=is_suspect)
+    check_data_file(directory, check, is_store=is_store)
     return _open(directory, map_bytes=map_bytes)
 
 

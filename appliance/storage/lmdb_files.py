@@ -1,39 +1,42 @@
-"""Checks a data.mdb before LMDB maps it: a file cut short would end the process with SIGBUS.
+"""Checks a data.mdb before LMDB maps it, because a bad page or sector would then end the process by a signal.
 
-Invariant: a file that passes can be mapped and read without a read beyond its end. Both meta pages
-must be LMDB's; the newer one says how many pages there are. A file shorter than that may still be
-whole (pages taken and freed within one transaction are never written: measured), so its tree is
-walked by py-lmdb's offline verifier and its reach is measured (lmdb_extents.py). Any file up to
-WALK_BYTES_MAX is walked: flipped bits in a page's header are found here, not by a crash in LMDB.
-A longer file is walked if it is suspect, as after such a crash. Otherwise its size and meta pages have to do.
-The verifier takes a large value overwritten within one transaction for damage (measured), so a writer
-that writes a key twice in a transaction deletes it in between.
-Called once for each open. Source: LMDB 0.9, mdb.c (MDB_page, MDB_meta); evidence: a data.mdb cut
-to half kills the process that scans it.
+Both meta pages must be LMDB's, and the newer one says how many pages there are. A file that is shorter may still be
+whole, because pages that one transaction takes and frees are never written. So its tree is walked (lmdb_tree.py).
+Called once for each open. Source: LMDB 0.9, mdb.c (MDB_meta).
 """
 
 from __future__ import annotations
 
+import logging
+import os
 import struct
-from collections.abc import Callable
+from enum import IntEnum
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import lmdb.verify
 from msgspec import Struct
 
 from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.limits import MIB
 from appliance.storage.files import file_errors
-from appliance.storage.lmdb_extents import NO_PAGE, reach_bytes
+from appliance.storage.lmdb_layout import INTEGER_KEYS, NO_PAGE, Database, MetaPage
+from appliance.storage.lmdb_tree import READ_BYTES_MAX, LargeValue, Leaf, TreeWalk, read_exactly
+from appliance.storage.recent_commits import RECENT_BYTES, RecentRecords, is_manifest
 from appliance.storage.records import REBUILD_HINT
+
+log = logging.getLogger(__name__)
 
 DATA_FILE: Final = "data.mdb"
 LMDB_FORMAT: Final = 1
 """The format that LMDB 0.9 writes; 1.0 writes 3."""
 
 WALK_BYTES_MAX: Final = 128 * MIB
-"""The size up to which every file is walked. A PC takes 36 us per leaf page, 1 s for such a file of small entries."""
+"""The size up to which a file is read whole at each start. An SD card takes six seconds for it."""
+
+assert WALK_BYTES_MAX >= 2 * RECENT_BYTES, "a store that becomes large has its manifests already"
+
+VALUES_PER_BATCH: Final = 50_000
+"""The large values that are collected, and then read in the order of the file. They take 10 MB meanwhile."""
 
 _MAGIC: Final = 0xBEEFC0DE
 _META_FLAG: Final = 0x08
@@ -49,28 +52,53 @@ _DATABASE: Final = struct.Struct("<IHHQQQQQ")
 _MAGIC_AND_VERSION: Final = struct.Struct("<II")
 _HEADER_BYTES_OF_1_0: Final = 24
 _PAGE_BYTES_ALLOWED: Final = frozenset(1 << shift for shift in range(9, 17))
-_READ_BYTES: Final = 1 * MIB
-_walk: Callable[[str], list[str]] = lmdb.verify.verify
 
 
-_INTEGER_KEYS: Final = 0x08
-"""Flag of the database of free pages."""
+class CheckDepth(IntEnum):
+    """How much of a large file is checked. The numbers are stored in the lock's file."""
+
+    USUAL = 0
+    """Its size and its meta pages."""
+
+    RECENT = 1
+    """Also its tree, its free list, and the records of a store's recent commits."""
+
+    FULL = 2
+    """Every page in use, and every record of a store."""
 
 
-class MetaPage(Struct, frozen=True):
-    """The content of one of the two meta pages."""
+class CheckCancelled(Exception):
+    """The check's result is no longer needed."""
 
-    page_bytes: int
-    last_page: int
-    transaction: int
-    roots: tuple[int, int]
-    record_count: int
+
+class FileCheck(Struct):
+    """The depth of a check, and its progress in the present file. Another thread may watch and cancel it."""
+
+    depth: CheckDepth = CheckDepth.USUAL
+    file: str = ""
+    read_bytes: int = 0
+    total_bytes: int = 0
+    """An estimate."""
+
+    is_cancelled: bool = False
+
+    def begin(self, file: str, total_bytes: int) -> None:
+        self.file, self.read_bytes, self.total_bytes = file, 0, total_bytes
+
+    def count_read(self, size_bytes: int) -> None:
+        if self.is_cancelled:
+            raise CheckCancelled
+        self.read_bytes += size_bytes
+
+
+def is_large(file_bytes: int) -> bool:
+    return file_bytes > WALK_BYTES_MAX
 
 
 def empty_data_file(*, page_bytes: int, map_bytes: int) -> bytes:
     """Return the content of an empty data.mdb: its two meta pages, as LMDB would write them."""
     assert page_bytes in _PAGE_BYTES_ALLOWED, page_bytes
-    free_database = _DATABASE.pack(page_bytes, _INTEGER_KEYS, 0, 0, 0, 0, 0, NO_PAGE)
+    free_database = _DATABASE.pack(page_bytes, INTEGER_KEYS, 0, 0, 0, 0, 0, NO_PAGE)
     main_database = _DATABASE.pack(0, 0, 0, 0, 0, 0, 0, NO_PAGE)
     meta = _META.pack(_MAGIC, LMDB_FORMAT, 0, map_bytes, free_database, main_database, 1, 0)
     pages = [_PAGE_HEADER.pack(number, 0, _META_FLAG, 0) + meta for number in range(2)]
@@ -83,23 +111,78 @@ def page_bytes_of_file(path: Path) -> int:
         return parse_meta(file, 0, where=str(path), file_bytes=path.stat().st_size).page_bytes
 
 
-def check_data_file(directory: Path, *, is_suspect: bool = False) -> None:
-    """Check that directory/data.mdb can be mapped safely. A suspect file is walked at any size.
+def check_data_file(directory: Path, check: FileCheck | None = None, *, is_store: bool = False) -> None:
+    """Check that directory/data.mdb can be mapped safely. A journal's records are left to its recovery.
 
-    Raises CorruptData if not, and DataDirectoryRefused for a newer LMDB's file.
+    Raises CorruptData if not, DataDirectoryRefused for a newer version's file, and CheckCancelled.
     """
+    check = check or FileCheck()
     path = directory / DATA_FILE
     where = f"{directory.name}/{DATA_FILE}"
-    with file_errors(f"reading {path}"), open(path, "rb") as file:
-        file_bytes = file.seek(0, 2)
+    with file_errors(f"reading {path}"), open(path, "rb", buffering=0) as file:
+        file_bytes = file.seek(0, os.SEEK_END)
+        if is_large(file_bytes):
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        # This finds an unreadable meta page. A small file is quickest to read in one pass, before its walk.
+        first_bytes = min(file_bytes, 2 * max(_PAGE_BYTES_ALLOWED)) if is_large(file_bytes) else file_bytes
+        check.begin(where, first_bytes)
+        for offset in range(0, first_bytes, READ_BYTES_MAX):
+            size_bytes = min(READ_BYTES_MAX, first_bytes - offset)
+            check.count_read(len(read_exactly(file.fileno(), offset, size_bytes, where=where)))
         meta = read_metas(file, where=where, file_bytes=file_bytes)
-        if is_walked := is_suspect or file_bytes <= WALK_BYTES_MAX:
-            _read_whole(file, where=where)
-        expected_bytes = (meta.last_page + 1) * meta.page_bytes
-        if is_walked or file_bytes < expected_bytes:
-            _walk_tree(path, where=where)
-        if file_bytes < expected_bytes:
-            _check_reach(file, meta, where=where, file_bytes=file_bytes)
+        is_suspect = check.depth is not CheckDepth.USUAL
+        is_short = file_bytes < (meta.last_page + 1) * meta.page_bytes
+        reads_all = check.depth is CheckDepth.FULL or not is_large(file_bytes)
+        if not (is_suspect or is_short or reads_all):
+            return
+        recent = RecentRecords(meta.transaction) if is_store and is_suspect else None
+        check.total_bytes += _bytes_to_read(meta, reads_all=reads_all, reads_recent=recent is not None)
+        walk = TreeWalk(file.fileno(), meta, where=where, count_read=check.count_read)
+        walk.check_free_list()
+        _check_records(walk, recent, reads_all=reads_all)
+        # Both trees are complete, so such pages cost space and no record.
+        if leaked_count := walk.leaked_page_count():
+            log.warning("%s has pages that are neither used nor free count=%d", where, leaked_count)
+
+
+def _bytes_to_read(meta: MetaPage, *, reads_all: bool, reads_recent: bool) -> int:
+    tree_pages = sum(tree.branch_pages + tree.leaf_pages for tree in (meta.free, meta.main))
+    values_bytes = meta.main.overflow_pages * meta.page_bytes
+    if not reads_all:
+        values_bytes = min(values_bytes, RECENT_BYTES) if reads_recent else 0
+    return (tree_pages + meta.free.overflow_pages) * meta.page_bytes + values_bytes
+
+
+def _check_records(walk: TreeWalk, recent: RecentRecords | None, *, reads_all: bool) -> None:
+    """Walk the tree of records, and read all large values or the recent ones. `recent` verifies each that is read."""
+    batch: list[LargeValue] = []
+
+    def read_batch() -> None:
+        for key, record in walk.read_values(batch):
+            if recent is not None:
+                recent.verify(key, record)
+        batch.clear()
+
+    for leaf in walk.leaves():
+        if recent is not None:
+            _verify_leaf(walk, leaf, recent)
+        if reads_all:
+            batch += leaf.large
+        elif recent is not None:
+            batch += (value for value in leaf.large if value.key in recent)
+        if len(batch) >= VALUES_PER_BATCH:
+            read_batch()
+    read_batch()
+
+
+def _verify_leaf(walk: TreeWalk, leaf: Leaf, recent: RecentRecords) -> None:
+    """Take a leaf's manifests, and verify its inline records, which cost no further read."""
+    manifests = [(key, record) for key, record in leaf.inline if is_manifest(key)]
+    manifests += walk.read_values([value for value in leaf.large if is_manifest(value.key)])
+    for key, record in sorted(manifests):
+        recent.add_manifest(key, record)
+    for key, record in leaf.inline:
+        recent.verify(key, record)
 
 
 def read_metas(file: BinaryIO, *, where: str, file_bytes: int) -> MetaPage:
@@ -119,6 +202,8 @@ def read_metas(file: BinaryIO, *, where: str, file_bytes: int) -> MetaPage:
             f"meta pages are of commits {first.transaction} and {second.transaction}, one apart expected; "
             f"{REBUILD_HINT}",
         )
+    if (first.number, second.number) != (0, 1) or first.transaction % 2:
+        raise CorruptData(where, f"meta pages are not in their places; {REBUILD_HINT}")
     return max(first, second, key=lambda meta: meta.transaction)
 
 
@@ -131,7 +216,7 @@ def parse_meta(file: BinaryIO, offset: int, *, where: str, file_bytes: int) -> M
             where,
             f"cut short: {file_bytes} bytes do not hold the meta page at {offset}; {REBUILD_HINT}",
         )
-    flags = _PAGE_HEADER.unpack_from(content)[2]
+    number, _, flags, _ = _PAGE_HEADER.unpack_from(content)
     magic, version, _, _, free_database, main_database, last_page, transaction = _META.unpack_from(
         content, _PAGE_HEADER.size
     )
@@ -146,38 +231,5 @@ def parse_meta(file: BinaryIO, offset: int, *, where: str, file_bytes: int) -> M
         )
     if magic != _MAGIC or not flags & _META_FLAG or page_bytes not in _PAGE_BYTES_ALLOWED:
         raise CorruptData(where, f"no LMDB meta page at byte {offset}; {REBUILD_HINT}")
-    roots = (_root(free_database), _root(main_database))
-    record_count = _DATABASE.unpack(main_database)[-2]
-    return MetaPage(page_bytes, last_page, transaction, roots, record_count)
-
-
-def _root(database: bytes) -> int:
-    return int.from_bytes(database[-8:], "little")
-
-
-def _read_whole(file: BinaryIO, *, where: str) -> None:
-    """Read the whole file, so that an unreadable sector is an error here and not a SIGBUS in the map."""
-    file.seek(0)
-    try:
-        while file.read(_READ_BYTES):
-            pass
-    except OSError as error:
-        raise CorruptData(
-            where, f"unreadable near byte {file.tell()}: {error.strerror}; {REBUILD_HINT}"
-        ) from error
-
-
-def _walk_tree(path: Path, *, where: str) -> None:
-    try:
-        problems = _walk(str(path))
-    except lmdb.verify.VerifyError as error:
-        raise CorruptData(where, f"no LMDB file: {error}; {REBUILD_HINT}") from error
-    if problems:
-        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        raise CorruptData(where, f"damaged or cut short: {problems[0]}{more}; {REBUILD_HINT}")
-
-
-def _check_reach(file: BinaryIO, meta: MetaPage, *, where: str, file_bytes: int) -> None:
-    reach = reach_bytes(file, roots=meta.roots, page_bytes=meta.page_bytes)
-    if reach > file_bytes:
-        raise CorruptData(where, f"cut short: {file_bytes} bytes, its pages reach to {reach}; {REBUILD_HINT}")
+    free, main = (Database(*_DATABASE.unpack(database)) for database in (free_database, main_database))
+    return MetaPage(number, last_page, transaction, free, main)

@@ -41,7 +41,7 @@ from appliance.storage.lmdb_environment import (
     used_bytes,
     write_transaction,
 )
-from appliance.storage.lmdb_files import DATA_FILE
+from appliance.storage.lmdb_files import DATA_FILE, FileCheck
 from appliance.storage.lmdb_leaf_padding import NewestLeaf
 from appliance.storage.lmdb_page_size import open_with_usual_pages
 from appliance.storage.records import REBUILD_HINT
@@ -77,10 +77,10 @@ class LmdbJournal:
 
     @classmethod
     def open(
-        cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES, is_suspect: bool = False
+        cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES, check: FileCheck | None = None
     ) -> LmdbJournal:
         """Open a journal. Raises DataDirectoryRefused if there is none, CorruptData if its file is damaged."""
-        return cls(open_with_usual_pages(directory, map_bytes=map_bytes, is_suspect=is_suspect))
+        return cls(open_with_usual_pages(directory, map_bytes=map_bytes, check=check))
 
     def recover(self) -> RecoveredJournal:
         assert self._environment is not None, "the journal is closed"

@@ -25,20 +25,22 @@ from appliance.storage.lmdb_environment import (
     page_bytes_of,
     write_transaction,
 )
-from appliance.storage.lmdb_files import DATA_FILE
+from appliance.storage.lmdb_files import DATA_FILE, FileCheck
 
 _COPY_DIRECTORY: Final = "renewed"
 _TRANSACTION_RECORDS: Final = 1_000
 """The records that one transaction copies. It bounds the dirty pages in memory."""
 
 
-def open_with_usual_pages(directory: Path, *, map_bytes: int, is_suspect: bool = False) -> lmdb.Environment:
+def open_with_usual_pages(
+    directory: Path, *, map_bytes: int, check: FileCheck | None = None
+) -> lmdb.Environment:
     """Open an environment. If its pages are not PAGE_BYTES large, first replace it by a copy with such pages.
 
     If the copy fails, as on a full disk, the old file is used.
     """
     remove(directory / _COPY_DIRECTORY)
-    environment = open_environment(directory, map_bytes=map_bytes, is_suspect=is_suspect)
+    environment = open_environment(directory, map_bytes=map_bytes, check=check)
     if page_bytes_of(environment) == PAGE_BYTES:
         return environment
     # The old pages only cost speed and wear; `doctor` reports them.

@@ -1,10 +1,10 @@
-"""Has the kernel read exactly the pages that a scan of a few records will touch.
+"""Has the kernel read exactly the pages that a scan will touch.
 
-LMDB reads through a map, and for each missing page the kernel reads 128 KiB or more around it. That suits long scans.
-For records all over the file, most of it is waste. A page that is cached or on its way causes no such read.
+LMDB reads through a map, and for each missing page the kernel reads 128 KiB or more around it. Each checkpoint adds a
+few blocks to each series, so most of that is waste. A page that is cached or on its way causes no such read.
 
 Invariant: this is only advice. It follows the newest tree in the file, which need not be the reader's, and gives up at
-anything unexpected. Layout: see lmdb_extents.py. One thread at a time.
+anything unexpected. Layout: see lmdb_layout.py. One thread at a time.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from pathlib import Path
 from typing import Final
 
 from appliance.errors import CorruptData, DataDirectoryRefused
-from appliance.limits import KIB
-from appliance.storage.lmdb_extents import BIG_DATA, BRANCH, LEAF, NODE, PAGE_HEADER, PAGE_NUMBER
+from appliance.limits import KIB, MIB
 from appliance.storage.lmdb_files import read_metas
+from appliance.storage.lmdb_layout import BIG_DATA, BRANCH, DEPTH_MAX, LEAF, NODE, PAGE_HEADER, PAGE_NUMBER
 
-DEPTH_MAX: Final = 32
-"""LMDB's own limit."""
+AHEAD_PART: Final = 8
+AHEAD_BYTES_MAX: Final = MIB
+"""A scan requests an eighth as many records ahead as it has read. So a long one makes few large reads, and one that
+ends early has wasted little."""
 
 ADVICE_BYTES: Final = 128 * KIB
 """Linux cuts an advice down to the disk's read-ahead, which is this by default."""
@@ -38,11 +40,25 @@ class Prefetcher:
         self._path = path
         self._file: _File | None = None
 
-    def records_from(self, start: bytes) -> Iterator[None]:
-        """Request one more record at each step, beginning with the last one before the key `start`."""
+    def request_range(self, start: bytes, stop: bytes) -> Iterator[bytes]:
+        """Request some more records of [start, stop) at each step, and yield the key of the last one.
+
+        It includes the records just before and after the range, which a scan reads too.
+        """
         with suppress(OSError, ValueError, OverflowError, struct.error, CorruptData, DataDirectoryRefused):
-            self._file = self._file or _File(self._path)
-            yield from self._file.walk(self._file.root, start, 0)
+            file = self._file = self._file or _File(self._path)
+            batch: list[range] = []
+            batch_bytes = 0
+            for count, (key, extent) in enumerate(file.walk(file.root, start, 0)):
+                batch.append(extent)
+                batch_bytes += len(extent)
+                if key >= stop:
+                    break
+                if len(batch) > count // AHEAD_PART or batch_bytes >= AHEAD_BYTES_MAX:
+                    file.request(batch)
+                    batch, batch_bytes = [], 0
+                    yield key
+            file.request(batch)
 
     def close(self) -> None:
         if self._file is not None:
@@ -59,7 +75,8 @@ class _File:
         _, self.root = meta.roots
         self._last_at_depth: dict[int, bytes] = {}
 
-    def walk(self, number: int, start: bytes, depth: int) -> Iterator[None]:
+    def walk(self, number: int, start: bytes, depth: int) -> Iterator[tuple[bytes, range]]:
+        """Yield each key from the last before `start` on, with the bytes of the file that a large value has."""
         page = self._page(number, depth)
         own_number, _, flags, lower, _ = PAGE_HEADER.unpack_from(page)
         if (
@@ -77,10 +94,12 @@ class _File:
             if flags == BRANCH:
                 yield from self.walk(low | high << 16 | node_flags << 32, start, depth + 1)
                 continue
+            extent = range(0)
             if node_flags & BIG_DATA:
                 (value_page,) = PAGE_NUMBER.unpack_from(page, offset + NODE.size + key_bytes)
-                self._request(value_page * self._page_bytes, PAGE_HEADER.size + (low | high << 16))
-            yield
+                begin = value_page * self._page_bytes
+                extent = range(begin, begin + PAGE_HEADER.size + (low | high << 16))
+            yield _key_at(page, offset), extent
 
     def _page(self, number: int, depth: int) -> bytes:
         page = self._last_at_depth.get(depth, b"")
@@ -89,12 +108,18 @@ class _File:
             self._last_at_depth[depth] = page
         return page
 
-    def _request(self, begin: int, size_bytes: int) -> None:
-        end = begin + size_bytes
-        for offset in range(begin, end, ADVICE_BYTES):
-            os.posix_fadvise(
-                self._file.fileno(), offset, min(ADVICE_BYTES, end - offset), os.POSIX_FADV_WILLNEED
-            )
+    def request(self, extents: list[range]) -> None:
+        """Ask the kernel for these bytes of the file, with one read for values on adjacent pages."""
+        merged: list[range] = []
+        for extent in filter(None, extents):
+            if merged and 0 <= extent.start - merged[-1].stop < self._page_bytes:
+                merged[-1] = range(merged[-1].start, extent.stop)
+            else:
+                merged.append(extent)
+        for extent in merged:
+            for offset in extent[::ADVICE_BYTES]:
+                size_bytes = min(ADVICE_BYTES, extent.stop - offset)
+                os.posix_fadvise(self._file.fileno(), offset, size_bytes, os.POSIX_FADV_WILLNEED)
 
 
 def _key_at(page: bytes, offset: int) -> bytes:

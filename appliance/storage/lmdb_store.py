@@ -14,6 +14,7 @@ import re
 import struct
 import weakref
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final, Self, TypeAlias
@@ -36,13 +37,16 @@ from appliance.storage.lmdb_environment import (
     used_bytes,
     write_transaction,
 )
-from appliance.storage.lmdb_files import DATA_FILE, check_data_file
+from appliance.storage.lmdb_files import DATA_FILE, CheckDepth, FileCheck, check_data_file
 from appliance.storage.lmdb_maps import is_nearly_full
 from appliance.storage.lmdb_prefetch import Prefetcher
-from appliance.storage.records import REBUILD_HINT, decode_record, encode_record, sound_payload
+from appliance.storage.recent_commits import Manifest
+from appliance.storage.records import REBUILD_HINT, decode_record, sound_payload
 from appliance.storage.store import (
+    ABOVE_ALL_KEYS,
     DERIVED_TABLES,
     TABLE_BYTES,
+    TABLE_NAMES,
     Record,
     StoreBatch,
     StorePages,
@@ -63,7 +67,6 @@ POSITION_KEY: Final = b"\0position"
 """The key of the position record. No table has byte 0. Payload >QQ: index, term."""
 
 _POSITION: Final = struct.Struct(">QQ")
-_TABLE_NAMES: Final = {table_byte: table for table, table_byte in TABLE_BYTES.items()}
 _STORE_NAME: Final = re.compile(r"store\.([1-9][0-9]{0,17})")
 _Transaction: TypeAlias = "lmdb.Transaction[memoryview]"
 
@@ -120,17 +123,21 @@ class LmdbStore:
         return cls(parent, number=1, environment=environment, map_bytes=map_bytes)
 
     @classmethod
-    def open(cls, parent: Path, *, map_bytes: int = STORE_MAP_BYTES, is_suspect: bool = False) -> LmdbStore:
+    def open(
+        cls, parent: Path, *, map_bytes: int = STORE_MAP_BYTES, check: FileCheck | None = None
+    ) -> LmdbStore:
         """Open the store. Raises DataDirectoryRefused if there is none, CorruptData if its file is damaged."""
         number = _read_current(parent)
-        environment = open_environment(_directory(parent, number), map_bytes=map_bytes, is_suspect=is_suspect)
+        environment = open_environment(
+            _directory(parent, number), map_bytes=map_bytes, check=check, is_store=True
+        )
         # Not earlier: CURRENT has no checksum, so only a store that opens proves the others needless.
         _remove_others(parent, number)
         return cls(parent, number=number, environment=environment, map_bytes=map_bytes)
 
     def check_file(self) -> None:
-        """Walk the file's tree, whatever its size. Nothing may write meanwhile. Raises CorruptData."""
-        check_data_file(_directory(self._parent, self._number), is_suspect=True)
+        """Check the whole file, whatever its size. Nothing may write meanwhile. Raises CorruptData."""
+        check_data_file(_directory(self._parent, self._number), FileCheck(CheckDepth.FULL), is_store=True)
 
     def checkpoint(self) -> Position:
         with lmdb_errors("store"), self._opened().begin(buffers=True) as transaction:
@@ -143,16 +150,15 @@ class LmdbStore:
         self._has_failed = True
         environment = self._opened()
         writes = ThreadWrites()
-        with lmdb_errors("store commit"), write_transaction(environment, writes) as transaction:
+        with _writing(environment, "store commit", writes) as (transaction, manifest):
             for table, prefix in batch.delete_prefixes:
                 _delete_prefix(transaction, full_key(table, prefix))
             for table, key in batch.deletes:
                 transaction.delete(full_key(table, key))
-            written: set[bytes] = set()
             for table, key, value in batch.puts:
-                _put(transaction, full_key(table, key), value, written)
+                manifest.put(full_key(table, key), value)
                 writes.size_bytes += len(value)
-            transaction.put(POSITION_KEY, _encode_position(batch.position))
+            manifest.put(POSITION_KEY, _encode_position(batch.position))
         self._free_pages.committed(environment, writes.size_bytes)
         self._has_failed = False
 
@@ -230,13 +236,16 @@ class LmdbReader:
                 yield stored[1:], payload
 
     def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
-        requests = self._prefetcher.records_from(TABLE_BYTES[table] + start)
-        # A scan also reads the records before and after its range.
-        next(requests, None)
-        next(requests, None)
-        for item in self.scan(table, start, stop):
-            next(requests, None)
-            yield item
+        table_byte = TABLE_BYTES[table]
+        requests = self._prefetcher.request_range(table_byte + start, table_byte + stop)
+        requested = b""
+        while requested < table_byte + start:
+            requested = next(requests, ABOVE_ALL_KEYS)
+        for key, value in self.scan(table, start, stop):
+            # It goes by keys, because the prefetcher's tree may have other records than the reader's.
+            while requested <= table_byte + key:
+                requested = next(requests, ABOVE_ALL_KEYS)
+            yield key, value
 
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         table_byte = TABLE_BYTES[table]
@@ -271,7 +280,7 @@ class LmdbReader:
         stored = bytes(cursor.key())
         if stored in self._sound_neighbours:
             return
-        table = _TABLE_NAMES.get(stored[:1], stored[:1].hex())
+        table = TABLE_NAMES.get(stored[:1], stored[:1].hex())
         # Damage in a derived table is no concern of another, unless the record is sound as one of that other.
         is_derived = table in DERIVED_TABLES and stored[:1] != table_byte
         if not is_derived or sound_payload(table_byte + stored[1:], cursor.value()) is not None:
@@ -319,8 +328,8 @@ class LmdbInstaller:
 
     def finish(self) -> LmdbStore:
         environment = self._with_room()
-        with lmdb_errors("store install"), write_transaction(environment) as transaction:
-            transaction.put(POSITION_KEY, _encode_position(self._position))
+        with _writing(environment, "store install") as (_, manifest):
+            manifest.put(POSITION_KEY, _encode_position(self._position))
         _write_current(self._parent, self._number)
         self._environment = None
         _remove_others(self._parent, self._number)
@@ -349,33 +358,28 @@ class LmdbInstaller:
     def _add_some(self, records: Iterator[Record]) -> bool:
         """Write records in one transaction, up to INSTALL_TRANSACTION_BYTES. Return False if the iterator has ended."""
         environment = self._with_room()
-        written: set[bytes] = set()
         size_bytes = 0
-        with lmdb_errors("store install"), write_transaction(environment) as transaction:
+        with _writing(environment, "store install") as (_, manifest):
             for table, key, value in records:
                 stored = full_key(table, key)
                 # Appending fills the pages; inserting would leave them half empty.
-                if stored > self._last_key:
-                    transaction.put(stored, encode_record(stored, value), append=True)
-                    self._last_key = stored
-                    written.add(stored)
-                else:
-                    _put(transaction, stored, value, written)
+                manifest.put(stored, value, append=stored > self._last_key)
+                self._last_key = max(self._last_key, stored)
                 size_bytes += len(stored) + len(value)
                 if size_bytes >= INSTALL_TRANSACTION_BYTES:
                     return True
         return False
 
 
-def _put(transaction: _Transaction, stored: bytes, value: bytes, written: set[bytes]) -> None:
-    """Write a record with its checksum. If `written`, the keys of this transaction, has its key, delete that first.
-
-    Otherwise py-lmdb's verifier would report damage: see lmdb_files.py.
-    """
-    if stored in written:
-        transaction.delete(stored)
-    written.add(stored)
-    transaction.put(stored, encode_record(stored, value))
+@contextmanager
+def _writing(
+    environment: lmdb.Environment, where: str, writes: ThreadWrites | None = None
+) -> Iterator[tuple[_Transaction, Manifest]]:
+    """Yield a write transaction and the manifest through which it puts records, and commit both."""
+    with lmdb_errors(where), write_transaction(environment, writes) as transaction:
+        manifest = Manifest(transaction)
+        yield transaction, manifest
+        manifest.store(file_bytes=allocated_bytes(environment))
 
 
 def _delete_prefix(transaction: _Transaction, prefix: bytes) -> None:
@@ -388,7 +392,7 @@ def _delete_prefix(transaction: _Transaction, prefix: bytes) -> None:
 
 
 def _encode_position(position: Position) -> bytes:
-    return encode_record(POSITION_KEY, _POSITION.pack(position.index, position.term))
+    return _POSITION.pack(position.index, position.term)
 
 
 def _position(transaction: _Transaction) -> Position:

@@ -21,6 +21,7 @@ from typing import Final
 from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import KIB
 from appliance.storage.files import file_errors, temporary_of, write_file
+from appliance.storage.lmdb_files import FileCheck
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES, LmdbJournal
 from appliance.storage.records import REBUILD_HINT
 from appliance.storage.ring_journal import RingJournal
@@ -44,11 +45,11 @@ def open_journal(
     directory: Path,
     *,
     map_bytes: int = JOURNAL_MAP_BYTES,
-    is_suspect: bool = False,
+    check: FileCheck | None = None,
     raise_directory_format: Callable[[], None],
 ) -> RingJournal:
     """Open a node's journal with its ring. Raises DataDirectoryRefused or CorruptData."""
-    backing = LmdbJournal.open(directory, map_bytes=map_bytes, is_suspect=is_suspect)
+    backing = LmdbJournal.open(directory, map_bytes=map_bytes, check=check)
     try:
         return RingJournal(backing, RingFile(directory / RING_FILE, raise_directory_format))
     except BaseException:

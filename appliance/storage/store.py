@@ -51,7 +51,10 @@ DERIVED_TABLES: Final = frozenset({"summaries"})
 KEY_BYTES_MAX: Final = 510
 """The longest key. LMDB's limit is 511, and one byte names the table."""
 
+ABOVE_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_MAX + 2)
+
 TABLE_BYTES: Final = {table: bytes([number]) for number, table in enumerate(TABLES, start=1)}
+TABLE_NAMES: Final = {table_byte: table for table, table_byte in TABLE_BYTES.items()}
 
 Record = tuple[str, bytes, bytes]
 """A record: (table, key, value)."""
@@ -101,7 +104,7 @@ class StoreReader(Protocol):
         """Yield verified (key, value) with start <= key < stop in byte order. With stop None, scan to the end."""
 
     def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Do as `scan`, for records that are few or lie far apart. The disk reads nothing around them."""
+        """Do as `scan`, for records that are seldom cached. The disk reads nothing around them."""
 
     def keys(self, table: str, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         """Yield the keys of `scan`. The values are neither read nor verified."""
@@ -173,7 +176,7 @@ def all_records(reader: StoreReader) -> Iterator[Record]:
     """Yield the records of `StoreReader.records`. A derived table ends at its first damaged record."""
     for table in TABLES:
         try:
-            for key, value in reader.scan(table):
+            for key, value in reader.scan_scattered(table, b"", ABOVE_ALL_KEYS):
                 yield table, key, value
         except CorruptData:
             if table not in DERIVED_TABLES:

@@ -19,7 +19,6 @@ from appliance.storage.directory import (
     CURRENT_FILE,
     IDENTITY_FILE,
     JOURNAL_DIRECTORY,
-    LOCK_FILE,
     DataDirectory,
     StorageOptions,
     discard,
@@ -28,6 +27,7 @@ from appliance.storage.directory import (
 )
 from appliance.storage.files import remove, write_file
 from appliance.storage.identity import encode_identity
+from appliance.storage.replacement import LOCK_FILE
 from appliance.storage.store import StoreBatch
 
 OPTIONS = StorageOptions(journal_map_bytes=16 << 20, store_map_bytes=16 << 20)

@@ -1,15 +1,12 @@
 """The small files of a data directory, the space that is reserved, and the readers over a store."""
 
 import errno
-import io
 import os
 import random
 import shutil
 from contextlib import closing, nullcontext
 from types import SimpleNamespace
-from unittest.mock import Mock
 
-import lmdb.verify
 import pytest
 from msgspec.structs import replace
 
@@ -37,6 +34,7 @@ from appliance.storage.store import StoreBatch
 from appliance.storage.wear import WRITTEN, WriteCount
 from tests.storage.memory import MemoryDisk, MemoryStore
 from tests.storage.open_files import open_files
+from tests.storage.test_start_check import make_unreadable
 
 KIB = 1_024
 MEMBER = Member(1, "pi", 1, "pi:1")
@@ -93,7 +91,9 @@ def test_the_journal_reserves_a_mebibyte_more_than_it_needs(tmp_path, monkeypatc
 def test_the_lock_names_its_holder_if_it_can(tmp_path, content):
     (tmp_path / "LOCK").write_bytes(content)
     with kept_from_others(tmp_path):
-        assert (tmp_path / "LOCK").read_text() == f"{os.getpid()}\n"
+        assert (tmp_path / "LOCK").read_text().startswith(f"{os.getpid()}\n")
+        with pytest.raises(DataDirectoryRefused, match=f"in use by process {os.getpid()};"):
+            discard(tmp_path)
         (tmp_path / "LOCK").write_bytes(b"")
         with pytest.raises(DataDirectoryRefused, match="in use by process unknown;"):
             discard(tmp_path)
@@ -319,37 +319,23 @@ def test_a_ring_needs_8_mib_of_free_space_and_its_lack_is_logged_once(
     assert caplog.text.count("small writes wear the card more") == (not is_made)
 
 
-@pytest.mark.parametrize(
-    ("problems", "words"),
-    [
-        ([["one"]], "damaged or cut short: one; "),
-        ([["one", "two"]], r"damaged or cut short: one \(and 1 more\); "),
-        (lmdb.verify.VerifyError("odd"), "no LMDB file: odd"),
-    ],
-)
-def test_a_file_is_walked_up_to_its_limit_and_refused_with_its_first_problem(
-    tmp_path, monkeypatch, problems, words
-):
-    LmdbJournal.create(tmp_path / "journal").close()
-    monkeypatch.setattr(lmdb_files, "_walk", Mock(side_effect=problems))
-    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 8 * KIB - 1)
+def test_a_file_is_walked_at_each_start_up_to_its_limit(tmp_path, monkeypatch):
+    with closing(LmdbJournal.create(tmp_path / "journal")) as journal:
+        journal.begin_boot()
+    file = tmp_path / "journal/data.mdb"
+    file.write_bytes(file.read_bytes()[: 8 * KIB] + bytes(4 * KIB))
+    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 12 * KIB - 1)
     lmdb_files.check_data_file(tmp_path / "journal")
-    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 8 * KIB)
-    with pytest.raises(CorruptData, match=words):
+    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 12 * KIB)
+    with pytest.raises(CorruptData, match="damaged or cut short: page 2 has a wrong header; "):
         lmdb_files.check_data_file(tmp_path / "journal")
 
 
-def test_an_unreadable_sector_is_found_before_its_file_is_mapped(tmp_path, monkeypatch):
-    class Card(io.FileIO):
-        def read(self, size):
-            if self.tell() + size > 4 * KIB + 512:
-                raise OSError(errno.EIO, "bad sector")
-            return super().read(size)
-
+@pytest.mark.parametrize("walk_bytes_max", [0, 8 * KIB])
+def test_an_unreadable_sector_is_found_before_its_file_is_mapped(tmp_path, monkeypatch, walk_bytes_max):
     LmdbJournal.create(tmp_path / "journal").close()
-    monkeypatch.setattr(lmdb_files, "open", Card, raising=False)
-    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 8 * KIB)
-    monkeypatch.setattr(lmdb_files, "_READ_BYTES", KIB)
+    make_unreadable(monkeypatch, 4 * KIB)
+    monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", walk_bytes_max)
     with pytest.raises(CorruptData, match="unreadable near byte 4096: bad sector"):
         LmdbJournal.open(tmp_path / "journal")
 

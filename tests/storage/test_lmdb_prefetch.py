@@ -49,6 +49,28 @@ def test_the_records_of_a_range_and_its_two_neighbours_are_requested(reader, mon
         assert len(requested) < sum(map(len, touched)) + 100
 
 
+@pytest.mark.parametrize("added_count", [0, 100])
+def test_a_backup_requests_each_record_once_and_in_time_with_few_reads(
+    tmp_path, monkeypatch, added_count
+) -> None:
+    requests = []
+    monkeypatch.setattr(
+        os, "posix_fadvise", lambda file, offset, size, _: requests.append(os.pread(file, size, offset))
+    )
+    with closing(LmdbStore.create(tmp_path)) as store:
+        store.commit(
+            StoreBatch(Position(1, 1), [("blocks", bytes([1, n]), value) for n, value in enumerate(VALUES)])
+        )
+        with store.snapshot() as reader:
+            store.commit(
+                StoreBatch(Position(2, 1), [("blocks", bytes([0, n]), b"") for n in range(added_count)])
+            )
+            for _, _, value in reader.records():
+                assert any(value[:100] in requested for requested in requests)
+    assert sum(VALUES[70] in requested for requested in requests) == 1
+    assert len(requests) < len(VALUES) / 2
+
+
 def test_a_reader_goes_on_after_a_snapshot_has_removed_its_file(reader, tmp_path) -> None:
     (tmp_path / "store.1" / "data.mdb").unlink()
     assert list(reader.scan_scattered("blocks", key(7), key(8))) == [(key(7), VALUES[7])]
@@ -69,5 +91,5 @@ def test_pages_with_other_content_end_the_requests_quietly(tmp_path, monkeypatch
     counts = set()
     for _ in range(100):
         with closing(Prefetcher(tmp_path / "store.1" / "data.mdb")) as prefetcher:
-            counts.add(len(list(prefetcher.records_from(b""))))
+            counts.add(len(list(prefetcher.request_range(b"", b"\xff"))))
     assert min(counts) == 0 < max(counts)

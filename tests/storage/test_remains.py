@@ -10,7 +10,6 @@ from appliance.errors import CorruptData, DataDirectoryRefused, WrittenByNewer
 from appliance.model import HardState, Position
 from appliance.storage.batch import Append, SetHardState, TrimTo, TruncateFrom
 from appliance.storage.lmdb_environment import create_environment, open_environment
-from appliance.storage.lmdb_extents import reach_bytes
 from appliance.storage.lmdb_files import check_data_file, parse_meta
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_store import LmdbStore
@@ -51,15 +50,14 @@ def found_in(path):
 
 
 @pytest.mark.parametrize("value_bytes", [100, PAGE - 21, PAGE - 20, 20 * PAGE])
-def test_a_files_reach_is_the_end_of_its_last_page(tmp_path, value_bytes):
+def test_a_file_must_reach_to_the_end_of_its_last_page(tmp_path, value_bytes):
     """A page's header and a record's envelope take 21 bytes."""
     path = environment_with(tmp_path / "e", dict.fromkeys(KEYS, bytes(100)) | {b"z": bytes(value_bytes)})
-    size_bytes = -(-path.stat().st_size // PAGE) * PAGE
-    with path.open("rb") as file:
-        roots = parse_meta(file, PAGE, where="", file_bytes=0).roots
-        assert reach_bytes(file, roots=roots, page_bytes=PAGE) == size_bytes
-        os.truncate(path, 2 * PAGE)
-        assert reach_bytes(file, roots=roots, page_bytes=PAGE) == (roots[1] + 1) * PAGE
+    check_data_file(path.parent)
+    for size_bytes in (path.stat().st_size - 1, 2 * PAGE):
+        os.truncate(path, size_bytes)
+        with pytest.raises(CorruptData, match="cut short"):
+            check_data_file(path.parent)
     assert found_in(path) == ([], [ALL_KEYS])
 
 

@@ -46,6 +46,7 @@ NON_PARTICIPATING_ROLES: Final = (
     cluster_pb2.ROLE_FOUNDING,
     cluster_pb2.ROLE_JOINING,
     cluster_pb2.ROLE_REMOVED,
+    cluster_pb2.ROLE_STARTING,
     cluster_pb2.ROLE_QUARANTINED,
 )
 

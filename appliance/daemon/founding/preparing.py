@@ -20,6 +20,7 @@ from appliance.security.cluster_secret import is_from_secret, load_authority
 from appliance.security.keyring import Authority, Keyring
 from appliance.storage.directory import DataDirectory, discard, stored_identity, stored_name
 from appliance.storage.identity import Identity
+from appliance.storage.lmdb_files import CheckDepth
 from appliance.util.shell import shell_command
 
 log = logging.getLogger(__name__)
@@ -38,7 +39,7 @@ def give_up_if_expendable(config: Config, machine_id: str) -> None:
     """
     if not stored_name(config.data):
         return
-    with DataDirectory.open_as_found(config.data) as directory:
+    with DataDirectory.open_as_found(config.data, depth_min=CheckDepth.RECENT) as directory:
         identity = directory.identity
         is_moved = identity.machine != machine_id
         if identity.cluster_id:

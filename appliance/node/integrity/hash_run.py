@@ -11,7 +11,7 @@ from typing import Self
 
 from appliance.model import Position
 from appliance.state import PreparedHash, StateMachine
-from appliance.storage.store import Record, StoreReader
+from appliance.storage.store import ABOVE_ALL_KEYS, Record, StoreReader
 
 
 class HashAbandoned(Exception):
@@ -56,7 +56,7 @@ class HashRun:
 
 
 class _StoppableReader:
-    """A StoreReader that raises HashAbandoned after it was stopped."""
+    """A StoreReader that raises HashAbandoned after it was stopped. Its scans are those for a cold store."""
 
     def __init__(self, reader: StoreReader) -> None:
         self._reader = reader
@@ -74,7 +74,7 @@ class _StoppableReader:
         self, table: str, start: bytes = b"", stop: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
         self._check()
-        for item in self._reader.scan(table, start, stop):
+        for item in self._reader.scan_scattered(table, start, ABOVE_ALL_KEYS if stop is None else stop):
             yield item
             self._check()
 

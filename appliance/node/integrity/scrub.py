@@ -8,7 +8,7 @@ Invariant: the pool reads one slice at a time, at scrub_bytes_per_second on aver
 own. Checkpoints store its progress and the time of its last end (record `scrub` of meta, for this member only), so
 that a restart repeats at most the work since the last checkpoint. Loop thread.
 
-    meta 'scrub': format 1, >QqB member id, ended (wall ns), running; >H table; key from which to go on
+    meta 'scrub': format 1, >QqB member id, ended (wall ns), passes to finish; >H table; key from which to go on
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from appliance.model import MemberId
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import SLACK_NS
 from appliance.storage.journal import NodeJournal
-from appliance.storage.store import TABLES, Record, StoreReader
+from appliance.storage.store import ABOVE_ALL_KEYS, TABLES, Record, StoreReader
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.compaction.summarize import check_summaries
 from appliance.tsdb.format.texts import decode_texts
@@ -38,6 +38,9 @@ SLICE_ROWS: Final = 256
 SCRUB_KEY: Final = b"scrub"
 WALL_CLOCK_POLL_NS: Final = 60 * SECOND_NS
 """The period of the check whether a scrub is due. That depends on the wall clock, which may be set at any time."""
+
+AFTER_CRASH_DELAY_NS: Final = 60 * SECOND_NS
+"""The time in which the replay of the log and the sensors' backlogs have the disk for themselves."""
 
 _FORMAT: Final = b"\x01"
 _RECORD: Final = struct.Struct(">QqBH")
@@ -83,6 +86,9 @@ class Scrub:
         self._member = member
         self._journal = journal
         self._cursor: Cursor | None = None
+        self._is_repeat_due = False
+        """Whether another pass follows the running one, which had begun before a crash."""
+
         self._due_ns = node.clock.monotonic_ns()
         self._is_reading = False
         self._read_bytes = 0
@@ -93,6 +99,17 @@ class Scrub:
         with node.store.snapshot() as reader:
             self._restore(reader.get("meta", SCRUB_KEY))
 
+    def follow_crash(self) -> None:
+        """Check everything soon, because the start has verified only the newest records.
+
+        A running pass goes on first. Otherwise a node that loses power each night would never reach the end.
+        """
+        if self._node.options.scrub_interval_ns:
+            self._is_repeat_due = self._cursor not in (None, Cursor())
+            self._cursor = self._cursor or Cursor()
+            self._due_ns = self._node.clock.monotonic_ns() + AFTER_CRASH_DELAY_NS
+            self._job.wake()
+
     def percent(self, used_bytes: int) -> int:
         """Return the approximate progress of the running scrub. 0 if none is running."""
         if self._cursor is None:
@@ -102,8 +119,9 @@ class Scrub:
     def record(self) -> Record:
         """Return the progress of the scrub as a record for a checkpoint."""
         cursor = self._cursor or Cursor()
+        pass_count = int(self._cursor is not None) + int(self._is_repeat_due)
         fields = _RECORD.pack(
-            self._member, self.ended_wall_ns, self._cursor is not None, _BY_STORED_NUMBER.index(cursor.table)
+            self._member, self.ended_wall_ns, pass_count, _BY_STORED_NUMBER.index(cursor.table)
         )
         return "meta", SCRUB_KEY, _FORMAT + fields + cursor.key
 
@@ -163,16 +181,21 @@ class Scrub:
             self._node.events.record(
                 "scrubbed", self._node.log.term, self._node.log.last_index, read_bytes=self._read_bytes
             )
+            if self._is_repeat_due:
+                self._is_repeat_due = False
+                self._cursor = Cursor()
+                self._read_bytes = 0
 
     def _restore(self, record: bytes | None) -> None:
         """Restore the progress. A record of another member came with a snapshot or a backup, and is ignored."""
         if record is None or record[:1] != _FORMAT or len(record) < 1 + _RECORD.size:
             return
-        member, ended_wall_ns, is_running, table = _RECORD.unpack_from(record, 1)
+        member, ended_wall_ns, pass_count, table = _RECORD.unpack_from(record, 1)
         if member == self._member and table <= _JOURNAL:
             self.ended_wall_ns = ended_wall_ns
+            self._is_repeat_due = pass_count > 1
             self._cursor = (
-                Cursor(_BY_STORED_NUMBER[table], record[1 + _RECORD.size :]) if is_running else None
+                Cursor(_BY_STORED_NUMBER[table], record[1 + _RECORD.size :]) if pass_count else None
             )
 
 
@@ -243,5 +266,5 @@ def _records(reader: StoreReader, cursor: Cursor) -> Iterator[Record]:
     """Yield the records from the cursor on, up to the summaries or the journal."""
     for number in range(cursor.table, _SUMMARIES if cursor.table < _SUMMARIES else _JOURNAL):
         start = cursor.key if number == cursor.table else b""
-        for key, record in reader.scan(TABLES[number], start):
+        for key, record in reader.scan_scattered(TABLES[number], start, ABOVE_ALL_KEYS):
             yield TABLES[number], key, record

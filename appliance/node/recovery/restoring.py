@@ -105,7 +105,7 @@ def restore(
     owner = owner_of(path)
     building = path / BUILDING
     ensure_directory(path)
-    with kept_from_others(path):
+    with kept_from_others(path) as lock:
         give(path / LOCK_FILE, owner)
         finish_replacement(path)
         remove(building)
@@ -126,6 +126,8 @@ def restore(
             shutil.rmtree(building if owner else path, ignore_errors=True)
             raise
         finish_replacement(path)
+        # The new files were read back, however the node of the old ones has ended.
+        lock.clear()
     return restored
 
 

@@ -21,8 +21,17 @@ from typing import Final, NamedTuple
 
 from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.limits import KIB, MIB, PAGE_BYTES
-from appliance.storage.lmdb_extents import BIG_DATA, BRANCH, LEAF, NO_PAGE, NODE, PAGE_HEADER, PAGE_NUMBER
-from appliance.storage.lmdb_files import MetaPage, parse_meta
+from appliance.storage.lmdb_files import parse_meta
+from appliance.storage.lmdb_layout import (
+    BIG_DATA,
+    BRANCH,
+    LEAF,
+    NO_PAGE,
+    NODE,
+    PAGE_HEADER,
+    PAGE_NUMBER,
+    MetaPage,
+)
 from appliance.storage.records import HEADER, decode_record
 from appliance.storage.remains.index import Location, RecordIndex, VersionIndex
 from appliance.storage.remains.page_set import PageSet

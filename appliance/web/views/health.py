@@ -15,7 +15,7 @@ from appliance.node.standby import AnyNode
 def unready_reason(node: AnyNode) -> str:
     """Return why writes through this node are refused at present, or an empty string if they are accepted."""
     status = node.status()
-    if status.role in (Role.QUARANTINED, Role.FOUNDING, Role.REMOVED):
+    if status.role in (Role.QUARANTINED, Role.FOUNDING, Role.REMOVED, Role.STARTING):
         return f"this node is {status.role.value}: {'; '.join(status.alarms)}"
     if not node.has_quorum():
         return "no majority has confirmed a leader within two election timeouts"

@@ -120,8 +120,8 @@ def test_a_large_file_is_walked_after_an_unclean_end_until_it_passes(tmp_path, m
         file.seek(file.read().index(value_of(40)) // 4_096 * 4_096)
         file.write(bytes(4_096))
     with open_directory(tmp_path) as directory:
-        shutil.copytree(directory.path, tmp_path / "crashed/data")
         assert getattr(directory, part)
+        shutil.copytree(directory.path, tmp_path / "crashed/data")
     for _ in range(2):
         with open_directory(tmp_path / "crashed") as directory, pytest.raises(CorruptData, match="damaged"):
             getattr(directory, part)
@@ -133,7 +133,7 @@ def test_a_look_at_the_identity_neither_causes_nor_spares_a_walk(tmp_path, monke
     if has_crashed:
         (tmp_path / "data/LOCK").write_text("7\n")
     monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 0)
-    monkeypatch.setattr(lmdb_files, "_walk_tree", walk := Mock())
+    monkeypatch.setattr(lmdb_files, "TreeWalk", walk := Mock(wraps=lmdb_files.TreeWalk))
     DataDirectory.open_as_found(tmp_path / "data").close()
     with open_directory(tmp_path) as directory:
         assert directory.store.checkpoint().index == LAST

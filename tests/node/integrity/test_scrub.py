@@ -217,3 +217,24 @@ def test_a_flipped_byte_in_the_last_page_of_the_ring_is_found(tmp_path: Path) ->
         scrub_all(store, journal)
     store.close()
     journal.close()
+
+
+@pytest.mark.parametrize(
+    ("interval_ns", "is_running", "passes"), [(10**15, False, 1), (10**15, True, 2), (0, False, 0)]
+)
+def test_a_whole_scrub_follows_a_crash_also_across_a_restart(interval_ns, is_running, passes) -> None:
+    with cluster(size=1, options=NodeOptions(scrub_interval_ns=interval_ns)) as made:
+        core = made.elect().core
+        made.run_for(5_000)
+        scrubs = core.events.counts["scrubbed"]
+        idle = core.scrub.record()[2]
+        if is_running:
+            core.scrub._cursor = scrub.Cursor(TABLES.index("blocks"))
+        core.scrub.follow_crash()
+        stored = core.scrub.record()[2]
+        core.scrub._restore(idle)
+        core.scrub._restore(stored)
+        made.run_for(55_000)
+        assert core.events.counts["scrubbed"] == scrubs
+        made.run_for(30_000)
+        assert core.events.counts["scrubbed"] == scrubs + passes

@@ -12,7 +12,7 @@ import pytest
 
 from appliance.cli.cluster.salvage import describe_losses
 from appliance.limits import PAGE_BYTES
-from appliance.storage.lmdb_extents import BRANCH, LEAF, NODE, PAGE_HEADER
+from appliance.storage.lmdb_layout import BRANCH, LEAF, NODE, PAGE_HEADER
 from appliance.storage.remains.lmdb_pages import LmdbPages
 from appliance.storage.store import TABLE_BYTES
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR

@@ -17,6 +17,7 @@ import uvloop
 from appliance.cli.machine import serve as _  # noqa: F401 - loads what the command loads
 from appliance.config.load import load
 from appliance.daemon import serve
+from appliance.storage import lmdb_files, lock, recent_commits
 
 DISK = "/dev/vdb"
 DATA = "/var/lib/raftberry"
@@ -41,6 +42,12 @@ def main() -> None:
     if libc.mount(DISK.encode(), DATA.encode(), b"ext4", 0, b"data=ordered") != 0:
         print(f"GUEST mount failed: {os.strerror(ctypes.get_errno())}", flush=True)
         time.sleep(1_000)
+    # The saved memory has one boot id for all power-ups.
+    lock.boot_id = lambda: words[2][:32]
+    # The small files get the check of large ones, with manifests of their last few commits.
+    lmdb_files.WALK_BYTES_MAX = 0
+    recent_commits.RECENT_BYTES = 32 << 10
+    recent_commits.COMMIT_WEIGHT_BYTES_MIN = 4 << 10
     environment = dict(word.split("=", 1) for word in words[3:])
     read = partial(load, path=None, environment=environment, flags={})
     try:

@@ -47,7 +47,7 @@ const GRAPHS = [
  * Return whether a node reports figures. One that takes no part sends zeros, which would look like lost readings.
  * @param {ObservedStatus} status
  */
-const hasFigures = (status) => !["founding", "joining", "quarantined", "removed"].includes(status.role);
+const hasFigures = (status) => !["founding", "joining", "quarantined", "removed", "starting"].includes(status.role);
 
 export default function ClusterPage() {
   useLive();

@@ -31,6 +31,9 @@ export function clusterLine(live) {
     const text = `${live.own} takes no part, and stores nothing. Tap to see what to do.`;
     return { text, look: "bad", link: "#/cluster" };
   }
+  if (own.role === "starting") {
+    return { text: `${live.own} is checking its data. Tap to see how far it is.`, look: "warn", link: "#/cluster" };
+  }
   const moved = own.problems?.find(({ code }) => code === "moved_cards");
   if (moved) return { text: `No majority: ${fateOfReadings(own)} The ${moved.text}.`, look: "bad" };
   const { voters, copies } = rolesOf(live);

@@ -1,0 +1,94 @@
+"""Checks large files after a crash in a thread, while the ports, the log and systemd say how far that is.
+
+Invariant: the node neither votes nor reports readiness meanwhile. Called by serve.py; loop thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from appliance.daemon.assembly import Serving
+from appliance.daemon.background import background_task
+from appliance.daemon.lifecycle import Lifecycle
+from appliance.daemon.standing_by import stand_by_during
+from appliance.host.notify import Notifier
+from appliance.host.start_timeout import EXTENSION_US
+from appliance.limits import MIB
+from appliance.model import Role
+from appliance.storage.directory import DataDirectory
+from appliance.storage.lmdb_files import CheckCancelled, CheckDepth, FileCheck
+
+log = logging.getLogger(__name__)
+
+REPORT_PERIOD_S: Final = 1.0
+LOG_PERIOD_S: Final = 10.0
+
+_REASONS: Final = {
+    CheckDepth.RECENT: "starting: checking the structure and the newest data of its files after a crash or a power cut",
+    CheckDepth.FULL: "starting: checking all its data, after a repeated crash or an unclean end of an earlier version",
+}
+
+
+def is_check_long(directory: DataDirectory) -> bool:
+    return directory.check.depth is not CheckDepth.USUAL and directory.has_large_file()
+
+
+async def check_files(lifecycle: Lifecycle, serving: Serving) -> bool:
+    """Check and open journal and store. Return False if the phase ends first. Raises as their opening does."""
+    directory = serving.directory
+    reason = _REASONS[directory.check.depth]
+    progress = partial(_progress_text, directory.check)
+    log.info("%s", reason)
+    lifecycle.notifier.status(reason)
+    began_s = time.monotonic()
+    lifecycle.is_checking_files = True
+    try:
+        with background_task(_report(lifecycle.notifier, reason, directory.check)):
+            is_checked = await stand_by_during(
+                lifecycle, serving.config, _open_files(directory), Role.STARTING, reason, advice=progress
+            )
+    finally:
+        lifecycle.is_checking_files = False
+    if is_checked:
+        log.info("the check has found no damage seconds=%.1f", time.monotonic() - began_s)
+    return bool(is_checked)
+
+
+async def _open_files(directory: DataDirectory) -> bool:
+    opening = asyncio.create_task(asyncio.to_thread(lambda: (directory.journal, directory.store)))
+    try:
+        await asyncio.shield(opening)
+    except asyncio.CancelledError:
+        # The thread must have left the directory before that is closed.
+        directory.check.is_cancelled = True
+        with suppress(CheckCancelled):
+            await opening
+        raise
+    return True
+
+
+async def _report(notifier: Notifier, reason: str, check: FileCheck) -> None:
+    """Report the progress. Only progress extends systemd's timeout, so that it ends a check whose disk hangs."""
+    reported = (check.file, check.read_bytes)
+    logged_s = time.monotonic()
+    while True:
+        await asyncio.sleep(REPORT_PERIOD_S)
+        if (check.file, check.read_bytes) != reported:
+            reported = (check.file, check.read_bytes)
+            notifier.extend(EXTENSION_US, f"{reason}; {_progress_text(check)}")
+        if time.monotonic() - logged_s >= LOG_PERIOD_S:
+            logged_s = time.monotonic()
+            log.info("checking: %s", _progress_text(check))
+
+
+def _progress_text(check: FileCheck) -> str:
+    if not check.total_bytes:
+        return "0% done"
+    total_bytes = max(check.total_bytes, check.read_bytes)
+    percent = min(100 * check.read_bytes // total_bytes, 99)
+    return f"{check.file} is {percent}% done ({check.read_bytes // MIB} of about {total_bytes // MIB} MiB to read)"

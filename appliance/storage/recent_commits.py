@@ -1,0 +1,138 @@
+"""The manifests of a large store's recent commits, by which a start after a crash verifies just their records.
+
+An SD card that loses power may lose writes that it has confirmed. The page then has older content, whose own checksums
+may be right. A *manifest* therefore names each key that its commit put, with the checksum of the record.
+
+Invariant: the manifests are of consecutive transactions. They prove what a key holds only if the newest is of the
+file's last transaction, which it is not after a commit of 0.6.0 or earlier. They belong to no table, so no snapshot or
+backup has them, and those releases ignore them. Layout: tsdb/format/README.md.
+"""
+
+from __future__ import annotations
+
+import struct
+from io import BytesIO
+from typing import Final
+
+import lmdb
+
+from appliance.errors import CorruptData
+from appliance.limits import KIB, MIB
+from appliance.storage.records import HEADER, REBUILD_HINT, decode_record, encode_record, sound_payload
+from appliance.storage.store import DERIVED_TABLES, TABLE_NAMES
+
+MANIFEST_PREFIX: Final = b"\0commit"
+"""It sorts before all other keys, so a walk meets the manifests first."""
+
+TRAILER_KEY: Final = b"\xffcommit"
+"""The record that names the newest manifest. It sorts last, so that one lost page cannot set both back."""
+
+RECENT_BYTES: Final = 48 * MIB
+"""The writes that the manifests cover at least: more than a checkpoint, and than the cache of an SD card."""
+
+RECORD_WEIGHT_BYTES_MIN: Final = KIB
+COMMIT_WEIGHT_BYTES_MIN: Final = 256 * KIB
+"""What a small record and a small commit count towards RECENT_BYTES. They bound the manifests' size and number."""
+
+_KEY: Final = struct.Struct(">QQ")
+_KEY_LENGTH: Final = struct.Struct(">H")
+
+
+class Manifest:
+    """Writes the records of one transaction, and lists them."""
+
+    def __init__(self, transaction: lmdb.Transaction[memoryview]) -> None:
+        self._transaction = transaction
+        self._headers: dict[bytes, bytes] = {}
+        self._weight_bytes = 0
+        # No record could be appended behind it.
+        self._had_trailer = transaction.delete(TRAILER_KEY)
+
+    def put(self, key: bytes, payload: bytes, *, append: bool = False) -> None:
+        """Write a record with its checksum."""
+        if key in self._headers:
+            # Otherwise a smaller value would keep the pages of the larger: see TreeWalk.leaves.
+            self._transaction.delete(key)
+        record = encode_record(key, payload)
+        self._transaction.put(key, record, append=append)
+        self._headers[key] = record[: HEADER.size]
+        self._weight_bytes += max(len(record), RECORD_WEIGHT_BYTES_MIN)
+
+    def store(self, *, file_bytes: int) -> None:
+        """Add the manifest to its transaction, and delete those that are no longer recent.
+
+        A small file gets none, because a start verifies all of it.
+        """
+        if not self._had_trailer and file_bytes + self._weight_bytes <= RECENT_BYTES:
+            return
+        weight_bytes = max(self._weight_bytes, COMMIT_WEIGHT_BYTES_MIN)
+        self._delete_old(covered_bytes=weight_bytes)
+        key = MANIFEST_PREFIX + _KEY.pack(self._transaction.id(), weight_bytes)
+        items = (
+            _KEY_LENGTH.pack(len(put_key)) + header + put_key for put_key, header in self._headers.items()
+        )
+        self._transaction.put(key, encode_record(key, b"".join(items)))
+        self._transaction.put(TRAILER_KEY, encode_record(TRAILER_KEY, key))
+
+    def _delete_old(self, *, covered_bytes: int) -> None:
+        keys = []
+        with self._transaction.cursor() as cursor:
+            found = cursor.set_range(MANIFEST_PREFIX)
+            while found and is_manifest(key := bytes(cursor.key())):
+                keys.append(key)
+                found = cursor.next()
+        oldest_kept = self._transaction.id()
+        for key in reversed(keys):
+            transaction, weight_bytes = _KEY.unpack_from(key, len(MANIFEST_PREFIX))
+            if transaction == oldest_kept - 1 and covered_bytes < RECENT_BYTES:
+                oldest_kept = transaction
+                covered_bytes += weight_bytes
+            else:
+                self._transaction.delete(key)
+
+
+def is_manifest(key: bytes) -> bool:
+    return key.startswith(MANIFEST_PREFIX) and len(key) == len(MANIFEST_PREFIX) + _KEY.size
+
+
+class RecentRecords:
+    """Verifies a store's records against their checksums and against the manifests, which it must get first."""
+
+    def __init__(self, last_transaction: int) -> None:
+        self._last_transaction = last_transaction
+        self._headers: dict[bytes, bytes] = {}
+        self._newest_key = b""
+        self._is_current = False
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._headers
+
+    def add_manifest(self, key: bytes, record: bytes) -> None:
+        """Take the next manifest in key order. Raises CorruptData."""
+        items = BytesIO(decode_record(key, record, where="store manifest"))
+        while key_length := items.read(_KEY_LENGTH.size):
+            header = items.read(HEADER.size)
+            self._headers[items.read(int.from_bytes(key_length, "big"))] = header
+        transaction, _ = _KEY.unpack_from(key, len(MANIFEST_PREFIX))
+        self._newest_key = key
+        self._is_current = transaction == self._last_transaction
+
+    def verify(self, key: bytes, record: bytes) -> None:
+        """Raise CorruptData if a record is damaged, or is not the version that was written last."""
+        payload = sound_payload(key, record)
+        if payload is None:
+            # The node computes a damaged record of a derived table again.
+            if TABLE_NAMES.get(key[:1]) not in DERIVED_TABLES:
+                decode_record(key, record, where=_name_of(key))
+        elif key == TRAILER_KEY and payload != self._newest_key:
+            raise CorruptData(
+                "store", f"has pages of different commits: the disk has lost a write; {REBUILD_HINT}"
+            )
+        elif self._is_current and not record.startswith(self._headers.get(key, b"")):
+            raise CorruptData(
+                _name_of(key), f"is an older version: the disk has lost a write; {REBUILD_HINT}"
+            )
+
+
+def _name_of(key: bytes) -> str:
+    return f"store {TABLE_NAMES.get(key[:1], key[:1].hex())} {key[1:].hex()}"
