@@ -6,9 +6,10 @@ of the same readings one by one. Loop thread only.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from itertools import repeat
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -34,6 +35,9 @@ from appliance.tsdb.series.stats import (
     SeriesStats,
 )
 from appliance.tsdb.series.table import SeriesTable, wrong_type
+
+_SHORT_KEY: Final = re.compile(rb"[\x0a\x1a][\x01-\x7f]([^*?[\x12]++)\x12[\x01-\x7f][^*?[]++")
+"""The form of a key whose names have no wildcard, and lengths of one byte."""
 
 
 class RowReadings(NamedTuple):
@@ -158,7 +162,7 @@ def _rows_by_name(table: SeriesTable, names: Sequence[SeriesKey], series: list[i
         if is_text_key(key) != (kind == TEXT_KIND):
             raise _mismatch()
         row = table.rows.get(key)
-        if row is None:
+        if row is None and not _is_valid_short_key(key):
             _check_key(key)
         held = NO_KIND if row is None else stats.kind[row]
         if (held := held or first_kinds.setdefault(key, kind)) != kind:
@@ -173,6 +177,15 @@ def _rows_by_name(table: SeriesTable, names: Sequence[SeriesKey], series: list[i
     stats.array[LAST_TIME][first_rows] = TIME_MIN
     table.renamed.update(first_rows.tolist())
     return list(map(table.rows.__getitem__, keys))
+
+
+def _is_valid_short_key(key: SeriesKey) -> bool:
+    """Fast path of `_check_key`, for names of less than 128 bytes. Such a key is UTF-8 exactly if its names are."""
+    if not (match := _SHORT_KEY.fullmatch(key)):
+        return False
+    sensor_end = match.end(1)
+    has_right_sizes = sensor_end == key[1] + 2 and len(key) == sensor_end + key[sensor_end + 1] + 2
+    return has_right_sizes and (key.isascii() or key.decode(errors="ignore").encode() == key)
 
 
 def _check_key(key: SeriesKey) -> None:
