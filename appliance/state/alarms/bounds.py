@@ -8,6 +8,8 @@ reading renews the time of a silence. Loop thread only.
 from __future__ import annotations
 
 import math
+from array import array
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
@@ -39,7 +41,9 @@ class AlarmBounds:
         self._holds_text: Mask = np.zeros(_SLOTS_MIN, bool)
         """Whether the text of its rule is the one value that leaves an instance unchanged. Otherwise all others do."""
 
-        self._since: NDArray[np.int64] = np.zeros((_SLOTS_MIN, 2), np.int64)
+        self._since = array("q", [0, 0] * _SLOTS_MIN)
+        """The two times of each slot. It grows in place, because the instances refer to it."""
+
         self.is_bad: Mask = np.zeros(_SLOTS_MIN, bool)
         """Whether each instance of a rule on values is bad."""
 
@@ -57,37 +61,40 @@ class AlarmBounds:
         self._instances: list[AlarmInstance] = []
         self._free: list[int] = []
 
-    def add(self, instance: AlarmInstance) -> None:
-        if self._free:
-            instance.slot = self._free.pop()
-            self._instances[instance.slot] = instance
-        else:
-            instance.slot = len(self._instances)
-            self._instances.append(instance)
-            if instance.slot == len(self._low):
-                self._grow()
-        self._share_time(instance)
-        rule = instance.rule
-        self.is_renewable[instance.slot] = False
-        self.is_firing[instance.slot] = instance.is_firing
-        self.is_on_text[instance.slot] = rule.is_on_text
-        self.is_on_count[instance.slot] = rule.is_on_count
-        self.rule_ids[instance.slot] = id(rule)
+    def add(self, rule: Rule, instances: Sequence[AlarmInstance]) -> None:
+        """Give a slot to each of these instances of one rule, and move its times into the column."""
+        while len(self._instances) - len(self._free) + len(instances) > len(self._low):
+            self._grow()
+        since = self._since
+        for instance in instances:
+            if self._free:
+                instance.slot = self._free.pop()
+                self._instances[instance.slot] = instance
+            else:
+                instance.slot = len(self._instances)
+                self._instances.append(instance)
+            at = instance.since_at = 2 * instance.slot
+            since[at], since[at + 1] = instance.since
+            instance.since = since
+        slots = slots_of(instances)
+        self.is_renewable[slots] = False
+        self.is_firing[slots] = [instance.is_firing for instance in instances]
+        self.is_on_text[slots] = rule.is_on_text
+        self.is_on_count[slots] = rule.is_on_count
+        self.rule_ids[slots] = id(rule)
         if rule.is_on_text:
-            self._text_ids[instance.slot] = rule.text_id
-        self.changed(instance)
+            self._text_ids[slots] = rule.text_id
+        self.set_bad(rule, slots, False)
+        self.set_bad(rule, slots_of([instance for instance in instances if instance.is_bad]), True)
 
     def _grow(self) -> None:
         for name in _COLUMNS:
             setattr(self, name, np.tile(getattr(self, name), 2))
-        self._since = np.tile(self._since, (2, 1))
-        for instance in self._instances:
-            self._share_time(instance)
+        self._since *= 2
 
-    def _share_time(self, instance: AlarmInstance) -> None:
-        """Move an instance's `since` into the column, and leave it a view, so that both always agree."""
-        self._since[instance.slot] = instance.since
-        instance.since = self._since[instance.slot]
+    def _since_by_slot(self) -> NDArray[np.int64]:
+        """Return a view of the times. The column cannot grow while the view exists."""
+        return np.frombuffer(self._since, np.int64).reshape(-1, 2)
 
     def changed(self, instance: AlarmInstance) -> None:
         """Update the bounds of an instance whose is_bad changed."""
@@ -105,12 +112,13 @@ class AlarmBounds:
             self._high[slots] = math.nextafter(high, -math.inf) if abs(high) >= EXACT_MAX else high
 
     def set_since(self, slots: Rows, now: Now) -> None:
-        self._since[slots] = now
+        self._since_by_slot()[slots] = now
 
     def remove(self, instance: AlarmInstance) -> None:
         """Free an instance's slot. Callers that remember the slot must forget it."""
         self._free.append(instance.slot)
-        instance.since = instance.since.copy()
+        instance.since = self._since[instance.since_at : instance.since_at + 2]
+        instance.since_at = 0
 
     def instances_at(self, slots: Rows) -> list[AlarmInstance]:
         return list(map(self._instances.__getitem__, slots.tolist()))
@@ -118,7 +126,7 @@ class AlarmBounds:
     def renew_silences(self, slots: Rows, now: Now) -> Rows:
         """Reset the last-seen time of the renewable silences among these slots, and return the other slots."""
         is_renewable = self.is_renewable[slots]
-        elapsed_ns, unix_ns = self._since.T
+        elapsed_ns, unix_ns = self._since_by_slot().T
         renewed = slots[is_renewable]
         renewed = renewed[elapsed_ns[renewed] != now.elapsed_ns]
         elapsed_ns[renewed] = now.elapsed_ns
@@ -139,3 +147,7 @@ class AlarmBounds:
         ids = self._text_ids[slots]
         may_be_equal = is_text & (least <= ids) & (ids <= greatest)
         return np.where(self._holds_text[slots], ~may_be_equal | (least != greatest), may_be_equal)
+
+
+def slots_of(instances: Sequence[AlarmInstance]) -> Rows:
+    return np.array([instance.slot for instance in instances], np.intp)

@@ -112,7 +112,7 @@ def changes_of(
     """
     lasts = counts.cumsum() - 1
     firsts = lasts - counts + 1
-    makes_bad, makes_good = _verdicts(rule, values)
+    makes_bad, makes_good = verdicts(rule, values)
     makes_bad[firsts] |= was_bad & ~makes_good[firsts]
     is_bad = makes_bad[_latest(makes_bad | makes_good, firsts)]
     follows_bad = np.roll(is_bad, 1)
@@ -142,7 +142,7 @@ def _latest(mask: Mask, firsts: Rows) -> Rows:
     return np.maximum.accumulate(indexes)
 
 
-def _verdicts(rule: Rule, values: Values) -> tuple[Mask, Mask]:
+def verdicts(rule: Rule, values: Values) -> tuple[Mask, Mask]:
     """Return two masks: the values that make an instance bad, and those that make it good. Others change nothing."""
     if rule.is_on_text:
         is_equal = (values.bits == rule.text_id) & (values.kinds == TEXT_KIND)

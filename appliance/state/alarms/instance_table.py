@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from collections.abc import Sequence
 
 import numpy as np
 
@@ -74,39 +75,51 @@ class InstanceTable:
 
     def has_space(self, rule: Rule) -> bool:
         """Return whether the limits allow one more instance of a rule."""
-        count = self._counts[rule.name]
-        return count < self.series_allowed(rule) and (
-            not rule.is_on_count or count < self.meters_allowed(rule)
+        if rule.is_on_count and self._counts[rule.name] >= self.meters_allowed(rule):
+            return False
+        return len(self.by_key) < limits.ALARM_INSTANCES_MAX or self._counts[rule.name] < self.series_allowed(
+            rule
         )
 
     def _count(self, rule: Rule, change: int) -> None:
-        self._counts[rule.name] += change
-        self._meter_counts[rule.name] += change * rule.is_on_count
-        self.meters_version += rule.is_on_count
-        self.meter_count += change * rule.is_on_count
-        if not self._counts[rule.name]:
+        self._counts[rule.name] = count = self._counts[rule.name] + change
+        if rule.is_on_count:
+            self._meter_counts[rule.name] = count
+            self.meters_version += 1
+            self.meter_count += change
+        if not count:
             del self._counts[rule.name], self._meter_counts[rule.name]
 
-    def add(self, instance: AlarmInstance) -> AlarmInstance:
+    def add(self, rule: Rule, instances: Sequence[AlarmInstance]) -> None:
+        """Add instances of one rule."""
+        self.by_key.update({instance.key: instance for instance in instances})
+        self._count(rule, len(instances))
+        self.activate(rule, instances)
+
+    def register(self, instance: AlarmInstance) -> None:
+        """Enter an instance by its key, and count it towards the limits. It needs `activate` before any reading."""
         self.by_key[instance.key] = instance
         self._count(instance.rule, 1)
-        self.bounds.add(instance)
-        self.dirty[instance.key] = None
-        self.schedule.changed(instance)
-        return instance
+
+    def activate(self, rule: Rule, instances: Sequence[AlarmInstance]) -> None:
+        """Give registered instances of one rule their slots and timers, which is much quicker for many at once."""
+        self.dirty.update({instance.key: None for instance in instances})
+        self.bounds.add(rule, instances)
+        self.schedule.added(rule, instances)
 
     def change(self, instance: AlarmInstance) -> None:
         """Prepare for a change of an instance: let open captures copy it, and flag it for the next checkpoint."""
         self.captures.before_change(instance)
         self.dirty[instance.key] = None
 
-    def drop(self, instance: AlarmInstance) -> None:
-        """Remove an instance. The caller must call `AlarmLinks.forget_watched` afterwards."""
-        self.change(instance)
-        del self.by_key[instance.key]
-        self._count(instance.rule, -1)
-        self.bounds.remove(instance)
-        self.schedule.removed(instance)
+    def drop(self, rule: Rule, instances: Sequence[AlarmInstance]) -> None:
+        """Remove instances of one rule. The caller must call `AlarmLinks.forget_watched` afterwards."""
+        self._count(rule, -len(instances))
+        for instance in instances:
+            self.change(instance)
+            del self.by_key[instance.key]
+            self.bounds.remove(instance)
+            self.schedule.removed(instance)
 
     def evaluate(self, instance: AlarmInstance, series: Series, now: Now) -> bool:
         """Evaluate an instance's rule on the present reading of its series. Return whether `is_bad` changed."""

@@ -5,12 +5,11 @@ Times that end in `_ns` are the state's elapsed time. Loop thread only.
 
 from __future__ import annotations
 
+from collections.abc import MutableSequence
 from hashlib import sha256
 from typing import Final, NamedTuple
 
-import numpy as np
 from msgspec import Struct
-from numpy.typing import NDArray
 
 from appliance.model import MeterKind
 from appliance.state.alarms.meter_window import MeterWindow
@@ -23,6 +22,9 @@ UNTIL_OVER: Final = NEVER
 
 ENTRY_EVERY_MIN_NS: Final = 5 * 1_000_000_000
 """The shortest interval of log entries that only record elapsed time. It bounds their wear on the disk."""
+
+_PLAIN_METER: Final[MeterKind] = MeterKind.METER
+"""Python 3.11 is slow to look up the member of an enum, and a rule may get ten thousand instances at once."""
 
 InstanceKey = tuple[str, str, str]
 """Names of the rule, the sensor and the metric. That of a silence is empty, or names a device behind a bridge."""
@@ -79,6 +81,7 @@ class AlarmInstance:
         "silence_told",
         "silent_before_ns",
         "since",
+        "since_at",
         "slot",
         "upload_interval_ns",
     )  # fmt: skip
@@ -87,8 +90,9 @@ class AlarmInstance:
         self.rule = rule
         self.key: InstanceKey = (rule.name, sensor, part if rule.is_silence else metric)
         self.is_bad = False
-        self.since: NDArray[np.int64] = np.array(now, np.int64)
-        """The two times of a Now. While the instance has a slot, this is a view of its row in AlarmBounds."""
+        self.since: MutableSequence[int] = [now.elapsed_ns, now.unix_ns]
+        self.since_at = 0
+        """Where `since` has the two times of a Now. While the instance has a slot, it is the column of AlarmBounds."""
 
         self.changed_time = 0
         """The own time of the reading that changed `is_bad` last. It is 0 if something else did, such as an edit."""
@@ -102,7 +106,7 @@ class AlarmInstance:
         self.remind_at_ns = 0
         self.silent_before_ns = 0
         self.meter = MeterWindow(rule.within_ns) if rule.is_on_count else None
-        self.known_kind = MeterKind.METER
+        self.known_kind = _PLAIN_METER
         """The kind of its meter unless the owner has declared one. The leader brings it into the log."""
 
         self.silence_told: tuple[str, ...] = ()
@@ -120,16 +124,16 @@ class AlarmInstance:
     def set_bad(self, is_bad: bool, now: Now) -> None:
         self.is_bad = is_bad
         self.changed_time = self.bad_for_ns = 0
-        self.since[0] = now.elapsed_ns
-        self.since[1] = now.unix_ns
+        self.since[self.since_at] = now.elapsed_ns
+        self.since[self.since_at + 1] = now.unix_ns
 
     @property
     def since_ns(self) -> int:
-        return self.since.item(0)
+        return self.since[self.since_at]
 
     @property
     def since_unix_ns(self) -> int:
-        return self.since.item(1)
+        return self.since[self.since_at + 1]
 
     @property
     def is_never_seen(self) -> bool:

@@ -84,6 +84,9 @@ class AlarmLinks:
         self.version = 0
         """A number that changes whenever series may have other instances than before."""
 
+        self._new: dict[str, list[AlarmInstance]] = {}
+        """By rule, the instances that the current call has created, which have no slots yet."""
+
         self._prepared_count = 0
         self._clear_sets()
 
@@ -95,6 +98,7 @@ class AlarmLinks:
         self._fit_table()
         if self.value_sets.item(row) == _UNKNOWN:
             self._look_up(row, now)
+            self._assign_slots()
         return self._sets[self.silence_sets.item(row)] + self._sets[self.value_sets.item(row)]
 
     def look_up(self, rows: Rows, now: Now) -> dict[int, int]:
@@ -107,11 +111,13 @@ class AlarmLinks:
         if not len(positions):
             return {}
         firsts = np.sort(positions[np.unique(rows[positions], return_index=True)[1]])
-        return {
-            instance.slot: position
+        begun = {
+            instance: position
             for row, position in zip(rows[firsts].tolist(), firsts.tolist(), strict=True)
             for instance in self._look_up(row, now)
         }
+        self._assign_slots()
+        return {instance.slot: position for instance, position in begun.items()}
 
     def are_offline_at_zero(self, rows: Rows) -> NDArray[np.bool_]:
         """Return for each linked row whether a 0 in the current operation means that its device is offline."""
@@ -140,6 +146,7 @@ class AlarmLinks:
         for row in unknown.tolist():
             if stats.kind[row] != DELETED:
                 self._look_up(row, None)
+        self._assign_slots()
 
     @property
     def set_count(self) -> int:
@@ -202,7 +209,7 @@ class AlarmLinks:
         rules.
 
         Only text creates an instance of a text rule. The numbers with the same names then belong to it too. Without
-        `now`, nothing is created, and a row that lacks an instance stays unknown.
+        `now`, nothing is created, and a row that lacks an instance stays unknown. Call `_assign_slots` afterwards.
         """
         key = self._keys[row]
         names = names_of(key)
@@ -212,19 +219,18 @@ class AlarmLinks:
             self.silence_sets[row] = self.value_sets[row] = _NONE
             self.partners[row] = NO_ROW
             return []
-        silences: list[AlarmInstance] = []
-        on_values: list[AlarmInstance] = []
+        sensor, metric = names
+        silences: tuple[AlarmInstance, ...] = ()
+        on_values: tuple[AlarmInstance, ...] = ()
         begun: list[AlarmInstance] = []
-        is_left_out = False
-        parts = [(one, part) for one in states if self.has_parts and (part := one.rule.part_of(*names))]
-        for state, part in [*((one, "") for one in states), *parts]:
+        is_left_out = has_text_rule = False
+        for state, part, named_by in self._wanted(states, sensor, metric):
             rule = state.rule
-            if is_text and not rule.is_on_text:
+            is_silence, is_on_text = rule.is_silence, rule.is_on_text
+            if is_text and not is_on_text:
                 continue
-            instance = self._instances.by_key.get(
-                (rule.name, names[0], part if rule.is_silence else names[1])
-            )
-            if instance is None and rule.is_on_text == is_text:
+            instance = self._instances.by_key.get((rule.name, sensor, part if is_silence else metric))
+            if instance is None and is_on_text == is_text:
                 if now is None:
                     return []
                 instance = self._begin(state, names, now, part)
@@ -232,18 +238,24 @@ class AlarmLinks:
                     is_left_out = True
                 elif is_text:
                     begun.append(instance)
-            if instance is not None:
-                # The instance of the whole sensor is named after the bridge.
-                metric = RELAYED if not part and rule.part_of(*names) else names[1]
-                instance.named_by = _naming_metric(names[0], instance.named_by or metric, metric)
-                if not (self.ignores_offline and is_gateway_report(rule, *names)):
-                    (silences if rule.is_silence else on_values).append(instance)
-        self.silence_sets[row] = self._number_of(tuple(silences))
-        series = Series(self._series.stats, row)
-        self._is_offline_at_zero[row] = bool(silences) and self._availability.is_offline_at_zero(series)
-        self.value_sets[row] = self._number_of(tuple(on_values)) or (_LEFT_OUT if is_left_out else _NONE)
+            if instance is None:
+                continue
+            if is_silence:
+                instance.named_by = _naming_metric(sensor, instance.named_by or named_by, named_by)
+                if not (self.ignores_offline and is_gateway_report(rule, sensor, metric)):
+                    silences += (instance,)
+            else:
+                on_values += (instance,)
+                has_text_rule |= is_on_text
+        self.silence_sets[row] = self._number_of(silences) if silences else _NONE
+        self._is_offline_at_zero[row] = (
+            bool(silences)
+            and has_availability_name(sensor, metric)
+            and self._availability.is_offline_at_zero(Series(self._series.stats, row))
+        )
+        self.value_sets[row] = self._number_of(on_values) or (_LEFT_OUT if is_left_out else _NONE)
         self.partners[row] = NO_ROW
-        if on_values and any(instance.rule.is_on_text for instance in on_values):
+        if has_text_rule:
             partner = self._series.rows.get(number_key(key) if is_text else text_key(key), NO_ROW)
             self.partners[row] = partner
             if partner != NO_ROW:
@@ -251,6 +263,17 @@ class AlarmLinks:
                 if begun and self.value_sets[partner] != _UNKNOWN:
                     self._look_up(partner, now)
         return begun
+
+    def _wanted(
+        self, states: tuple[AlarmState, ...], sensor: str, metric: str
+    ) -> list[tuple[AlarmState, str, str]]:
+        """Return for each instance of a series its rule, its device behind a bridge, and the metric to name it by."""
+        if not metric.startswith(RELAYED):
+            return [(state, "", metric) for state in states]
+        parts = [(state, state.rule.part_of(sensor, metric)) for state in states]
+        # The instance of the whole sensor is named after the bridge.
+        wholes = [(state, "", RELAYED if part else metric) for state, part in parts]
+        return wholes + [(state, part, metric) for state, part in parts if part and self.has_parts]
 
     def _begin(self, state: AlarmState, names: Names, now: Now, part: str) -> AlarmInstance | None:
         """Create a rule's instance for a series. At the limit, record the series as left out and return None."""
@@ -261,17 +284,30 @@ class AlarmLinks:
             return None
         instance = AlarmInstance(state.rule, *names, now, part)
         instance.saw_first_write = True
-        return self._instances.add(instance)
+        self._instances.register(instance)
+        self._new.setdefault(state.rule.name, []).append(instance)
+        return instance
 
     def _number_of(self, instances: tuple[AlarmInstance, ...]) -> int:
         number = self._numbers.setdefault(instances, len(self._sets))
         if number == len(self._sets):
             self._sets.append(instances)
-            self._slots.extend([instance.slot for instance in instances])
-            self._ends.append(len(self._slots))
         return number
 
+    def _assign_slots(self) -> None:
+        """Give the new instances their slots, and the new sets those of their members."""
+        for instances in self._new.values():
+            self._instances.activate(instances[0].rule, instances)
+        self._new.clear()
+        for members in self._sets[len(self._ends) - 1 :]:
+            for instance in members:
+                self._slots.append(instance.slot)
+            self._ends.append(len(self._slots))
 
-def _naming_metric(sensor: str, *metrics: str) -> str:
-    """Return the metric whose description names an instance: the least one, with availability metrics last."""
-    return min(metrics, key=lambda metric: (has_availability_name(sensor, metric), metric))
+
+def _naming_metric(sensor: str, one: str, other: str) -> str:
+    """Return the metric whose description names an instance: the lesser one, with availability metrics last."""
+    lesser, greater = (one, other) if one < other else (other, one)
+    if has_availability_name(sensor, lesser) and not has_availability_name(sensor, greater):
+        return greater
+    return lesser

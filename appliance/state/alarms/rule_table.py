@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Container
+from functools import lru_cache
+from typing import Final
 
 from appliance import limits
 from appliance.errors import (
@@ -20,6 +22,30 @@ from appliance.state.retention.zones import ZoneTable
 from appliance.tsdb.encoding.series_keys import Names
 from raftberry.internal.v1 import command_pb2
 
+_CACHED_NAMES: Final = 256
+"""The series of one write mostly share their sensor with their neighbours, and have few different metrics."""
+
+
+class _RulesByGlob:
+    """The names of the rules by one of their two globs."""
+
+    def __init__(self) -> None:
+        self._index: GlobIndex[frozenset[str]] = GlobIndex()
+        self.matching = lru_cache(_CACHED_NAMES)(self._search)
+
+    def put(self, glob: str, rule_names: set[str]) -> None:
+        if rule_names:
+            self._index.put((glob, "*"), frozenset(rule_names))
+        else:
+            self._index.remove((glob, "*"))
+        self.matching.cache_clear()
+
+    def _search(self, name: str) -> frozenset[str]:
+        found: frozenset[str] = frozenset()
+        for _, rule_names in self._index.matching(name, ""):
+            found = found | rule_names if found else rule_names
+        return found
+
 
 class RuleTable:
     """The rules by name and by globs, and the targets. The dirty names changed since the last checkpoint."""
@@ -29,7 +55,9 @@ class RuleTable:
         self._events = events
         self._zones = zones
         self.states: dict[str, AlarmState] = {}
-        self.by_globs: GlobIndex[tuple[str, ...]] = GlobIndex()
+        self._by_sensor = _RulesByGlob()
+        self._by_metric = _RulesByGlob()
+        self._states_of = lru_cache(_CACHED_NAMES)(self._find_states)
         self.targets: dict[str, Target] = {}
         self.dirty_rules: set[str] = set()
         self.dirty_targets: set[str] = set()
@@ -41,13 +69,17 @@ class RuleTable:
             )
         return self.states[name]
 
-    def watching(self, sensor: str, metric: str) -> list[AlarmState]:
+    def watching(self, sensor: str, metric: str) -> tuple[AlarmState, ...]:
         """Return the rules that watch a series, sorted by name. A retired series has none."""
         if (sensor, metric) in self._retired:
-            return []
-        names = [name for _, names in self.by_globs.matching(sensor, metric) for name in names]
-        states = map(self.states.__getitem__, sorted(names))
-        return [state for state in states if state.rule.means_metric(metric)] if names else []
+            return ()
+        names = self._by_sensor.matching(sensor)
+        return self._states_of(names, metric) if names else ()
+
+    def _find_states(self, names: frozenset[str], metric: str) -> tuple[AlarmState, ...]:
+        """Return those of the named rules that watch a metric."""
+        states = map(self.states.__getitem__, sorted(names & self._by_metric.matching(metric)))
+        return tuple(state for state in states if state.rule.means_metric(metric))
 
     def check_zone(self, rule: Rule) -> None:
         if rule.quiet and rule.quiet.time_zone not in self._zones.offsets:
@@ -61,18 +93,17 @@ class RuleTable:
         rule = state.rule
         self.states[rule.name] = state
         self.dirty_rules.add(rule.name)
-        globs = rule.sensor, rule.metric
-        others = self.by_globs.values.get(globs, ())
-        self.by_globs.put(globs, tuple(sorted({*others, rule.name})))
+        self._index(rule)
 
     def remove(self, name: str) -> None:
-        rule = self.states.pop(name).rule
         self.dirty_rules.add(name)
-        globs = rule.sensor, rule.metric
-        if others := tuple(one for one in self.by_globs.values[globs] if one != name):
-            self.by_globs.put(globs, others)
-        else:
-            self.by_globs.remove(globs)
+        self._index(self.states.pop(name).rule)
+
+    def _index(self, changed: Rule) -> None:
+        rules = [state.rule for state in self.states.values()]
+        self._by_sensor.put(changed.sensor, {rule.name for rule in rules if rule.sensor == changed.sensor})
+        self._by_metric.put(changed.metric, {rule.name for rule in rules if rule.metric == changed.metric})
+        self._states_of.cache_clear()
 
     def set_target(self, operation: command_pb2.Operation, now: Now) -> None:
         target = target_of(operation.set_alarm_target.target)

@@ -45,6 +45,7 @@ class Condition(IntEnum):
 
 
 _SILENT: Final = Condition.SILENT
+_COUNTS_ABOVE: Final = Condition.COUNTS_ABOVE
 _ON_TEXT: Final = (Condition.IS, Condition.IS_NOT)
 
 
@@ -86,7 +87,7 @@ class Rule(Struct, frozen=True):
 
     @property
     def is_on_count(self) -> bool:
-        return self.condition is Condition.COUNTS_ABOVE
+        return self.condition is _COUNTS_ABOVE
 
     @property
     def text_id(self) -> int:

@@ -7,11 +7,12 @@ Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
 from appliance.state.alarms.instances import NEVER, AlarmInstance, InstanceKey
+from appliance.state.alarms.rules import Rule
 
 
 class Review(NamedTuple):
@@ -37,8 +38,17 @@ class AlarmSchedule:
         self.entry_every_ns = NEVER
         """The shortest entry_every_ns of an instance. The value may be too short until the next review."""
 
+    def added(self, rule: Rule, instances: Sequence[AlarmInstance]) -> None:
+        """Schedule new instances of one rule."""
+        if rule.is_silence and (waiting := {one.key: one for one in instances if not one.is_firing}):
+            self._waiting.update(waiting)
+            self.changed(min(waiting.values(), key=attrgetter("since_ns")))
+        for instance in instances:
+            if instance.is_bad or instance.is_firing:
+                self.changed(instance)
+
     def changed(self, instance: AlarmInstance) -> None:
-        """Schedule an instance that is new, or whose next change of state may be earlier than before."""
+        """Schedule an instance whose next change of state may be earlier than before."""
         self.removed(instance)
         if instance.is_plain_silence:
             self._waiting[instance.key] = instance

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
+from operator import attrgetter
 from typing import Final
 
 from appliance import features, limits
@@ -22,11 +23,12 @@ from appliance.model import MeterKind
 from appliance.names.globs import matcher
 from appliance.state.alarms.availability import Availability
 from appliance.state.alarms.batches import AlarmBatches
+from appliance.state.alarms.bounds import slots_of
 from appliance.state.alarms.events import AlarmEvents
 from appliance.state.alarms.firing import AlarmFiring
 from appliance.state.alarms.forecast import AlarmForecast
 from appliance.state.alarms.instance_table import InstanceTable
-from appliance.state.alarms.instances import AlarmInstance, AlarmState, InstanceKey, Now, load_instance
+from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now, load_instance
 from appliance.state.alarms.links import AlarmLinks
 from appliance.state.alarms.node_problems import NODES_ALARM, TOLD, ProblemKey, problem_event
 from appliance.state.alarms.patterns import PatternCheck
@@ -48,7 +50,8 @@ from appliance.state.alarms.rules import Rule, Target, rule_of
 from appliance.state.alarms.series import (
     Value,
     evaluated_series,
-    first_instances,
+    first_on_values,
+    first_silences,
     is_history,
     own_key,
     present_value,
@@ -338,7 +341,7 @@ class AlarmTable:
                 if instance.is_firing:
                     self._instances.set_bad(instance, False, now)
                     self._firing.record(instance, now, None, is_deleted=True)
-                self._instances.drop(instance)
+                self._instances.drop(instance.rule, [instance])
         self._forget_links()
 
     def retirement_changed(self, names: Collection[Names], now: Now) -> None:
@@ -359,7 +362,7 @@ class AlarmTable:
                 is_retired = instance.key[1:] in self._retired
             if is_retired:
                 self._firing.withdraw(instance, now)
-                self._instances.drop(instance)
+                self._instances.drop(instance.rule, [instance])
         self._forget_links()
         self._links.forget_all()
         found = (
@@ -400,46 +403,55 @@ class AlarmTable:
         rule = rule_of(operation.set_alarm.rule)
         self.check_rule(rule)
         self._rules.check_zone(rule)
-        instances = first_instances(self._series, rule, self._retired, now, has_parts=self._links.has_parts)
+        bad: list[AlarmInstance] = []
+        if rule.is_silence:
+            instances = first_silences(
+                self._series, rule, self._retired, now, has_parts=self._links.has_parts
+            )
+        else:
+            instances, bad = first_on_values(self._series, rule, self._retired, now)
         self.check_watched_count(rule, len(instances))
         state = AlarmState(rule)
-        replaced: dict[InstanceKey, AlarmInstance] = {}
+        muted: dict[AlarmInstance, AlarmInstance] = {}
         if rule.name in self.rules:
             if self._keeps_mutes:
                 state.muted_until_ns = self.rules[rule.name].muted_until_ns
-                replaced = {key: self.instances[key] for key in instances if key in self.instances}
+                muted = self._inherit(instances, now)
             self._remove(rule.name, now)
         self._put(state)
-        for key, instance in instances.items():
-            self._add_first(instance, replaced.get(key), now)
+        self._instances.add(rule, instances)
+        self._instances.set_all_bad(rule, slots_of(bad), True, now)
+        # These depend on what they have inherited, and not only on their present reading.
+        for instance in instances if rule.is_on_count else muted:
+            if not rule.is_silence and (series := self._live_series_of(instance)) is not None:
+                self._instances.evaluate(instance, series, now)
+        for instance in sorted((one for one in muted if one.is_bad), key=attrgetter("key")):
+            earlier = muted[instance]
+            self._firing.fire(instance, now, muted_until_ns=earlier.muted_until_ns)
+            instance.is_notified = earlier.is_notified and earlier.rule.to == rule.to
 
-    def _add_first(self, instance: AlarmInstance, earlier: AlarmInstance | None, now: Now) -> None:
-        """Add an instance of a new or replaced rule. It inherits the meter window and the mute of the `earlier` one.
+    def _inherit(self, instances: list[AlarmInstance], now: Now) -> dict[AlarmInstance, AlarmInstance]:
+        """Pass the state of a replaced rule's instances to the new ones. Return those that stay muted, new to old.
 
         Only a firing alarm can be muted, so a muted one that is still bad fires again at once. If its mute ends before
         its new delay has passed, it waits for that delay instead. Targets that were notified will be notified of its
         end.
         """
-        rule = instance.rule
-        muted_until_ns = 0
-        is_notified = False
-        if earlier is not None:
+        muted = {}
+        for instance in instances:
+            if (earlier := self.instances.get(instance.key)) is None:
+                continue
+            rule = instance.rule
             instance.silence_told = earlier.silence_told
             instance.upload_interval_ns = earlier.upload_interval_ns
             if earlier.rule.within_ns == rule.within_ns:
                 instance.meter, instance.known_kind = earlier.meter, earlier.known_kind
-            due_ns = earlier.since_ns - earlier.silent_before_ns + rule.for_ns
-            is_due = rule.for_ns <= earlier.rule.for_ns or due_ns <= earlier.muted_until_ns
-            if earlier.is_muted(now.elapsed_ns) and is_due:
-                muted_until_ns = earlier.muted_until_ns
-                is_notified = earlier.is_notified and earlier.rule.to == rule.to
-                instance.is_bad = earlier.is_bad and earlier.rule.condition is rule.condition
-        self._instances.add(instance)
-        if not rule.is_silence and (series := self._live_series_of(instance)) is not None:
-            self._instances.evaluate(instance, series, now)
-        if muted_until_ns and instance.is_bad:
-            self._firing.fire(instance, now, muted_until_ns=muted_until_ns)
-            instance.is_notified = is_notified
+            if earlier.is_muted(now.elapsed_ns):
+                due_ns = earlier.since_ns - earlier.silent_before_ns + rule.for_ns
+                if rule.for_ns <= earlier.rule.for_ns or due_ns <= earlier.muted_until_ns:
+                    muted[instance] = earlier
+                    instance.is_bad = earlier.is_bad and earlier.rule.condition is rule.condition
+        return muted
 
     def _delete_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
         self._rules.state_of(operation.delete_alarm.name)
@@ -452,11 +464,13 @@ class AlarmTable:
 
     def _remove(self, name: str, now: Now) -> None:
         """Remove a rule and its instances. Firing alarms end, of which only MQTT targets are notified."""
+        rule = self.rules[name].rule
         self._rules.remove(name)
         self._present.notes_life = bool(self.rules)
-        for instance in [instance for key, instance in sorted(self.instances.items()) if key[0] == name]:
+        instances = [instance for key, instance in self.instances.items() if key[0] == name]
+        for instance in sorted([one for one in instances if one.is_firing], key=attrgetter("key")):
             self._firing.withdraw(instance, now)
-            self._instances.drop(instance)
+        self._instances.drop(rule, instances)
         self._forget_links()
 
     # Notifications
@@ -519,6 +533,7 @@ class AlarmTable:
 
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Load the records of a checkpoint, in the order of keys. Raises CorruptData, WrittenByNewer."""
+        instances: dict[str, list[AlarmInstance]] = {}
         for key, value in records:
             stored = decode_record(key, value)
             if isinstance(stored, command_pb2.AlarmEvent):
@@ -538,7 +553,9 @@ class AlarmTable:
                 )
             else:
                 instance = load_instance(self.rules[stored.alarm].rule, stored)
-                self._instances.add(instance)
+                instances.setdefault(stored.alarm, []).append(instance)
+        for name, own in instances.items():
+            self._instances.add(self.rules[name].rule, own)
         self._forget_changes()
 
     def _forget_changes(self) -> None:

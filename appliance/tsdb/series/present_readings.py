@@ -32,9 +32,9 @@ from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times, find, sort_keep_last
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
-from appliance.tsdb.encoding.kinds import DELETED, FLOAT_KIND, TEXT_KIND
+from appliance.tsdb.encoding.kinds import DELETED, FLOAT_KIND, INTEGER_KIND, NO_KIND, TEXT_KIND
 from appliance.tsdb.head import Bits, Rows
-from appliance.tsdb.series.corrected_rows import CorrectedRows
+from appliance.tsdb.series.corrected_rows import CorrectedRows, Shown
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import KIND, LAST_BITS, LAST_TIME, READING_COUNT, REF, SeriesStats
 
@@ -163,6 +163,24 @@ class PresentReadings:
             return stored
         value = own.shown(*stored, is_text=series.is_text)
         return None if value is None else Reading(stored.time, value)
+
+    def of_all(self, rows: Rows) -> tuple[Times, Shown]:
+        """Return what `of` returns for each of these series, as columns."""
+        array = self._stats.array
+        times, bits, kinds = array[LAST_TIME][rows], array[LAST_BITS][rows], array[KIND][rows]
+        shown = self._corrected.shown(rows, times, bits) or Shown(np.ones(len(rows), np.bool_), kinds, bits)
+        shown.exists[kinds == NO_KIND] = False
+        is_unusual = self._are_kept(rows)
+        if self._windows:
+            is_unusual |= np.isin(array[REF][rows], list(self._windows))
+        for index in np.flatnonzero(is_unusual).tolist():
+            reading = self.of(Series(self._stats, rows.item(index)))
+            shown.exists[index] = reading is not None
+            if reading is not None:
+                times[index], shown.bits[index] = reading.time, bits_of_value(reading.value)
+                if kinds[index] != TEXT_KIND:
+                    shown.kinds[index] = FLOAT_KIND if isinstance(reading.value, float) else INTEGER_KIND
+        return times, shown
 
     def _stored(self, series: Series) -> Reading | None:
         if not self._kept or series.series_ref not in self._kept:

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument, limit_reached
 from appliance.model import ValueType
-from appliance.names.globs import check_name, check_pattern, is_pattern
+from appliance.names.globs import check_name, check_pattern, is_pattern, matcher
 from appliance.names.roll_ups import is_roll_up
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
@@ -32,6 +32,7 @@ from appliance.tsdb.series.delete_counts import DeleteCounts
 from appliance.tsdb.series.last_texts import LastTexts
 from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.name_index import NameIndex
+from appliance.tsdb.series.named_rows import NamedRows, named_rows, passing
 from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.roll_up_ends import RollUpEnds
 from appliance.tsdb.series.row import Series
@@ -66,6 +67,9 @@ ROWS_PACKED_MIN: Final = 1_024
 
 LOOKED_UP_KEYS_MAX: Final = 4_096
 """The most keys that a query looks up when it begins, because that holds the event loop. With more, it copies all."""
+
+NAMED_ROWS_MAX: Final = 4_096
+"""The most rows whose names a search decodes at once. It bounds the memory, and lets a search end early."""
 
 Taken = TypeVar("Taken")
 
@@ -201,13 +205,27 @@ class SeriesTable:
         if not is_pattern(sensor) and not is_pattern(metric):
             key = key_of(sensor, metric)
             return [one for one in ((key, text_key(key)) if include_text else (key,)) if one in self.rows]
-        stats = self.stats
-        rows = self._name_index.candidates(sensor, metric)
-        kinds = stats.array[KIND][rows]
-        is_kept = kinds != DELETED if include_text else (kinds != DELETED) & (kinds != TEXT_KIND)
-        keys = map(stats.keys.__getitem__, rows[is_kept].data)
-        is_wanted = Selector(sensor=sensor, metric=metric).names_test()
-        return keys if is_wanted is None else (key for key in keys if is_wanted(*names_of(key)))
+        pieces = self.matching(sensor, metric, include_text=include_text)
+        return (self.stats.keys[row] for piece in pieces for row in piece.rows.tolist())
+
+    def matching(self, sensor: str, metric: str, *, include_text: bool) -> Iterator[NamedRows]:
+        """Yield the series that two globs match in pieces, in order of creation."""
+        if is_pattern(sensor) or is_pattern(metric):
+            rows = self._name_index.candidates(sensor, metric)
+        else:
+            rows = np.array(
+                sorted(one.row for one in self.unsorted(sensor, metric, include_text=True)), np.intp
+            )
+        kinds = self.stats.array[KIND][rows]
+        rows = rows[kinds != DELETED if include_text else (kinds != DELETED) & (kinds != TEXT_KIND)]
+        for begin in range(0, len(rows), NAMED_ROWS_MAX):
+            piece = named_rows(self.stats.keys, rows[begin : begin + NAMED_ROWS_MAX])
+            # Metrics repeat more than sensors, so they need fewer tests.
+            if metric != "*":
+                piece = piece.where(passing(piece.metrics, matcher(metric)))
+            if sensor != "*":
+                piece = piece.where(passing(piece.sensors, matcher(sensor)))
+            yield piece
 
     def begin_matching(
         self,
