@@ -440,6 +440,13 @@ def test_settings_adds_an_mqtt_user(tour):
 
 
 @pytest.mark.long
+def test_settings_shows_what_fills_the_store(tour):
+    write_hourly(tour, "mill", "force", {-hour: hour**0.5 for hour in range(20_000)})
+    with tour.owner_page("#/settings", "phone") as page:
+        expect(part(page, "Keeping readings").locator(".sizes")).to_contain_text("mill/force")
+
+
+@pytest.mark.long
 def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
     write_hourly(tour, "cistern", "level", {0: 1, 1: 2})
     tour.command("policy", "set", "cistern/level", "--keep", "100y", "--rollup", "1h")
@@ -450,7 +457,7 @@ def test_settings_says_what_the_removal_of_a_rule_deletes(tour):
             re.compile("kept for 30 days.*roll-up of 1 hour ends.*2 readings of 1 series will be deleted")
         )
         press(page, "Remove it and delete old readings")
-        expect(part(page, "Keeping readings")).not_to_contain_text("cistern/level")
+        expect(part(page, "Keeping readings").locator(".items")).not_to_contain_text("cistern/level")
 
 
 @pytest.mark.long
@@ -481,7 +488,7 @@ def test_cluster_shows_no_figures_of_a_node_that_takes_no_part(tour):
         JSON.parse = (text) => parse(text, (key, value) => (key === "role" ? "joining" : value));
     }"""
     with tour.owner_page("#/cluster", "phone") as page:
-        figures = page.get_by_text(re.compile("^(Readings stored|Stored)$"))
+        figures = page.get_by_text(re.compile("^(Readings written|Stored)$"))
         expect(figures).to_have_count(2)
         page.evaluate(pretend)
         expect(page.locator("li.node .pill")).to_have_text("joining")

@@ -11,6 +11,7 @@ from itertools import product
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.repeatable import commit_if_changed
+from appliance.api.space_usage import space_usage
 from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
 from appliance.api.warnings.forecasts import policy_warnings
@@ -117,6 +118,7 @@ class PolicyService(Service):
             term=position.term,
             held=self._node.retention_lag(state.retention.policies),
             time_zones=sorted(state.retention.policies.zones.offsets),
+            usage=await space_usage(self._node) if request.include_usage else None,
         )
 
     async def DeletePolicy(

@@ -39,7 +39,7 @@ from appliance.node.retention.zone_rules import amended
 from appliance.node.scheduler import SLACK_NS, Event
 from appliance.node.space.quota import Space
 from appliance.state import Applied
-from appliance.state.retention.policies import Policy, drop_readings, mark_roll_ups
+from appliance.state.retention.policies import STEPS, Policy, drop_readings, mark_roll_ups
 from appliance.state.retention.zones import set_zone
 from appliance.times.text import format_time
 from appliance.tsdb.compaction.oldest_readings import Drop
@@ -58,9 +58,6 @@ the next entry."""
 
 ROLL_UPS_AT_ONCE: Final = 25
 """Series of one round of roll-ups: 4 statistics of some thousand windows each."""
-
-STEPS: Final = 64
-"""Steps in which readings are dropped, per retention time. Each step writes a tombstone for each series."""
 
 ROLL_UP_DELAY_NS: Final = 60_000_000_000
 """Delay between the end of a window and its roll-up. Later readings cause the window to be computed again."""

@@ -16,12 +16,12 @@ from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.relief import Relief
 from appliance.node.scheduler import Event
 from appliance.node.space.growth import StoreGrowth
-from appliance.node.space.policy_advice import policy_command, suggest_policy
 from appliance.node.space.quota import Space
 from appliance.node.space.share import NEARLY_FULL_SHARE, store_bytes_max
-from appliance.node.space.usage import Usage, survey_usage
 from appliance.node.status.status import Problem
 from appliance.state.retention.policies import Policy
+from appliance.state.retention.policy_advice import policy_command, suggest_policy
+from appliance.state.retention.usage import Usage, survey_usage
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
 from appliance.times.time_slice import Steps
 from appliance.tsdb.encoding.series_keys import Names

@@ -70,6 +70,9 @@ RETENTION_KINDS: Final = (
     "set_zone",
 )
 
+STEPS: Final = 64
+"""Steps in which readings are dropped, per retention time. Each step writes a tombstone for each series."""
+
 UNCACHED_STEPS_MAX: Final = 16
 """The most prefixes and globs that a search tries without keeping its result. The results for all series take 22 MB."""
 

@@ -36,7 +36,8 @@ def backup(tour: Tour) -> None:
         expect(part(page, "Backup")).to_contain_text("Last backup:")
         restore = ("restore", str(download.value.path()), "--data", f"{folder}/data", "--name", "new")
         restored = tour.dev.rows(*restore)
-        expect(part(page, "Keeping readings")).to_contain_text(f"holds {restored['readings']:,} readings")
+        assert restored["readings"] == max(row["reading_count"] for row in tour.dev.rows("status"))
+        expect(part(page, "Keeping readings")).to_contain_text(re.compile(r"holds [\d,]+ readings"))
 
 
 def keeping(tour: Tour) -> None:

@@ -76,7 +76,7 @@ function Tiles({ best, names }) {
     ["Quorum", best.has_quorum ? "yes" : "no", `${heard.length} of ${names.length} nodes reachable`],
     ["Readings per second", format.compact(best.readings_per_second)],
     ["Commit latency", format.latency(best.commit_latency_us_median), `longest lately ${longest}`],
-    ["Readings stored", format.compact(best.reading_count), `${stored} on ${best.name}`],
+    ["Readings written", format.compact(best.reading_count), `${stored} on ${best.name}`],
     ["Series", format.count(best.series_count), texts + format.counted(best.key_count, "key")],
   ];
   return html`<section class="grid tiles" aria-label="Summary">

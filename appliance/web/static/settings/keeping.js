@@ -1,12 +1,13 @@
-// How long readings are kept: the policies, and how long the disk lasts.
+// How long readings are kept: the policies.
 
 import { call, get, millisecondsOf } from "../call.js";
-import { bytes, count, counted, duration } from "../format.js";
+import { count, counted, duration } from "../format.js";
 import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select } from "../ui/forms.js";
 import { Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { ChangeButton, Item, Items, section } from "./section.js";
+import { Space } from "./space.js";
 
 /**
  * @import { Proto } from "#api"
@@ -16,7 +17,7 @@ import { ChangeButton, Item, Items, section } from "./section.js";
 const SECOND_NANO = 1_000_000_000n;
 const HOUR_NANO = 3600n * SECOND_NANO;
 const DAY_NANO = 24n * HOUR_NANO;
-// As STEPS of node/retention/keeper.py.
+// As STEPS of state/retention/policies.py.
 const DROP_STEPS = 64;
 const CHOICES = [0, 7, 30, 90, 365, 730, 1825, 3650, 36500].map((days) => String(BigInt(days) * DAY_NANO));
 const NO_RULE = { sensor: "*", metric: "*", keep_nano: "0", roll_ups: [], time_zone: "" };
@@ -181,17 +182,6 @@ function policyRow(policy, policies) {
   <//>`;
 }
 
-/** @param {Proto.GetStatusResponse} status */
-function describeSpace({ reading_count, store_size_bytes, journal_size_bytes, store_limit_bytes, room_lasts_seconds }) {
-  const used = Number(store_size_bytes) + Number(journal_size_bytes);
-  const limit = Number(store_limit_bytes) ? ` of ${bytes(Number(store_limit_bytes))}` : "";
-  const days = Math.floor(Number(room_lasts_seconds) / 86400);
-  const lasts = Number.isNaN(days)
-    ? "How long the space lasts is not known yet."
-    : `At the pace of the last days, the space lasts ${days >= 730 ? counted(Math.floor(days / 365), "year") : counted(days, "day")}.`;
-  return `The cluster holds ${counted(Number(reading_count), "reading")} in ${bytes(used)}${limit}. ${lasts}`;
-}
-
 export const KeepingSection = section(
   "Keeping readings",
   () => Promise.all([call("PolicyService/ListPolicies"), call("ClusterService/GetStatus")]),
@@ -201,7 +191,7 @@ export const KeepingSection = section(
       <p>Deleting is held: ${held}</p>
       <${ChangeButton} onPress=${confirmTime}>Confirm the date<//>
     <//>`;
-    return html`<p>${describeSpace(status)}</p>
+    return html`<${Space} status=${status} hasLimits=${policies.some(isLimited)} />
       ${held ? waiting : null}
       <${Items} rows=${shown.map((policy) => policyRow(policy, policies))} />
       ${shown.length > 1 && html`<p class="hint">Where several rules match a series, the one with the longest pattern decides, and of equally long ones the upper.</p>`}

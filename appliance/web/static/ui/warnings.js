@@ -24,7 +24,8 @@ const withLocalDates = (text) =>
   );
 
 /** @param {string} text */
-const withCommands = (text) => text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+export const withCommands = (text) =>
+  text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 
 /** @param {{ warnings?: Proto.ChangeWarning[] }} props */
 export const Warnings = ({ warnings = [] }) =>

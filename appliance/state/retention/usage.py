@@ -14,8 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from appliance.node.retention.keeper import STEPS
-from appliance.state.retention.policies import Policy, Retention
+from appliance.state.retention.policies import STEPS, Policy, Retention
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.tsdb.compaction.oldest_readings import BYTES_PER_READING

@@ -16,8 +16,8 @@ from numpy.typing import NDArray
 
 from appliance.names.globs import matcher
 from appliance.names.roll_ups import ROLL_UP_FIGURES, CalendarWidth, Width, usual_ns
-from appliance.node.space.usage import Usage
 from appliance.state.retention.policies import Policy, Retention, RollUp, precedence
+from appliance.state.retention.usage import Usage
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.tsdb.encoding.series_keys import Names, names_of
@@ -70,7 +70,7 @@ def suggest_policy(usage: Usage, retention: Retention, wanted_bytes: float) -> S
         longest_ns = max(keep_ns for _, keep_ns in fitting)
         candidate, keep_ns = next(one for one in fitting if 2 * one[1] > longest_ns)
     else:
-        candidate = candidates[-1]
+        candidate = max(candidates, key=lambda one: len(one.rows))
         keep_ns = yield from _longest_keep_ns(usage, candidate, usage.sizes_bytes[candidate.rows].sum() / 2)
     if not keep_ns or 0 < candidate.policy.keep_ns_of(candidate.width) <= keep_ns:
         return None

@@ -1,0 +1,65 @@
+// What fills the store, and how long its space lasts.
+
+import { call } from "../call.js";
+import { bytes, count, counted } from "../format.js";
+import { useAnswer } from "../ui/hooks.js";
+import { breakable, ErrorLine, Warning } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
+import { withCommands } from "../ui/warnings.js";
+
+/** @import { Proto } from "#api" */
+
+const FILLING = ["quota_filling", "disk_filling"];
+
+/** @param {Proto.GetStatusResponse} status @param {Proto.SpaceUsage} [usage] */
+function describeSize({ store_size_bytes, journal_size_bytes, store_limit_bytes }, usage) {
+  const used = Number(store_size_bytes) + Number(journal_size_bytes);
+  const limit = Number(store_limit_bytes) ? ` of ${bytes(Number(store_limit_bytes))}` : "";
+  const held = usage?.reading_count ? `holds ${counted(Number(usage.reading_count), "reading")} in` : "uses";
+  return `The cluster ${held} ${bytes(used)}${limit}.`;
+}
+
+/** @param {Proto.GetStatusResponse} status @param {boolean} hasLimits */
+function describeRoom({ room_lasts_seconds }, hasLimits) {
+  const days = Math.floor(Number(room_lasts_seconds) / 86400);
+  if (Number.isNaN(days)) return "How long the space lasts is not known yet.";
+  const lasts = days >= 730 ? counted(Math.floor(days / 365), "year") : counted(days, "day");
+  return `At the pace of the last days, the space lasts ${lasts}${hasLimits ? ", or longer as the rules below delete" : ""}.`;
+}
+
+/** @param {Proto.GetStatusResponse} status @param {Proto.SpaceUsage} usage */
+function sizesTable({ journal_size_bytes }, { largest, series_count, series_bytes, key_bytes }) {
+  const named = largest.map((one) => ({ name: `${one.sensor}/${one.metric}`, size: Number(one.size_bytes) }));
+  const others = Number(series_bytes) - named.reduce((sum, { size }) => sum + size, 0);
+  const rows = [
+    ...named,
+    { name: `${count(Number(series_count) - named.length)} other series`, size: others },
+    { name: "Keys", size: Number(key_bytes) },
+    { name: "The log of recent changes", size: Number(journal_size_bytes) },
+  ].filter(({ size }) => size > 0);
+  return html`<table class="sizes">
+    <thead><tr><th>What fills it</th><th class="num">About</th></tr></thead>
+    <tbody>${rows.map(({ name, size }) => html`<tr><td>${breakable(name)}</td><td class="num">${bytes(size)}</td></tr>`)}</tbody>
+  </table>`;
+}
+
+/** @param {Proto.Problem} problem */
+function warning({ text }) {
+  return html`<${Warning}><p>${withCommands(`${text[0].toUpperCase()}${text.slice(1)}`)}</p><//>`;
+}
+
+/**
+ * Show the space. The sizes load by themselves, since a count may take seconds.
+ * @param {{ status: Proto.GetStatusResponse, hasLimits: boolean }} props
+ */
+export function Space({ status, hasLimits }) {
+  const ask = () => call("PolicyService/ListPolicies", { include_usage: true });
+  const { answer, error } = useAnswer(ask, [status.applied_index]);
+  const usage = answer?.usage;
+  const problem = status.problems.find(({ code }) => FILLING.includes(code));
+  return html`<p>${describeSize(status, usage)} ${!problem && describeRoom(status, hasLimits)}</p>
+    ${problem && warning(problem)}
+    <${ErrorLine} error=${error} />
+    ${!answer && !error && html`<p class="hint">Loading …</p>`}
+    ${usage && sizesTable(status, usage)}`;
+}

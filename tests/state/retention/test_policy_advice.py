@@ -1,0 +1,79 @@
+"""The suggested policy fits the space, and changes no more than it must."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from appliance.names.roll_ups import CalendarWidth
+from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policy_advice import policy_command, suggest_policy
+from appliance.state.retention.usage import survey_usage
+from appliance.times.calendar_windows import parse_step
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.times.time_slice import finish
+from tests.node.harness import cluster
+from tests.node.retention.test_keeper import submit, write
+
+YEAR_NS = 365 * DAY_NS
+PUMPS = {f"pump{number} v": 25 for number in range(4)}
+
+
+def advice(megabytes: dict[str, float], policies: list[Policy], wanted_megabytes: float = 50) -> str:
+    """Return the advice for series that have grown to these sizes in 100 days."""
+    with cluster(size=1) as made:
+        leader = made.elect()
+        now_ns = made.clock.wall_ns()
+        writes = [write([now_ns - 100 * DAY_NS, now_ns], [1.0, 2.0], *name.split()) for name in megabytes]
+        submit(made, leader, *writes, *map(set_policy, policies))
+        retention = leader.core.state.retention
+        usage = finish(survey_usage(retention, now_ns))
+        usage.sizes_bytes[:] = [size * 1e6 for size in megabytes.values()]
+        usage = replace(usage, bytes_per_ns=usage.sizes_bytes / (100 * DAY_NS))
+        policy = finish(suggest_policy(usage, retention, wanted_megabytes * 1e6))
+        return policy_command("", policy).removeprefix("policy set ") if policy else ""
+
+
+@pytest.mark.parametrize(
+    ("megabytes", "policies", "expected"),
+    [
+        ({"pump v": 100, "pump t": 1}, [], "pump/v --keep 45d --rollup 1h"),
+        ({"pump x": 50, "pump y": 50, "hall x": 1}, [], "'pump/*' --keep 45d --rollup 1h"),
+        (PUMPS | {"hall v": 1}, [], "'pump*/v' --keep 45d --rollup 1h"),
+        ({"a x": 34, "b y": 33, "c z": 33}, [], "'*/*' --keep 45d --rollup 1h"),
+        ({"-a;b x/y": 100}, [], "--keep 45d --rollup 1h -- '-a;b/x?y'"),
+        # The owner's roll-ups stay.
+        (
+            PUMPS,
+            [Policy("*", "*", YEAR_NS, (RollUp(DAY_NS, YEAR_NS),))],
+            "'pump*/v' --keep 45d --rollup 1d:1y",
+        ),
+        # `pump*/v` would take pump9 from its own policy.
+        (PUMPS | {"pump9 v": 1}, [Policy("*9", "*", YEAR_NS)], "'*/v' --keep 45d --rollup 1h"),
+        # No other glob would win against this one.
+        ({"a x": 100}, [Policy("[abc]", "*", YEAR_NS)], "'[abc]/*' --keep 45d"),
+        (
+            {"a x": 1, "a x@1h.mean": 99},
+            [Policy("a", "x", YEAR_NS, (RollUp(HOUR_NS, 0),))],
+            "a/x --keep 1y --rollup 1h:45d",
+        ),
+        # One policy cannot be enough.
+        ({"a x": 51, "b y": 49}, [Policy("a", "x", YEAR_NS), Policy("b", "y", YEAR_NS)], "a/x --keep 45d"),
+        # This one has yet to drop.
+        ({"a x": 100}, [Policy("a", "x", 30 * DAY_NS)], ""),
+        ({}, [], ""),
+    ],
+)
+def test_the_advice_names_the_fewest_series_that_make_room(megabytes, policies, expected) -> None:
+    assert advice(megabytes, policies) == expected
+
+
+def test_sparse_series_get_no_roll_ups_that_would_be_as_large() -> None:
+    assert advice({"hall t": 0.1}, [], 0.05) == "hall/t --keep 45d"
+
+
+def test_the_command_keeps_the_zone_of_roll_ups() -> None:
+    policy = Policy("meter", "*", YEAR_NS, (RollUp(CalendarWidth(parse_step("1mo"), "Europe/Rome"), 0),))
+    assert policy_command("raftberry", policy).endswith(
+        "'meter/*' --keep 1y --rollup 1mo --timezone Europe/Rome"
+    )
