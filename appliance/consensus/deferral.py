@@ -12,7 +12,6 @@ from typing import Final
 from appliance.consensus.core import Core
 from appliance.consensus.replica import Replica
 from appliance.limits import KIB
-from appliance.model import MemberId
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 
 SMALL_ENTRY_BYTES_MAX: Final = 4 * KIB
@@ -74,7 +73,7 @@ class Deferral:
     def _begin(self, now_ns: int) -> None:
         """Defer the voters that are neither among the quickest majority nor have watchers, if there are any."""
         replica = self._replica
-        needed = self._up_to_date()[: replica.majority - 1]
+        needed = replica.up_to_date()[: replica.majority - 1]
         spare = [
             member
             for member in replica.others
@@ -84,17 +83,6 @@ class Deferral:
             self.ends_ns = now_ns + PAUSE_NS
             self._limit_ns = now_ns + DEFERRAL_NS_MAX
             self._core.send_nothing_to(spare)
-
-    def _up_to_date(self) -> list[MemberId]:
-        """Return the connected other voters that have acknowledged the whole log, the quickest first."""
-        replica = self._replica
-        members = [
-            member
-            for member in replica.others
-            if member in replica.connected
-            and replica.followers[member].acknowledged_index == replica.log.last_index
-        ]
-        return sorted(members, key=lambda member: replica.followers[member].ack_order)
 
     def tick(self) -> None:
         """Send the deferred entries if their time has come."""

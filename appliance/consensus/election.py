@@ -7,6 +7,7 @@ handed in; PySyncObj's own timer is off.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from appliance.consensus.core import Core
@@ -22,9 +23,11 @@ ALONE_TIMEOUT_NS_MAX: Final = 10 * SECOND_NS
 class Election:
     """The election timer and the pre-vote of one node."""
 
-    def __init__(self, replica: Replica, core: Core) -> None:
+    def __init__(self, replica: Replica, core: Core, is_store_stalled: Callable[[], bool]) -> None:
         self._replica = replica
         self._core = core
+        self._is_store_stalled = is_store_stalled
+        self._abstains_until_ns = 0
         self._attempt = 0
         self._granted: set[MemberId] = set()
         self._heard_leader_ns: int | None = None
@@ -90,8 +93,16 @@ class Election:
             return False
         return self._replica.now_ns() - self._heard_leader_ns < self._replica.options.election_timeout_min_ns
 
+    def abstain(self) -> None:
+        """Leave the next elections to the others. A leader that gives way has the longest log, and would win them."""
+        self._abstains_until_ns = self._replica.now_ns() + 2 * self._replica.options.leader_fallback_ns
+
+    def _may_campaign(self) -> bool:
+        is_abstaining = self._replica.now_ns() < self._abstains_until_ns
+        return self._replica.is_voter and not is_abstaining and not self._is_store_stalled()
+
     def tick(self) -> None:
-        """Start a pre-vote if the election timeout has passed. A learner only forgets its leader."""
+        """Start a pre-vote if the election timeout has passed. A node that may not campaign only forgets its leader."""
         if self._core.is_leader or self._replica.now_ns() < self.deadline_ns:
             return
         self.postpone()
@@ -99,7 +110,7 @@ class Election:
         self._heard_leader_ns = None
         if self._core.leader is not None:
             self._core.forget_leader()
-        if not self._replica.is_voter:
+        if not self._may_campaign():
             return
         self._attempt += 1
         self._granted = {self._replica.self_id}

@@ -14,6 +14,7 @@ from appliance.consensus.election import Election
 from appliance.consensus.events import EventLog
 from appliance.consensus.flow import Flow
 from appliance.consensus.guard import Guard
+from appliance.consensus.link_trial import LinkTrial
 from appliance.consensus.log import LogImage
 from appliance.consensus.options import ConsensusOptions
 from appliance.consensus.overtaking import Overtaking
@@ -21,6 +22,8 @@ from appliance.consensus.plausible import implausible
 from appliance.consensus.promises import Promises
 from appliance.consensus.reads import ReadDone, Reads
 from appliance.consensus.replica import Replica, Send
+from appliance.consensus.slow_link import SlowLink
+from appliance.consensus.slow_store import SlowStore
 from appliance.errors import ConditionFailed, NoLeader
 from appliance.limits import ENTRY_BYTES_MAX
 from appliance.model import Configuration, MemberId, Position, Role
@@ -61,6 +64,8 @@ class Engine:
         on_configured: Callable[[], None],
         on_confirmed: Callable[[], None],
         schedule_tick: Callable[[int], None],
+        store_stalled_ns: Callable[[], int],
+        slowest_store_step_ns: Callable[[], int],
         options: ConsensusOptions,
         clock: Clock,
         rng: random.Random,
@@ -78,7 +83,11 @@ class Engine:
             Confirmations(options.heartbeat_ns),
         )
         self._promises = Promises(self._replica)
-        self._guard = Guard(self._replica, self._promises, self._snapshot_needed)
+        self._slow_store = SlowStore(self._replica, store_stalled_ns, slowest_store_step_ns)
+        link_trial = LinkTrial(self._replica, send_bulk)
+        self._guard = Guard(
+            self._replica, self._promises, self._slow_store, link_trial, self._snapshot_needed
+        )
         self._report_snapshot_needed = on_snapshot_needed
         self._on_configured = on_configured
         self._schedule_tick = schedule_tick
@@ -91,16 +100,20 @@ class Engine:
             apply=apply,
             on_state_changed=self._on_state_changed,
         )
-        self._election = Election(self._replica, self._core)
+        self._election = Election(self._replica, self._core, self._slow_store.is_stalled)
         self._reads = Reads(self._replica, self._core, on_confirmed)
         self._flow = Flow(self._replica, self._core, self._reschedule, self._guard.send_probe)
         self._overtaking = Overtaking(self._replica, self._reads, send_bulk)
-        self._guard.attach(self._core, self._election, self._reads, self._flow, self._overtaking)
+        self._slow_link = SlowLink(self._replica, self._election, send_bulk)
+        self._guard.attach(
+            self._core, self._election, self._reads, self._flow, self._overtaking, self._slow_link
+        )
         self._deferral = Deferral(self._replica, self._core)
         self.led_before = log.term if log.vote == self_id else log.term - 1
         """The last term that this node may have led before it started."""
 
         self._commit_began_ns: int | None = None
+        self._uncommitted_since_ns = 0
         self._heartbeat_due_ns = 0
         log.on_configuration = self._configure
         self._configure()
@@ -129,6 +142,12 @@ class Engine:
     def has_committed_in_term(self) -> bool:
         """Return whether this leader's NO_OP is committed and applied: only then is its state the cluster's."""
         return self.is_leader and self.applied_index >= self._core.noop_index > 0
+
+    def uncommitted_ns(self) -> int:
+        """Return for how long this leader has had entries to commit, and has committed none."""
+        if not self.is_leader or self.commit_index == self._replica.log.last_index:
+            return 0
+        return self._replica.now_ns() - self._uncommitted_since_ns
 
     def match_index(self, member: MemberId) -> int:
         return self._core.match_index(member)
@@ -188,7 +207,7 @@ class Engine:
         if core.is_leader:
             self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
             if core.heartbeat_due_in_s() < 0:
-                self._overtaking.send_heartbeats()
+                self._check_pace()
         if not core.is_idle:
             committed = core.raftCommitIndex
             core.doTick(0.0)
@@ -196,6 +215,7 @@ class Engine:
             if core.raftCommitIndex > committed:
                 self._replica.record("committed", core.raftCommitIndex)
                 self._deferral.committed()
+                self._uncommitted_since_ns = self._replica.now_ns()
         self._promises.release()
         self._reads.tick()
         if core.is_leader:
@@ -235,7 +255,7 @@ class Engine:
         replica = self._replica
         self._core.postpone_heartbeat()
         self._reads.begin_silent_round(replica.options.idle_round_ns)
-        self._overtaking.send_heartbeats()
+        self._check_pace()
         frame = replica.frame(replica.log.term)
         frame.heartbeat.round = self._reads.begun
         frame.heartbeat.confirmed_ms_ago = self._reads.confirmed_ms_ago() or 0
@@ -297,6 +317,12 @@ class Engine:
         if not self.is_leader:
             self._reschedule()
 
+    def count_traffic(self, member: MemberId, *, sent_bytes: int = 0, received_bytes: int = 0) -> None:
+        """Count bytes other than entries towards what this node's link delivers."""
+        if progress := self._replica.followers.get(member):
+            progress.link.sent_bytes += sent_bytes
+            progress.link.received_bytes += received_bytes
+
     def peer_up(self, member: MemberId) -> None:
         self._replica.connected.add(member)
         self._core.connect(member)
@@ -357,7 +383,9 @@ class Engine:
         assert len(command) <= ENTRY_BYTES_MAX
         self._deferral.before_entry(len(command), may_defer=may_defer)
         self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
-        self._overtaking.send_heartbeats()
+        self._check_pace()
+        if self.commit_index == self._replica.log.last_index:
+            self._uncommitted_since_ns = self._replica.now_ns()
         position = self._core.append(command)
         self._reschedule()
         return position
@@ -528,6 +556,14 @@ class Engine:
             self._core.step_down()
             self._election.postpone()
 
+    def _check_pace(self) -> None:
+        """Once per heartbeat, just before a round leaves: overtake late frames, and give way if link or store fail."""
+        if not self._overtaking.is_due():
+            return
+        self._slow_link.sample(self._overtaking.send_heartbeats())
+        if self._slow_store.is_stalled():
+            self._slow_store.ask_for_successor()
+
     def _has_skipped_followers(self) -> bool:
         """Return whether PySyncObj skips a follower, which is paused by flow control or is being sent a snapshot."""
         for progress in self._replica.followers.values():
@@ -553,6 +589,7 @@ class Engine:
             # A peer that stayed paused could never be asked for its vote.
             self._flow.forget(member)
         self._deferral.clear()
+        self._uncommitted_since_ns = self._replica.now_ns()
         if _ROLES[old] is Role.LEADER:
             self._election.in_contact()
         if new != 1:

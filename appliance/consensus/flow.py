@@ -40,7 +40,9 @@ class Flow:
 
     def sent(self, member: MemberId, last: Position, size: int) -> None:
         """Count a frame with `size` bytes of entries up to `last`, and pause the follower at the bound."""
-        window = self._replica.followers[member].window
+        progress = self._replica.followers[member]
+        progress.link.sent_bytes += size
+        window = progress.window
         window.sent.append((last, size))
         window.bytes += size
         if window.bytes >= PEER_IN_FLIGHT_BYTES_MAX:

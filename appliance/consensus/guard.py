@@ -11,21 +11,34 @@ from collections.abc import Callable, Sequence
 from appliance.consensus.core import Core, Message
 from appliance.consensus.election import Election
 from appliance.consensus.flow import Flow
+from appliance.consensus.link_trial import LinkTrial
 from appliance.consensus.overtaking import Overtaking
 from appliance.consensus.promises import Promises
 from appliance.consensus.reads import Reads
 from appliance.consensus.reconcile import Accepted, Rejected, contradicts, reconcile
 from appliance.consensus.replica import Replica
+from appliance.consensus.slow_link import SlowLink
+from appliance.consensus.slow_store import SlowStore
 from appliance.errors import Diverged
 from appliance.model import MemberId, Position, hex_id
 from appliance.state.term_ends import lacks
 from appliance.times.nanoseconds import MILLISECOND_NS
 from raftberry.internal.v1 import peer_pb2
 
-_ROUTINE = frozenset({"append_entries", "append_entries_reply", "heartbeat", "heartbeat_reply"})
+_ROUTINE = frozenset({"append_entries", "append_entries_reply", "heartbeat", "heartbeat_reply", "link_probe"})
 """The frequent kinds of frames, which often change nothing. Their handlers decide whether a tick is needed."""
 
-_COUNTED = frozenset({"append_entries_reply", "heartbeat_reply", "vote", "pre_vote_reply", "stale_term"})
+_COUNTED = frozenset(
+    {
+        "append_entries_reply",
+        "heartbeat_reply",
+        "vote",
+        "pre_vote_reply",
+        "stale_term",
+        "link_probe",
+        "link_trial_passed",
+    }
+)
 """Kinds that count only if a member sent them.
 
 All others are accepted from any peer (thesis, 4.1), because configurations differ while they travel.
@@ -46,12 +59,20 @@ class Guard:
     reads: Reads
     flow: Flow
     overtaking: Overtaking
+    slow_link: SlowLink
 
     def __init__(
-        self, replica: Replica, promises: Promises, on_snapshot_needed: Callable[[MemberId], None]
+        self,
+        replica: Replica,
+        promises: Promises,
+        slow_store: SlowStore,
+        link_trial: LinkTrial,
+        on_snapshot_needed: Callable[[MemberId], None],
     ) -> None:
         self._replica = replica
         self._promises = promises
+        self._slow_store = slow_store
+        self._link_trial = link_trial
         self._on_snapshot_needed = on_snapshot_needed
         self._voters_for_me: set[MemberId] = set()
         self._ack_count = 0
@@ -93,13 +114,20 @@ class Guard:
         """When that ack was made. It may still wait for the disk."""
 
     def attach(
-        self, core: Core, election: Election, reads: Reads, flow: Flow, overtaking: Overtaking
+        self,
+        core: Core,
+        election: Election,
+        reads: Reads,
+        flow: Flow,
+        overtaking: Overtaking,
+        slow_link: SlowLink,
     ) -> None:
         self.core = core
         self.election = election
         self.reads = reads
         self.flow = flow
         self.overtaking = overtaking
+        self.slow_link = slow_link
 
     # outgoing messages of PySyncObj ----------------------------------------------------------------------
 
@@ -249,12 +277,23 @@ class Guard:
             case "pre_vote_reply":
                 self.election.on_pre_vote_reply(member, frame)
             case "timeout_now":
-                if self._replica.is_voter:
+                if self._replica.is_voter and self._slow_store.may_take_over(frame.timeout_now):
                     self.core.receive(member, {"type": "timeout_now", "term": frame.term})
             case "stale_term":
                 self.follow_term(member, frame.term)
+            case "link_trial" | "link_probe" | "link_trial_passed":
+                self._on_trial_frame(member, frame)
             case _:
                 self._replica.drop(f"unknown_kind_{kind}", member)
+
+    def _on_trial_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
+        if frame.HasField("link_probe"):
+            self.slow_link.on_probe(member, frame.link_probe)
+            self._link_trial.on_probe(member, frame.link_probe)
+        elif frame.HasField("link_trial_passed"):
+            self.slow_link.on_trial_passed(member, frame.link_trial_passed)
+        elif self.core.leader == member:
+            self._link_trial.begin(member, frame.link_trial)
 
     def on_receiving(self, member: MemberId) -> None:
         """Take a part of a peer's frame as a sign of life, since its heartbeats or answers wait behind it (H54)."""

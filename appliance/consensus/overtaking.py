@@ -29,16 +29,16 @@ class Overtaking:
         self._awaited_round = 0
         self._due_ns = 0
 
-    def send_heartbeats(self) -> None:
-        """Send the latest round to the followers whose echo on the live lane is overdue, at most once per period.
+    def is_due(self) -> bool:
+        return self._replica.now_ns() >= self._due_ns
 
-        Call it just before that round leaves on the live lane, so that its echo is overdue at the next call.
+    def send_heartbeats(self) -> list[MemberId]:
+        """Send the latest round to the followers whose echo on the live lane is overdue, and return them.
+
+        Call it if it is due, just before that round leaves on the live lane. Its echo is overdue at the next call.
         """
         replica, reads = self._replica, self._reads
-        now_ns = replica.now_ns()
-        if now_ns < self._due_ns:
-            return
-        self._due_ns = now_ns + replica.options.heartbeat_ns
+        self._due_ns = replica.now_ns() + replica.options.heartbeat_ns
         overdue = [
             member
             for member, progress in replica.followers.items()
@@ -52,6 +52,7 @@ class Overtaking:
             if (confirmed_ms_ago := reads.confirmed_ms_ago()) is not None:
                 frame.heartbeat.confirmed_ms_ago = confirmed_ms_ago
             self._send_bulk(member, frame)
+        return overdue
 
     def answer(self, leader: MemberId, round_number: int) -> None:
         """Echo an overtaking heartbeat on the bulk lane, since a forwarded write may occupy the live one."""

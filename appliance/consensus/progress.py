@@ -23,6 +23,22 @@ class Window(Struct):
     """Whether the follower is hidden from PySyncObj."""
 
 
+class LinkUse(Struct):
+    """The use of the link to one follower in the period that slow_link.py judges. Some bytes count twice."""
+
+    late_ns: int = 0
+    """The time for which its echo on the live lane was overdue."""
+
+    sent_bytes: int = 0
+    """Entries and chunks of snapshots."""
+
+    received_bytes: int = 0
+    """Forwarded writes, and parts of frames."""
+
+    probed_bytes: int = 0
+    """The padding of its latest trial."""
+
+
 class Progress(Struct):
     """The record of one other member, voter or learner. It is dropped when the member leaves the configuration (H5)."""
 
@@ -51,6 +67,7 @@ class Progress(Struct):
     """Whether it is being sent a snapshot. Its rejections then say nothing new."""
 
     window: Window = field(default_factory=Window)
+    link: LinkUse = field(default_factory=LinkUse)
 
     def note_live_answer(self, commit_index: int, round_number: int) -> None:
         self.commit_index = commit_index

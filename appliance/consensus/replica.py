@@ -73,6 +73,15 @@ class Replica(Struct):
     def majority(self) -> int:
         return len(self.voters) // 2 + 1
 
+    def up_to_date(self) -> list[MemberId]:
+        """Return the connected other voters that have acknowledged this leader's whole log, the quickest first."""
+        members = [
+            member
+            for member in self.others
+            if member in self.connected and self.followers[member].acknowledged_index == self.log.last_index
+        ]
+        return sorted(members, key=lambda member: self.followers[member].ack_order)
+
     def frame(self, term: int) -> peer_pb2.Frame:
         """Return an empty frame with the envelope: sender, boot count, `term` and highest index (H5)."""
         return peer_pb2.Frame(

@@ -71,11 +71,15 @@ from appliance.storage.journal import NodeJournal
 from appliance.storage.recovery import recover
 from appliance.storage.store import Store
 from appliance.times.clock import Clock
-from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
 PEER_MEMORY_EVERY_NS: Final = 50 * MILLISECOND_NS
 """The least time between two commits that store how far the peers are. That spares most commits of a flood."""
+
+STORE_GRACE_NS: Final = 20 * SECOND_NS
+"""How much longer than its journal a serving node's store may stall. Its commits are large, and a move of the broker
+disconnects all clients."""
 
 _ROUTINE_OPERATIONS: Final = frozenset(
     {"write", "write_batch", "write_listed", "write_one", "put", "delete", "expire"}
@@ -159,7 +163,7 @@ class NodeCore:
             self.engine,
             workers,
             self.new_frame,
-            partial(self._send, is_bulk=True),
+            self._send_chunk,
             clock,
             rng,
             self.scheduler,
@@ -217,7 +221,7 @@ class NodeCore:
         self.notifications = NotificationDelivery(self, hooks.notifications, self.cluster_clock.wall_ns)
         self.heartbeats = Heartbeats(self, hooks.notifications, self.notifications.may_send)
         self.serving = ServingKeeper(
-            self, hooks.address_setter, boot_count=self.boot_count, commit_busy_ns=self.pipeline.busy_ns
+            self, hooks.address_setter, boot_count=self.boot_count, commit_busy_ns=self._disk_busy_ns
         )
         self.node_problems = NodeProblems(
             self,
@@ -247,6 +251,8 @@ class NodeCore:
             on_configured=partial(self.scheduler.emit, Event.MEMBERS),
             on_confirmed=partial(self.scheduler.emit, Event.CONFIRMED),
             schedule_tick=self._consensus_job.reschedule,
+            store_stalled_ns=lambda: self.housekeeping.checkpoints.stalled_ns(),  # noqa: PLW0108 - it is created later
+            slowest_store_step_ns=lambda: self.housekeeping.checkpoints.writer.slowest_ns(),  # noqa: PLW0108 - the same
             options=self.consensus_options,
             clock=self.clock,
             rng=rng,
@@ -272,6 +278,14 @@ class NodeCore:
             is_time_known=lambda: self.clock_exchange.is_time_known,
             synchronized_for_ns=self.cluster_clock.synchronized_for_ns,
         )
+
+    def _disk_busy_ns(self) -> int:
+        """Return the time of the journal's running commit, or of a stall of the store if another node could do better.
+
+        A node that still leads has found none with a quicker store.
+        """
+        stalled_ns = 0 if self.engine.is_leader else self.housekeeping.checkpoints.stalled_ns()
+        return max(self.pipeline.busy_ns(), stalled_ns - STORE_GRACE_NS)
 
     def _with_names(self, operation: command_pb2.Operation) -> command_pb2.Operation | None:
         """Return a write with series names in place of series numbers, or None if that is not possible."""
@@ -371,10 +385,11 @@ class NodeCore:
         self.serving.on_up()
         self.scheduler.emit(Event.LINKS)
 
-    def on_receiving(self, member: MemberId) -> None:
+    def on_receiving(self, member: MemberId, size_bytes: int) -> None:
         """Note that a part of a frame has arrived on a peer's live lane. A large one takes seconds on a slow link."""
         if not self.quarantine_reason:
             self.heard_ns[member] = self.clock.monotonic_ns()
+            self.engine.count_traffic(member, received_bytes=size_bytes)
             self.engine.on_receiving(member)
             self.serving.on_receiving(member)
 
@@ -462,6 +477,7 @@ class NodeCore:
         match kind:
             case "forward":
                 self.engine.keep_followers_current()
+                self.engine.count_traffic(member, received_bytes=sum(map(len, frame.forward.operations[:])))
                 self.writes.on_forward(member, frame)
             case "forward_refused":
                 self.writes.on_forward_refused(member, frame)
@@ -686,8 +702,18 @@ class NodeCore:
         )
 
     def _send_overtaking(self, member: MemberId, frame: peer_pb2.Frame) -> bool:
-        """Send a heartbeat or its answer on the bulk lane, unless a member would count it beside a stuck live lane."""
-        return self.state.feature_level >= features.V0_6 and self._send(member, frame, True)
+        """Send a frame of consensus on the bulk lane, if all members expect it there.
+
+        One before V0_6 would count a heartbeat beside a stuck live lane, and one before V0_7 knows no trial of links.
+        """
+        level = features.V0_6 if is_overtaking(frame) else features.V0_7
+        return self.state.feature_level >= level and self._send(member, frame, True)
+
+    def _send_chunk(self, member: MemberId, frame: peer_pb2.Frame) -> bool:
+        is_queued = self._send(member, frame, True)
+        if is_queued:
+            self.engine.count_traffic(member, sent_bytes=len(frame.snapshot_chunk.data))
+        return is_queued
 
     def send_frame(self, member: MemberId, fill: Callable[[peer_pb2.Frame], None]) -> bool:
         """Send a frame that `fill` completes. Returns False if the peer is not connected, or its queue is full."""

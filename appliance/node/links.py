@@ -58,8 +58,8 @@ class CoreLinks:
         else:
             self._node.handle(partial(self._core.on_frame, member_id, frame))
 
-    def on_receiving(self, member_id: MemberId) -> None:
-        self._node.guarded(partial(self._core.on_receiving, member_id))
+    def on_receiving(self, member_id: MemberId, size_bytes: int) -> None:
+        self._node.guarded(partial(self._core.on_receiving, member_id, size_bytes))
 
     def on_up(self, member_id: MemberId) -> None:
         self._node.guarded(lambda: self._core.on_up(member_id))

@@ -29,7 +29,7 @@ class LinkEvents(Protocol):
 
     def on_frame(self, member_id: MemberId, frame: peer_pb2.Frame) -> None: ...
 
-    def on_receiving(self, member_id: MemberId) -> None:
+    def on_receiving(self, member_id: MemberId, size_bytes: int) -> None:
         """Handle bytes on the peer's live lane that complete no frame yet."""
         ...
 

@@ -63,12 +63,12 @@ class InboundLane:
             return self.end_reason
         return self._receiver.result()
 
-    def report_parts(self, up: asyncio.Event, on_part: Callable[[], None]) -> None:
+    def report_parts(self, up: asyncio.Event, on_part: Callable[[int], None]) -> None:
         """Call `on_part` for bytes that complete no frame, under the conditions on which frames are delivered."""
 
-        def report() -> None:
+        def report(size_bytes: int) -> None:
             if up.is_set() and not self.end_reason:
-                on_part()
+                on_part(size_bytes)
 
         self._stream.call_at_part(report)
 

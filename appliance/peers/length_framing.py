@@ -45,7 +45,7 @@ class MessageStream(asyncio.Protocol):
         self._reader: asyncio.Future[None] | None = None
         self._take: Callable[[bytes], bool] | None = None
         self._on_end: Callable[[], None] | None = None
-        self._on_part: Callable[[], None] | None = None
+        self._on_part: Callable[[int], None] | None = None
         self._abort_timer: asyncio.TimerHandle | None = None
         self.end_reason = "the peer closed the connection"
         """The reason of the end, once `read` has returned None."""
@@ -85,8 +85,8 @@ class MessageStream(asyncio.Protocol):
         else:
             self._on_end = callback
 
-    def call_at_part(self, callback: Callable[[], None]) -> None:
-        """Register a callback for each arrival of bytes that complete no message."""
+    def call_at_part(self, callback: Callable[[int], None]) -> None:
+        """Register a callback for each arrival of bytes that complete no message. It gets their number."""
         self._on_part = callback
 
     def send(self, message: bytes) -> None:
@@ -151,7 +151,7 @@ class MessageStream(asyncio.Protocol):
         if offset:
             self._wake()
         elif self._on_part is not None:
-            self._on_part()
+            self._on_part(len(data))
         if self._held_bytes > HELD_BYTES_MAX and not self._is_reading_paused:
             self._is_reading_paused = True
             assert self._transport is not None

@@ -30,7 +30,7 @@ class RecordingNode:
         self.member_id = member_id
         self.boot_nonce = boot_nonce
         self.log: list[tuple[str, int, object]] = []
-        self.part_count = 0
+        self.part_sizes: list[int] = []
         self.refuse: peer_pb2.Refusal | None = None
         self.changed = asyncio.Event()
 
@@ -47,8 +47,8 @@ class RecordingNode:
     def on_frame(self, member_id: MemberId, frame: peer_pb2.Frame) -> None:
         self._note("frame", member_id, frame)
 
-    def on_receiving(self, member_id: MemberId) -> None:
-        self.part_count += 1
+    def on_receiving(self, member_id: MemberId, size_bytes: int) -> None:
+        self.part_sizes.append(size_bytes)
         self.changed.set()
 
     def on_up(self, member_id: MemberId) -> None:

@@ -174,11 +174,11 @@ async def test_a_part_of_a_frame_is_reported_before_the_frame_is_whole() -> None
         await node.until(lambda: node.count("up") == 2)
         data = framed(numbered(1, 7).SerializeToString())
         writer.write(data[:-1])
-        await node.until(lambda: node.part_count == 1)
+        await node.until(lambda: node.part_sizes == [len(data) - 1])
         assert node.count("frame") == 0
         writer.write(data[-1:])
         await node.until(lambda: node.terms() == [7])
-        assert node.part_count == 1
+        assert node.part_sizes == [len(data) - 1]
         writer.close()
 
 

@@ -51,6 +51,9 @@ class DiskSpeed(Struct):
     commit_ns_median: int
     stalled_until_ns: int = 0
     reads_stalled_until_ns: int = 0
+    store_stalled_until_ns: int = 0
+    """The same for writes of the store alone. The journal goes on beside them."""
+
     slow_until_ns: int = 0
     slow_factor: int = 1
 
@@ -140,7 +143,10 @@ class SimWorkers:
             tear(self.finish_in_kernel)
 
     def _finish(self, job: _Job) -> None:
-        if not self._host.is_alive or self._waits(self._speed.stalled_until_ns, partial(self._finish, job)):
+        stalled_until_ns = self._speed.stalled_until_ns
+        if job.name == "store":
+            stalled_until_ns = max(stalled_until_ns, self._speed.store_stalled_until_ns)
+        if not self._host.is_alive or self._waits(stalled_until_ns, partial(self._finish, job)):
             return
         self._host.on_job(job.name, "before")
         if not self._host.is_alive:

@@ -71,7 +71,12 @@ class HandLinks:
         self.bytes_max[(source, target), lane] = max(queue.bytes, self.bytes_max[(source, target), lane])
         on_sent = partial(self._travel, (source, target), lane, data)
         self.uplinks.send(
-            source, (target, lane), len(data), on_sent, partial(self._pass_part, (source, target), lane)
+            source,
+            (target, lane),
+            len(data),
+            on_sent,
+            partial(self._pass_part, (source, target), lane),
+            target=target,
         )
         return True
 
@@ -174,10 +179,10 @@ class HandLinks:
         self._lanes[way, lane].frames.append(data)
         self._schedule.after(self.delay_ns, partial(self._flow, way, lane))
 
-    def _pass_part(self, way: Way, lane: str) -> None:
+    def _pass_part(self, way: Way, lane: str, size_bytes: int) -> None:
         process = self._processes.get(way[1])
         if lane == "live" and (way, lane) not in self._held and process is not None:
-            process.call(partial(process.on_receiving, way[0]))
+            process.call(partial(process.on_receiving, way[0], size_bytes))
 
     def _flow(self, way: Way, lane: str) -> None:
         if (way, lane) not in self._held:

@@ -46,7 +46,7 @@ class Endpoint(Protocol):
 
     def on_frame(self, member: MemberId, data: bytes) -> None: ...
 
-    def on_receiving(self, member: MemberId) -> None: ...
+    def on_receiving(self, member: MemberId, size_bytes: int) -> None: ...
 
     def on_caller(self, member: MemberId, host: str) -> None: ...
 
@@ -234,10 +234,10 @@ class Network:
             return True
         stream.bytes += len(data)
         on_sent, on_part = partial(self._travel, stream, data), partial(self._pass_part, stream)
-        self.uplinks.send(source, stream, len(data), on_sent, on_part)
+        self.uplinks.send(source, stream, len(data), on_sent, on_part, target=target)
         return True
 
-    def _pass_part(self, stream: Stream) -> None:
+    def _pass_part(self, stream: Stream, size_bytes: int) -> None:
         """Tell the target of a part of a frame, unless the stream is held up."""
         end = stream.target
         way = stream.source.process.station, stream.source.peer
@@ -247,7 +247,7 @@ class Network:
 
         def report() -> None:
             if end.is_up and end.claimed.get("live") is stream:
-                end.process.on_receiving(end.peer)
+                end.process.on_receiving(end.peer, size_bytes)
 
         end.process.call(report)
 

@@ -391,8 +391,8 @@ class Process:
     def on_frame(self, member: MemberId, data: bytes) -> None:
         self.watcher.deliver(self, member, peer_pb2.Frame.FromString(data))
 
-    def on_receiving(self, member: MemberId) -> None:
-        self.core.on_receiving(member)
+    def on_receiving(self, member: MemberId, size_bytes: int) -> None:
+        self.core.on_receiving(member, size_bytes)
 
     def on_caller(self, member: MemberId, host: str) -> None:
         self.core.contacts.note_caller(member, host)

@@ -110,7 +110,7 @@ def test_a_follower_on_a_weak_link_knows_of_the_majority_while_the_others_keep_c
         process = process_of(weak)
         for _ in range(30):
             s.put(leader)
-            process.call(lambda: process.on_receiving(leader.member_id))
+            process.call(lambda: process.on_receiving(leader.member_id, 1_000))
             s.wait(100)
             assert weak.clock.monotonic_ns() - (process.core.engine.confirmed_ns() or 0) < SECOND_NS
         s.finish()

@@ -43,6 +43,23 @@ def test_a_broken_stream_takes_no_further_turn() -> None:
     assert times_of_leaving_ms((1, "a", 100_000), (1, "b", 100_000), broken="a") == {1: 105}
 
 
+def test_a_machine_has_its_own_rate_in_each_direction() -> None:
+    schedule = Schedule()
+    uplinks = Uplinks(schedule)
+    uplinks.sending_rates[1] = 8_000_000
+    uplinks.receiving_rates[1] = 4_000_000
+    begun_ns = schedule.now_ns
+    times_ms: dict[tuple[int, int], int] = {}
+
+    def note(source: int, target: int) -> None:
+        times_ms[source, target] = (schedule.now_ns - begun_ns) // MILLISECOND_NS
+
+    for source, target in ((1, 2), (2, 3), (2, 1), (3, 1)):
+        uplinks.send(source, target, 100_000, partial(note, source, target), target=target)
+    schedule.run_until(begun_ns + SECOND_NS)
+    assert times_ms == {(1, 2): 100, (2, 3): 0, (2, 1): 395, (3, 1): 400}
+
+
 def test_an_entry_on_a_stage_takes_its_time_to_each_follower() -> None:
     with stage() as s:
         leader = s.nodes[0]

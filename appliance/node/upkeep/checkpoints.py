@@ -157,6 +157,9 @@ class Checkpoints:
         self.holds_deleted_readings = False
         """Whether a checkpoint or a compaction has still to free the space of deleted readings."""
 
+        self._held_since_ns: int | None = None
+        """When an entry made `holds_writes` true during a step of the store."""
+
         self._freed_disk_ns = -FULL_DISK_PAUSE_NS
         self._is_voter = node.me.member_id in node.state.configuration.voters
 
@@ -191,6 +194,10 @@ class Checkpoints:
         operations = applied.command.operations if applied.command is not None else ()
         entry_bytes = command_bytes(entry)
         self.applied_bytes += entry_bytes
+        if not (self.writer.is_busy and self.holds_writes):
+            self._held_since_ns = None
+        elif self._held_since_ns is None:
+            self._held_since_ns = self._node.clock.monotonic_ns()
         # The history that a new member gets is no growth of the cluster, up to and including its promotion.
         if self._is_voter:
             self._space.kept.note_entry(applied.index, entry_bytes)
@@ -240,6 +247,13 @@ class Checkpoints:
     def holds_apply(self) -> bool:
         """Whether memory is so full that no entry may be applied until a checkpoint has ended."""
         return self._node.state.memory_fill() >= UNAPPLIED_FROM_FILL
+
+    def stalled_ns(self) -> int:
+        """Return for how long the store has held writes without progress."""
+        busy_since_ns = self.writer.busy_since_ns
+        if busy_since_ns is None or not self.holds_writes:
+            return 0
+        return self._node.clock.monotonic_ns() - max(busy_since_ns, self._held_since_ns or 0)
 
     def installed(self, position: Position) -> None:
         """Abandon the running checkpoint, because a snapshot replaced store and state.

@@ -8,15 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.storage.store import Store, StoreBatch
+from appliance.times.nanoseconds import SECOND_NS
 
 Result = TypeVar("Result")
+
+RECENT_NS: Final = 60 * SECOND_NS
+"""The time for which a slow computation or commit says something about the disk."""
 
 
 class Transaction(NamedTuple):
@@ -38,6 +42,9 @@ class StoreWriter:
     def __init__(self, node: NodeParts) -> None:
         self._node = node
         self._step: _Step | None = None
+        self._slow: list[tuple[int, int]] = []
+        """The end and the duration of each recent computation or commit that took over a second."""
+
         self.store_bytes = node.store.size_bytes()
         """Size of the store after the last transaction."""
 
@@ -49,6 +56,21 @@ class StoreWriter:
     def busy_since_ns(self) -> int | None:
         """The monotonic time at which the running computation or commit began. None if no step runs."""
         return None if self._step is None else self._step.progress_ns
+
+    def slowest_ns(self) -> int:
+        """Return the longest duration of the running computation or commit, and of the recent slow ones."""
+        now_ns = self._node.clock.monotonic_ns()
+        running_ns = 0 if self._step is None else now_ns - self._step.progress_ns
+        return max([running_ns, *(took_ns for _, took_ns in self._recent_slow(now_ns))])
+
+    def _recent_slow(self, now_ns: int) -> list[tuple[int, int]]:
+        return [(ended_ns, took_ns) for ended_ns, took_ns in self._slow if now_ns - ended_ns < RECENT_NS]
+
+    def _note_progress(self, step: _Step) -> None:
+        now_ns = self._node.clock.monotonic_ns()
+        if now_ns - step.progress_ns > SECOND_NS:
+            self._slow = [*self._recent_slow(now_ns), (now_ns, now_ns - step.progress_ns)]
+        step.progress_ns = now_ns
 
     def begin(self, compute: Callable[[], Result], plan: Callable[[Result], Transaction | None]) -> None:
         """Run `compute` in the pool, then `plan` with its result on the loop, and write what that returns."""
@@ -64,7 +86,7 @@ class StoreWriter:
         assert not self._node.receiver.is_finishing, "the store is about to be replaced"
         changes, on_written = step.pending
         step.pending = None
-        step.progress_ns = self._node.clock.monotonic_ns()
+        self._note_progress(step)
         self._node.workers.write(
             "store", partial(_commit, self._node.store, changes), partial(self._written, step, on_written)
         )
@@ -89,6 +111,7 @@ class StoreWriter:
     def _written(self, step: _Step, on_written: Callable[[], None], store_bytes: int) -> None:
         if step is not self._step:
             return
+        self._note_progress(step)
         self._step = None
         self.store_bytes = store_bytes
         on_written()

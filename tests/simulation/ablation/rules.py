@@ -54,7 +54,7 @@ def a_log_grows_between_pre_vote_and_vote() -> None:
 
 
 def learner_obeys_timeout_now(patch: Patch) -> None:
-    mutate(patch, Guard, "receive", "if self._replica.is_voter:", "if True:")
+    mutate(patch, Guard, "receive", "if self._replica.is_voter and", "if")
 
 
 def a_learner_is_asked_to_take_over() -> None:

@@ -1,0 +1,172 @@
+"""A leader judges its link by the bytes that it delivers while writes wait, and gives way to better ones (H55).
+
+No rate is too low by itself: all links may be as slow, or the follower's own may be the slow one. So the leader lets
+the late followers try their links (link_trial.py). Invariant: it hands over only if a follower has exchanged with a
+majority far more than the leader delivers, and could not do so with the leader at the same time. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import Struct
+
+from appliance.consensus.election import Election
+from appliance.consensus.link_trial import TRIAL_NS
+from appliance.consensus.progress import LinkUse
+from appliance.consensus.replica import Replica, Send
+from appliance.limits import KIB, MIB, SNAPSHOT_CHUNK_BYTES
+from appliance.model import MemberId
+from appliance.times.nanoseconds import HOUR_NS
+from raftberry.internal.v1 import peer_pb2
+
+PERIOD_NS_MIN: Final = 2 * TRIAL_NS
+PERIOD_NS_MAX: Final = 16 * TRIAL_NS
+"""The time over which a link is judged. It doubles while the link stays slow, since trials add to its load."""
+
+GAIN: Final = 2
+"""The goal of a trial, as a multiple of the leader's rate. Probe and echo take turns, so links need twice that."""
+
+GOAL_BYTES_MIN: Final = 256 * KIB
+"""More than a slow link passes in a burst."""
+
+GOAL_BYTES_MAX: Final = 8 * MIB
+"""The largest trial. A leader that delivers more than its 2 MiB/s is limited by CPU and disks, like any other."""
+
+HANDOVERS_PER_HOUR_MAX: Final = 3
+"""A load that follows the leader, such as its clients' queries, makes each leader look worse than its followers."""
+
+
+class _Passed(Struct, frozen=True):
+    """A follower's report of quick links to a majority."""
+
+    member: MemberId
+    quick_members: tuple[int, ...]
+    ends_ns: int
+    """When its trial of the leader's link is over too."""
+
+
+class _Period(Struct):
+    term: int = 0
+    began_ns: int = 0
+    length_ns: int = 0
+    goal_bytes: int = 0
+    """The goal of the trial with which it began. 0: there was none."""
+
+    passed: _Passed | None = None
+
+
+class SlowLink:
+    def __init__(self, replica: Replica, election: Election, send_bulk: Send) -> None:
+        self._replica = replica
+        self._election = election
+        self._send_bulk = send_bulk
+        self._period = _Period()
+        self._sampled_ns = 0
+        self._trial_count = 0
+        self._handovers_ns: deque[int] = deque(maxlen=HANDOVERS_PER_HOUR_MAX)
+
+    def sample(self, overdue: Iterable[MemberId]) -> None:
+        """Note the followers whose echo on the live lane is overdue. Call it as the leader, once per heartbeat.
+
+        An echo waits for the frames before it in both directions, and for no disk.
+        """
+        replica, period = self._replica, self._period
+        now_ns = replica.now_ns()
+        # A longer gap is a pause of this node, and says nothing about a link.
+        elapsed_ns = min(now_ns - self._sampled_ns, 2 * replica.options.heartbeat_ns)
+        self._sampled_ns = now_ns
+        for member in overdue:
+            replica.followers[member].link.late_ns += elapsed_ns
+        if period.term != replica.log.term:
+            self._begin_period(PERIOD_NS_MIN)
+        elif period.passed is not None:
+            if now_ns >= period.passed.ends_ns:
+                self._decide(period.passed)
+        elif now_ns - period.began_ns >= period.length_ns:
+            self._end_period()
+
+    def on_probe(self, member: MemberId, probe: peer_pb2.LinkProbe) -> None:
+        if probe.trial == self._trial_count:
+            self._replica.followers[member].link.probed_bytes += len(probe.padding)
+
+    def on_trial_passed(self, member: MemberId, report: peer_pb2.LinkTrialPassed) -> None:
+        if report.number == self._trial_count and self._period.passed is None:
+            self._period.passed = _Passed(
+                member, tuple(report.quick_members), self._replica.now_ns() + TRIAL_NS
+            )
+
+    def _begin_period(self, length_ns: int) -> None:
+        replica = self._replica
+        self._period = _Period(replica.log.term, replica.now_ns(), length_ns)
+        for progress in replica.followers.values():
+            # What is in flight may arrive in this period.
+            chunk_bytes = SNAPSHOT_CHUNK_BYTES if progress.is_sent_snapshot else 0
+            progress.link = LinkUse(sent_bytes=progress.window.bytes + chunk_bytes)
+
+    def _end_period(self) -> None:
+        """Begin the next period, with a trial if writes have waited for links."""
+        replica = self._replica
+        awaited = self._awaited_followers()
+        if not awaited:
+            self._begin_period(PERIOD_NS_MIN)
+            return
+        delivered_bytes = sum(
+            one.link.sent_bytes + one.link.received_bytes for one in replica.followers.values()
+        )
+        late_ns = max(replica.followers[member].link.late_ns for member in awaited)
+        goal_bytes = max(GAIN * delivered_bytes * TRIAL_NS // late_ns, GOAL_BYTES_MIN)
+        self._begin_period(min(2 * self._period.length_ns, PERIOD_NS_MAX))
+        if goal_bytes > GOAL_BYTES_MAX or not self._may_hand_over():
+            return
+        self._period.goal_bytes = goal_bytes
+        self._trial_count += 1
+        frame = replica.frame(replica.log.term)
+        frame.link_trial.number = self._trial_count
+        frame.link_trial.goal_bytes = goal_bytes
+        for member in awaited:
+            self._send_bulk(member, frame)
+
+    def _awaited_followers(self) -> list[MemberId]:
+        """Return the voters that were late for half of the period, and whose acks or forwarded writes were needed."""
+        replica = self._replica
+        links = {
+            member: replica.followers[member].link
+            for member in replica.others
+            if member in replica.connected and not replica.followers[member].is_sent_snapshot
+        }
+        if len(links) < replica.majority:
+            return []  # each successor would need this node's link too
+        late = [member for member, link in links.items() if 2 * link.late_ns >= self._period.length_ns]
+        needs_acks = 1 + len(links) - len(late) < replica.majority
+        return [
+            member
+            for member in late
+            if links[member].received_bytes or (needs_acks and links[member].sent_bytes)
+        ]
+
+    def _may_hand_over(self) -> bool:
+        times_ns = self._handovers_ns
+        return len(times_ns) < HANDOVERS_PER_HOUR_MAX or self._replica.now_ns() - times_ns[0] >= HOUR_NS
+
+    def _decide(self, passed: _Passed) -> None:
+        """Hand over, unless the follower has found this node's link quick too. It was late for another reason then."""
+        replica, period = self._replica, self._period
+        period.passed = None
+        if passed.member not in replica.others or passed.member not in replica.connected:
+            return
+        if 2 * replica.followers[passed.member].link.probed_bytes >= period.goal_bytes:
+            return
+        # If only the path to that follower is slow, one of its peers has quick links to both. So they go first.
+        candidates = [*(member for member in replica.others if member in passed.quick_members), passed.member]
+        successor = max(candidates, key=lambda member: replica.followers[member].acknowledged_index)
+        # The request overtakes the entries in flight, which could take minutes. Their senders will repeat them.
+        frame = replica.frame(replica.log.term)
+        frame.timeout_now.SetInParent()
+        if self._send_bulk(successor, frame):
+            replica.record("asked_to_take_over", replica.log.last_index, successor, reason="slow_link")
+            self._handovers_ns.append(replica.now_ns())
+            self._election.abstain()
+            self._begin_period(PERIOD_NS_MIN)
