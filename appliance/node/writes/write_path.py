@@ -22,6 +22,7 @@ from appliance.node.writes.group_commit import WAIT_NS_MAX, Timing
 from appliance.node.writes.next_entry import NextEntry
 from appliance.node.writes.outcome import Done
 from appliance.node.writes.proposals import Proposals, WithNames
+from appliance.node.writes.waits import Waits
 from appliance.state import Applied
 from appliance.state.operations import found_cluster
 from appliance.state.retention.clock import NOT_MEASURED, RunningTime
@@ -76,6 +77,7 @@ class WritePath:
         self._scheduler = scheduler
         self._job = scheduler.add(self._step, Priority.WRITES, on=(Event.LEADERSHIP, Event.LINKS))
         self._proposals = Proposals(me.member_id, me.boot_nonce, with_names)
+        self._waits = Waits(clock.monotonic_ns)
         self._forwarded = ForwardQueue(self._refuse)
         self._is_forwarded_first = False
         self._batching = Batching()
@@ -109,7 +111,9 @@ class WritePath:
         """Queue an operation for the next batch."""
         if operation.token and self._feature_level() < features.V0_2:
             operation.token = ""
-        self._proposals.submit(operation, deadline_ns, done)
+        self._proposals.submit(
+            operation, deadline_ns, self._waits.measure(done, is_alone=not self._proposals)
+        )
         if timing.delay_ns:
             self._batching.add_delayed(1, self._clock.monotonic_ns() + timing.delay_ns)
         else:
@@ -173,6 +177,10 @@ class WritePath:
     @property
     def has_callers(self) -> bool:
         return bool(self._proposals)
+
+    def delayed_ns(self) -> int:
+        """Return for how long callers have got no prompt answer. 0 if none waits."""
+        return self._clock.monotonic_ns() - self._waits.since_ns if self._proposals else 0
 
     def hold(self, duration_ns: int) -> None:
         """Pause proposals and forwarding for a time, so that the target of a leadership transfer can catch up.

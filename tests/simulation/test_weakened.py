@@ -1,0 +1,231 @@
+"""A leader with a failing link or store gives way to a better node, and only to a better one (H55, H56)."""
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from appliance import features
+from appliance.consensus import slow_link
+from appliance.consensus.slow_link import SlowLink
+from appliance.consensus.slow_store import SlowStore
+from appliance.node.status.waiting_writes import waiting_problem
+from appliance.node.upkeep.checkpoints import Checkpoints
+from appliance.node.writes.write_path import WritePath
+from appliance.state import StateOptions
+from appliance.state.settings.operations import set_broker
+from raftberry.internal.v1.settings_pb2 import BrokerSwitches
+from tests.simulation.failure import CheckFailed
+from tests.simulation.node import Machine
+from tests.simulation.schedule import SECOND_NS
+from tests.simulation.script import Stage, calm_world, finish, leader_of, process_of, stage, stop_clients
+from tests.simulation.weakened import Weakness, run_weakened
+
+
+def elections_while_weakened(weakness: Weakness, who: str, size: int = 3) -> int:
+    with calm_world(size=size, is_tiny=False) as world:
+        stop_clients(world)
+        leader = leader_of(world)
+        follower = next(one for one in world.machines if one is not leader)
+        weak = {"leader": [leader], "follower": [follower], "both": [leader, follower], "all": world.machines}
+        run_weakened(world, world.machines, weak[who], weakness, random.Random(1))
+        finish(world)
+        assert not any(waiting_problem(process_of(one).core) for one in world.machines)
+        return world.counts["weakened_leader_replaced"]
+
+
+@pytest.mark.parametrize("weakness", Weakness)
+def test_a_weak_leader_is_replaced(weakness: Weakness) -> None:
+    assert elections_while_weakened(weakness, "leader") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("weakness", Weakness)
+@pytest.mark.parametrize(("who", "size", "count"), [("follower", 3, 0), ("all", 3, 0), ("both", 5, 1)])
+def test_only_a_sound_node_takes_over(weakness: Weakness, who: str, size: int, count: int) -> None:
+    assert elections_while_weakened(weakness, who, size) == count
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("owner", "method", "weakness", "who", "check"),
+    [
+        (SlowLink, "sample", Weakness.SLOW_SENDING, "leader", "healthy_majority_commits"),
+        (SlowLink, "sample", Weakness.SLOW_RECEIVING, "leader", "healthy_majority_commits"),
+        (SlowStore, "ask_for_successor", Weakness.HUNG_STORE, "leader", "healthy_majority_commits"),
+        (WritePath, "delayed_ns", Weakness.SLOW_SENDING, "all", "waiting_is_told"),
+    ],
+)
+def test_the_checks_notice_a_missing_rule(
+    monkeypatch: pytest.MonkeyPatch, owner: type, method: str, weakness: Weakness, who: str, check: str
+) -> None:
+    monkeypatch.setattr(owner, method, lambda *_: 0)
+    with pytest.raises(CheckFailed, match=check):
+        elections_while_weakened(weakness, who)
+
+
+@contextmanager
+def led_stage(state: StateOptions | None = None) -> Iterator[Stage]:
+    """Yield a stage with running election timers, on which the first node leads."""
+    with stage(state=state) as s:
+        s.elect(s.nodes[0])
+        s.wait(500)
+        s.start_election_timers()
+        yield s
+
+
+def append_large(s: Stage, size: int) -> None:
+    s.append(s.nodes[0], b"\1" + bytes(size))
+
+
+def election_count(s: Stage) -> int:
+    return len(s.world.raft.leaders) - 1
+
+
+# links ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("leader_kbit", "others_kbit", "count"),
+    [(50, 100_000, 1), (3_000, 100_000, 1), (200, 200, 0), (5_000, 5_000, 0), (3_000, 6_000, 0)],
+)
+def test_a_leader_gives_way_within_one_large_entry_if_other_links_are_far_quicker(
+    leader_kbit: int, others_kbit: int, count: int
+) -> None:
+    with led_stage() as s:
+        s.links.uplinks.bits_per_second = 1_000 * others_kbit
+        s.links.uplinks.sending_rates[s.nodes[0].station] = 1_000 * leader_kbit
+        append_large(s, 4_000_000)
+        s.wait(15_000)
+        assert election_count(s) == count
+
+
+@pytest.mark.parametrize(("level", "count"), [(features.V0_6, 0), (features.V0_7, 1)])
+def test_links_are_tried_only_if_all_members_know_the_frames(level: int, count: int) -> None:
+    with led_stage(StateOptions(feature_level_max=level)) as s:
+        s.links.uplinks.sending_rates[s.nodes[0].station] = 200_000
+        append_large(s, 200_000)
+        s.wait(8_000)
+        assert election_count(s) == count
+
+
+def test_a_leader_stays_if_its_link_is_quick_again_at_the_trial() -> None:
+    with led_stage() as s:
+        s.links.uplinks.sending_rates[s.nodes[0].station] = 200_000
+        append_large(s, 200_000)
+        s.until(lambda: process_of(s.nodes[0]).core.engine._slow_link._trial_count > 0, "tried")
+        s.links.uplinks.lift_limits()
+        s.wait(8_000)
+        assert election_count(s) == 0
+
+
+def test_a_node_gives_way_only_a_few_times_in_an_hour() -> None:
+    with led_stage() as s:
+        first = s.nodes[0]
+        for number in range(slow_link.HANDOVERS_PER_HOUR_MAX + 1):
+            s.links.uplinks.sending_rates[first.station] = 200_000
+            append_large(s, 200_000)
+            s.wait(8_000)
+            assert (leader_of(s.world) is first) == (number == slow_link.HANDOVERS_PER_HOUR_MAX)
+            s.links.uplinks.lift_limits()
+            s.wait(1_000)
+            s.hand_over(leader_of(s.world), first)
+            s.wait(500)
+
+
+# stores --------------------------------------------------------------------------------------------------
+
+
+def stall_stores(s: Stage, machines: list[Machine], seconds: int) -> None:
+    """Let a checkpoint hang on each machine, whose memory is full while it runs."""
+    full = [process_of(one).core.housekeeping.checkpoints for one in machines]
+    s.propose(leader_of(s.world), 1)
+    s.wait(300)
+    s.patch.setattr(Checkpoints, "holds_writes", property(lambda one: one in full and one.writer.is_busy))
+    for machine in machines:
+        machine.speed.store_stalled_until_ns = s.world.schedule.now_ns + seconds * SECOND_NS
+        s.checkpoint(machine)
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(3, 0), (5, 1)])
+def test_a_store_may_hold_writes_for_four_seconds(seconds: int, count: int) -> None:
+    with led_stage() as s:
+        stall_stores(s, s.nodes[:1], seconds)
+        s.wait(6_000)
+        assert election_count(s) == count
+
+
+def test_a_hung_store_that_holds_no_writes_deposes_nobody() -> None:
+    with led_stage() as s:
+        s.nodes[0].speed.store_stalled_until_ns = s.world.schedule.now_ns + 60 * SECOND_NS
+        s.checkpoint(s.nodes[0])
+        s.wait(12_000)
+        assert (election_count(s), waiting_problem(process_of(s.nodes[0]).core)) == (0, "")
+
+
+def test_equally_slow_stores_that_stall_in_turn_keep_their_leader() -> None:
+    with led_stage() as s:
+        for machines in (s.nodes, s.nodes[:1], s.nodes[1:], s.nodes[:1]):
+            stall_stores(s, machines, 8)
+            s.wait(8_500)
+        assert election_count(s) == 0
+
+
+def test_a_node_whose_store_is_stalled_neither_campaigns_nor_takes_over() -> None:
+    with led_stage() as s:
+        leader, *followers = s.nodes
+        stall_stores(s, followers, 10)
+        s.wait(4_500)
+        s.hand_over(leader, followers[0])
+        s.wait(100)
+        s.crash(leader)
+        s.wait(4_000)
+        assert election_count(s) == 0
+        s.until(lambda: election_count(s) == 1, "elected")
+
+
+def test_the_broker_leaves_a_node_whose_store_hangs() -> None:
+    with led_stage() as s:
+        first, *others = s.nodes
+        s.propose_operation(first, set_broker(BrokerSwitches(is_on=True)))
+        s.until(lambda: process_of(first).core.serving.duty.is_serving, "served")
+        stall_stores(s, [first], 100)
+        s.wait(25_000)
+        assert process_of(first).core.serving.duty.is_serving
+        s.until(lambda: any(process_of(one).core.serving.duty.is_serving for one in others), "served")
+
+
+# the problem ---------------------------------------------------------------------------------------------
+
+
+def test_a_write_that_no_majority_stores_is_a_problem_even_after_its_caller_has_left() -> None:
+    with led_stage() as s:
+        leader, stalled, absent = s.nodes
+        core = process_of(leader).core
+        s.crash(absent)
+        s.wait(5_000)
+        s.stall(stalled, 11_000)
+        s.put(leader, patience_ms=1_000)
+        s.wait(9_900)
+        assert not waiting_problem(core)
+        s.wait(200)
+        assert "for 10 s: no majority has stored them (missing: node-2, node-3)" in waiting_problem(core)
+        s.wait(2_000)
+        assert not waiting_problem(core)
+
+
+def test_callers_that_give_up_early_and_try_again_make_a_problem_until_one_succeeds() -> None:
+    with led_stage() as s:
+        leader, follower, _ = s.nodes
+        core = process_of(follower).core
+        s.hold(follower, leader)
+        for second in range(12):
+            s.put(follower, patience_ms=500)
+            assert bool(waiting_problem(core)) == (second >= 10)
+            s.wait(1_000)
+        s.release(follower, leader)
+        s.put(follower)
+        s.wait(500)
+        s.put(follower)
+        assert not waiting_problem(core)

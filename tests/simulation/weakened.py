@@ -1,0 +1,130 @@
+"""A lasting weakness of some voters under a steady load. The other faults end before a cluster would heal itself.
+
+Two rules are checked. While a majority is healthy, its writes commit within a bound. While a node's writes do not, a
+problem says so. And whoever is weak, leadership does not circle.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from appliance.node.status.waiting_writes import waiting_problem
+from appliance.state import OperationResult
+from appliance.state.operations import put_key
+from appliance.times.nanoseconds import TIME_MAX
+from tests.simulation.failure import require
+from tests.simulation.history import Attempted
+from tests.simulation.node import Machine
+from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
+from tests.simulation.workload import KEYS, Client, Sent
+
+if TYPE_CHECKING:
+    from tests.simulation.world import World
+
+STEP_NS = 250 * MILLISECOND_NS
+"""The time between a sensor's writes. It is below each deadline, so that one always waits while none commits."""
+
+LOAD_BITS_PER_SECOND = 100_000
+WEAK_BITS_PER_SECOND = 40_000
+PROMPT_NS = 2 * SECOND_NS
+HEALED_WITHIN_NS = 20 * SECOND_NS
+"""The longest time without a prompt write at a node of a healthy majority."""
+
+TOLD_WITHIN_NS = 12 * SECOND_NS
+DURATION_NS = 35 * SECOND_NS
+
+
+class Weakness(Enum):
+    SLOW_SENDING = auto()
+    SLOW_RECEIVING = auto()
+    HUNG_STORE = auto()
+
+
+class _Sensor(Client):
+    """Writes through one node, and notes when it last succeeded."""
+
+    def __init__(self, world: World, machine: Machine, rng: random.Random, put_bytes: int) -> None:
+        number = 1_000 + len(world.clients)
+        super().__init__(number, [machine], world.history, world.schedule, rng, think_ns_max=0)
+        self.machine = machine
+        self._put_bytes = put_bytes
+        self.served_ns = self.served_promptly_ns = world.schedule.now_ns
+        # It repeats nothing, so the load stays the same.
+        self.is_stopped = True
+
+    def _operation(self, kind: str, identity: int) -> tuple[Sent, str]:
+        if kind != "put":
+            return super()._operation(kind, identity)
+        return put_key(KEYS[0], b"%d %s" % (identity, self._rng.randbytes(self._put_bytes))), KEYS[0]
+
+    def _acknowledged(self, attempted: Attempted, key: str, result: OperationResult) -> None:
+        super()._acknowledged(attempted, key, result)
+        self.served_ns = self._schedule.now_ns
+        if self.served_ns - attempted.begun_ns <= PROMPT_NS:
+            self.served_promptly_ns = self.served_ns
+
+
+def run_weakened(
+    world: World, voters: Sequence[Machine], weak: Sequence[Machine], weakness: Weakness, rng: random.Random
+) -> None:
+    """Weaken some of the running voters of a sound cluster, write through all, check the rules, and repair them."""
+    has_majority = 2 * (len(voters) - len(weak)) > len(world.membership().voters)
+    put_bytes = LOAD_BITS_PER_SECOND * STEP_NS // (8 * SECOND_NS * len(voters))
+    sensors = []
+    for machine in voters:
+        sensors.append(_Sensor(world, machine, rng, put_bytes))
+        world.clients.append(sensors[-1])
+    for machine in weak:
+        _weaken(world, machine, weakness)
+    term_count = len(world.raft.leaders)
+    # Readings fill the memory, and large values the links.
+    kinds = ["write"] * (1 + 4 // len(voters)) if weakness is Weakness.HUNG_STORE else ["put"]
+    for _ in range(DURATION_NS // STEP_NS):
+        for sensor in sensors:
+            for kind in kinds:
+                sensor.write(kind)
+        world.run_for(STEP_NS)
+        for sensor in sensors:
+            _check(world, sensor, must_commit=has_majority and sensor.machine not in weak)
+    election_count = len(world.raft.leaders) - term_count
+    require(
+        election_count <= len(weak), "leadership_rests", f"{election_count} new leaders; {world.describe()}"
+    )
+    world.counts["weakened_leader_replaced"] += election_count
+    world.network.uplinks.lift_limits()
+    for machine in weak:
+        machine.speed.store_stalled_until_ns = 0
+
+
+def _weaken(world: World, machine: Machine, weakness: Weakness) -> None:
+    world.traced(machine, f"weakened fault={weakness.name.lower()}")
+    match weakness:
+        case Weakness.SLOW_SENDING:
+            world.network.uplinks.sending_rates[machine.station] = WEAK_BITS_PER_SECOND
+        case Weakness.SLOW_RECEIVING:
+            world.network.uplinks.receiving_rates[machine.station] = WEAK_BITS_PER_SECOND
+        case Weakness.HUNG_STORE:
+            machine.speed.store_stalled_until_ns = TIME_MAX
+
+
+def _check(world: World, sensor: _Sensor, *, must_commit: bool) -> None:
+    now_ns, machine = world.schedule.now_ns, sensor.machine
+    if must_commit:
+        is_served = now_ns - sensor.served_promptly_ns <= HEALED_WITHIN_NS
+        require(is_served, "healthy_majority_commits", f"writes wait at {machine.name}; {world.describe()}")
+    if now_ns - sensor.served_ns > TOLD_WITHIN_NS:
+        world.counts["weakened_wait_told"] += 1
+        require(
+            _shows_outage(machine), "waiting_is_told", f"{machine.name} looks healthy; {world.describe()}"
+        )
+
+
+def _shows_outage(machine: Machine) -> bool:
+    """Return whether the node's status has `writes_waiting` or `no_majority`."""
+    assert machine.process is not None
+    core = machine.process.core
+    unconfirmed_ns = core.clock.monotonic_ns() - (core.engine.confirmed_ns() or 0)
+    return unconfirmed_ns > core.consensus_options.leader_fallback_ns or bool(waiting_problem(core))
