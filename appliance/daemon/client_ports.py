@@ -15,7 +15,7 @@ from appliance.api.services.backups import BackupService
 from appliance.api.services.cluster import AskPeers
 from appliance.config.load import Config
 from appliance.daemon.admission import MemberAdmission
-from appliance.daemon.backup_keeper import BackupKeeper
+from appliance.daemon.backups.keeper import BackupKeeper
 from appliance.daemon.dashboard_link import find_dashboard
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.daemon.port_security import Trust, socket_path

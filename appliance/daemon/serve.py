@@ -32,7 +32,7 @@ from appliance.daemon.admission import MemberAdmission
 from appliance.daemon.announcing import announcing
 from appliance.daemon.assembly import Parts, Serving, addresses_of, assemble, end_process, node_options
 from appliance.daemon.background import background_task, joined_task
-from appliance.daemon.backup_keeper import BackupKeeper
+from appliance.daemon.backups.keeper import BackupKeeper
 from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
 from appliance.daemon.dashboard_link import own_url

@@ -16,8 +16,9 @@ import pytest
 from appliance import features, limits
 from appliance.api.services.backups import BackupService
 from appliance.config.sections import BackupOptions
-from appliance.daemon import backup_folder, backup_keeper
-from appliance.daemon.backup_keeper import BackupKeeper
+from appliance.daemon.backups import folder as backup_folder
+from appliance.daemon.backups import keeper as backup_keeper
+from appliance.daemon.backups.keeper import BackupKeeper
 from appliance.errors import ConditionFailed
 from appliance.node.alarms.problem_notifier import END_AFTER_NS
 from appliance.node.recovery.last_backup import AHEAD_NS_MAX, REMIND_AFTER_NS, is_overdue, record_backup

@@ -16,10 +16,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance.daemon import backup_folder
-from appliance.daemon.backup_folder import BackupFile, BackupFolder, folder_trouble
-from appliance.daemon.backup_size import is_near
-from appliance.daemon.backups import Backups
+from appliance.daemon.backups import folder as backup_folder
+from appliance.daemon.backups.folder import BackupFile, BackupFolder, folder_trouble
+from appliance.daemon.backups.runner import Backups
+from appliance.daemon.backups.size import is_near
 from appliance.host.filesystem import FAT_ADVICE, file_bytes_max
 from appliance.host.whole_file import whole_file
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
@@ -565,7 +565,7 @@ async def test_a_large_backup_is_synced_in_parts(home, monkeypatch):
 @pytest.mark.parametrize(("attempt_s", "period_s"), [(1, 7), (3, 12)])
 @in_virtual_time
 async def test_a_long_attempt_that_fails_is_followed_by_a_longer_pause(monkeypatch, attempt_s, period_s):
-    monkeypatch.setattr("appliance.daemon.backups.RETRY_S", 6)
+    monkeypatch.setattr("appliance.daemon.backups.runner.RETRY_S", 6)
     began_s = asyncio.Queue()
 
     async def scan(_):

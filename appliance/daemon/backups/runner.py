@@ -10,8 +10,8 @@ from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import Final
 
-from appliance.daemon.backup_folder import STALL_S_MAX, BackupFolder
-from appliance.daemon.backup_size import TooLarge, is_near
+from appliance.daemon.backups.folder import STALL_S_MAX, BackupFolder
+from appliance.daemon.backups.size import TooLarge, is_near
 from appliance.errors import NoLeader, RaftberryError
 from appliance.host.filesystem import FAT_ADVICE
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from appliance.daemon.backup_folder import BackupFile, Disk
+from appliance.daemon.backups.folder import BackupFile, Disk
 from appliance.times.nanoseconds import DAY_NS
 
 WARN_AT_SHARE: Final = 0.75

@@ -14,8 +14,8 @@ from typing import Final
 
 from appliance.config.sections import BackupOptions
 from appliance.daemon.background import joined_task
-from appliance.daemon.backup_folder import BackupFolder, folder_trouble, is_below_service_roots
-from appliance.daemon.backups import Backups
+from appliance.daemon.backups.folder import BackupFolder, folder_trouble, is_below_service_roots
+from appliance.daemon.backups.runner import Backups
 from appliance.node.runtime import Node
 from appliance.node.status.status import Problem
 from appliance.state.settings.backups import BackupSchedule

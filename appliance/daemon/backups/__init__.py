@@ -1,0 +1,1 @@
+"""Automatic backups: their schedule, their folder, and when they are a problem."""
