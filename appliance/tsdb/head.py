@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from enum import IntEnum
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -39,6 +40,19 @@ Bits = NDArray[np.int64]
 """The 64 bits of values in memory, whatever their kind."""
 
 
+class DropReason(IntEnum):
+    """Why readings were dropped. Durable: tombstones store the numbers."""
+
+    UNKNOWN = 0
+    """All readings before a time, in a tombstone of feature level 16."""
+
+    RETENTION = 1
+    """A policy or `drop_oldest`. The bytes may stay until freeing them is worth the writes."""
+
+    DELETE = 2
+    """The owner. The bytes go at once."""
+
+
 class Cut(NamedTuple):
     """A drop of one series' readings in a span of time. It applies to all readings written before the drop.
 
@@ -48,6 +62,11 @@ class Cut(NamedTuple):
     span: Span
     offset: int
     chunk_offset: int
+    reason: DropReason
+
+    def replaces(self, earlier: Cut) -> bool:
+        """Return whether an earlier cut adds nothing to this one. Retention does not purge as a delete does."""
+        return self.span.covers(earlier.span) and self.reason in (earlier.reason, DropReason.DELETE)
 
 
 class PlacedChunk(NamedTuple):
@@ -133,10 +152,10 @@ class Head:
         self._chunks.append(PlacedChunk(self.end_offset, row, chunk))
         self._chunked_count += chunk.count
 
-    def cut(self, span: Span) -> Cut:
+    def cut(self, span: Span, reason: DropReason) -> Cut:
         """Return a Cut that hides a series' readings in a span if they are in the head now, but not later ones."""
         self.epoch = object()
-        return Cut(span, self.end_offset, self._chunk_offset + len(self._chunks))
+        return Cut(span, self.end_offset, self._chunk_offset + len(self._chunks), reason)
 
     @contextmanager
     def sharing_view(self) -> Iterator[None]:

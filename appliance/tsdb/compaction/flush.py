@@ -26,6 +26,7 @@ from appliance.model import FLOAT_TYPE
 from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.compaction.block_builder import block_target
 from appliance.tsdb.compaction.purge import purge
+from appliance.tsdb.compaction.reclaim import is_delete
 from appliance.tsdb.compaction.row_group_builder import cut_row_groups
 from appliance.tsdb.compaction.tail_writer import TailWriter, stored_series
 from appliance.tsdb.compaction.text_writer import TextChanges, TextWriter, last_texts
@@ -37,7 +38,7 @@ from appliance.tsdb.format.row_groups import Readings, join_readings, row_group_
 from appliance.tsdb.format.segments import COMPLETE, Segment, orphans
 from appliance.tsdb.format.series import encode_series
 from appliance.tsdb.format.stats import GROUP_BITS, bounds_of, stats_record
-from appliance.tsdb.format.tombstones import StoredTombstones, Tombstone, store_tombstones
+from appliance.tsdb.format.tombstones import StoredTombstones, Tombstone, implied_reason, store_tombstones
 from appliance.tsdb.head import Rows, Sorted, bits_of
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.pieces import changes
@@ -272,8 +273,16 @@ class SeriesCapture:
 
     def _new_tombstones(self, row: int) -> list[Tombstone]:
         series = Series(self._stats, row)
+        has_reasons = self._level >= features.V0_7
         return [
-            Tombstone(series.series_ref, *span, self._index, series.next_sequence) for span in series.dropped
+            Tombstone(
+                series.series_ref,
+                *cut.span,
+                self._index,
+                series.next_sequence,
+                reason=cut.reason if has_reasons else implied_reason(cut.span.first),
+            )
+            for cut in series.cuts
         ]
 
     def _add_tombstones(
@@ -290,8 +299,12 @@ class SeriesCapture:
             for row in rows:
                 ref = self._stats.ref[row]
                 new = self._new_tombstones(row)
+                # A delete stays until it is purged, because retention's tombstone would spare its bytes.
                 kept = [
-                    old for old in by_ref.get(ref, ()) if not any(one.span.covers(old.span) for one in new)
+                    old
+                    for old in by_ref.get(ref, ())
+                    if is_delete(old, self._stats.array[:, row])
+                    or not any(one.span.covers(old.span) for one in new)
                 ]
                 by_ref[ref] = kept + new
             if by_ref != before:

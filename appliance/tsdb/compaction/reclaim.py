@@ -11,22 +11,25 @@ is written meanwhile. Any thread.
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from appliance.storage.store import StoreBatch, StoreReader
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.compaction.purge import Purged, is_worth_rewriting, purge
-from appliance.tsdb.compaction.tail_writer import CompactionBatch, TailWriter, stored_series
+from appliance.tsdb.compaction.tail_writer import CompactionBatch, TailWriter, Written, stored_series
 from appliance.tsdb.compaction.text_writer import purge_texts
 from appliance.tsdb.encoding.chunks import raw_chunk
 from appliance.tsdb.encoding.kinds import TEXT_KIND
 from appliance.tsdb.format.ids import decode_id, encode_id
 from appliance.tsdb.format.segments import COMPLETE, Segment, segments_of
 from appliance.tsdb.format.stats import StoredStats, stats_record
+from appliance.tsdb.format.tails import decode_tail
 from appliance.tsdb.format.tombstones import (
     PURGED,
     PURGED_TIGHTLY,
@@ -37,11 +40,13 @@ from appliance.tsdb.format.tombstones import (
     hidden_in_tail,
     store_tombstones,
 )
+from appliance.tsdb.head import DropReason
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.stats import (
     COMPACTED_INDEX,
+    DROPPED_BEFORE,
     KIND,
     PLACEMENT,
     REF,
@@ -64,10 +69,45 @@ def reclaim_some(
     wanted = PURGED_TIGHTLY if is_space_short else PURGED
     for key, record in reader.scan("tombstones"):
         group = decode_tombstones(key, record)
-        if (group.purge_states < wanted).any():
-            reclaim = _Reclaim(reader, segments, options, wanted)
+        if (group.purge_states < wanted).any() or _has_spared_deletes(reader, key, group):
+            reclaim = _Reclaim(reader, StoredReadings(reader), segments, options, wanted)
             return reclaim.next_batch(decode_id("tombstones", key), group.by_ref())
     return None
+
+
+def is_delete(tombstone: Tombstone, column: NDArray[np.int64]) -> bool:
+    """Return whether nothing that a tombstone hides may be spared. column: the stats of its series."""
+    if tombstone.reason != DropReason.UNKNOWN:
+        return tombstone.reason == DropReason.DELETE
+    # Retention's spans end before `dropped_before`. Such a span may have swallowed a delete, which matters for texts.
+    return bool(column[KIND] == TEXT_KIND or tombstone.last >= column[DROPPED_BEFORE])
+
+
+def _has_spared_deletes(reader: StoreReader, key: bytes, group: TombstoneGroup) -> bool:
+    """Return whether a group has a delete that version 0.6.0 took for retention, and so purged only in part."""
+    if not (group.reasons == DropReason.UNKNOWN).any():
+        return False
+    stats = StoredStats(key, reader.get("facts", key) or b"")
+    columns = stats.columns()
+    return any(
+        is_delete(one, columns[:, stats.index_of(ref)]) for ref, own in group.by_ref().items() for one in own
+    )
+
+
+def purge_at_once(
+    reader: StoreReader,
+    store: StoredReadings,
+    segments: list[Segment],
+    column: NDArray[np.int64],
+    tombstones: list[Tombstone],
+) -> Written:
+    """Return all changes that purge a series with a delete, however many, and update its stats in `column`."""
+    usual = TsdbOptions()
+    options = TsdbOptions(
+        segments=replace(usual.segments, slice_bytes=sys.maxsize, purged_blocks_max=sys.maxsize),
+        summaries=replace(usual.summaries, backfill_readings_max=sys.maxsize),
+    )
+    return _Reclaim(reader, store, segments, options, PURGED).whole_series(column, tombstones)
 
 
 def are_segments_mostly_hidden(reader: StoreReader, segments: list[Segment]) -> bool:
@@ -106,7 +146,12 @@ class _Reclaim:
     """One transaction."""
 
     def __init__(
-        self, reader: StoreReader, segments: list[Segment], options: TsdbOptions, wanted_state: int
+        self,
+        reader: StoreReader,
+        store: StoredReadings,
+        segments: list[Segment],
+        options: TsdbOptions,
+        wanted_state: int,
     ) -> None:
         self._reader = reader
         self._segments = segments
@@ -114,7 +159,7 @@ class _Reclaim:
         self._readings_max = options.summaries.backfill_readings_max
         self._read_count = 0
         self._wanted_state = wanted_state
-        self._store = StoredReadings(reader)
+        self._store = store
         self._writer = TailWriter(reader, options)
 
     def next_batch(self, group: int, by_ref: dict[int, list[Tombstone]]) -> CompactionBatch:
@@ -124,9 +169,10 @@ class _Reclaim:
         before = stats.columns()
         columns = before.copy()
         for ref, tombstones in by_ref.items():
-            if all(one.purge_state >= self._wanted_state for one in tombstones):
+            column = columns[:, stats.index_of(ref)]
+            if not any(one.purge_state < self._wanted_state or is_delete(one, column) for one in tombstones):
                 continue
-            by_ref[ref] = self._purge_series(columns[:, stats.index_of(ref)], tombstones)
+            by_ref[ref] = self._purge_series(column, tombstones)
             if self._is_full:
                 break
         puts, deletes, prefixes = self._writer.finish()
@@ -136,6 +182,11 @@ class _Reclaim:
             puts.append(stats_record(group, columns, stats.roll_ups))
         changes = StoreBatch(self._reader.position, puts, deletes, prefixes)
         return CompactionBatch(changes, stats.refs[is_moved], columns[PLACEMENT, is_moved])
+
+    def whole_series(self, column: NDArray[np.int64], tombstones: list[Tombstone]) -> Written:
+        left = self._purge_series(column, tombstones)
+        assert not left, "a purge without bounds spares nothing of a delete"
+        return self._writer.finish()
 
     @property
     def _is_full(self) -> bool:
@@ -148,7 +199,7 @@ class _Reclaim:
 
     def _purge_series(self, column: NDArray[np.int64], tombstones: list[Tombstone]) -> list[Tombstone]:
         """Remove a series' hidden readings, and update its stats in `column`. Return the tombstones that stay."""
-        is_thorough = not all(one.drops_oldest for one in tombstones)
+        is_thorough = any(is_delete(one, column) for one in tombstones)
         spared_bytes_max = 0 if is_thorough else self._spared_bytes_max(column)
         purged = purge(
             self._reader,
@@ -166,6 +217,9 @@ class _Reclaim:
         is_in_segments = self._are_in_segments(column, tombstones)
         if is_thorough and is_in_segments:
             self._move_to_tail(column, tombstones)
+            return []
+        if is_thorough and self._tail_repeats_dropped_value(column, tombstones):
+            self._rewrite_tail(column, tombstones)
             return []
         is_tail_clean = self._purge_tail(column, tombstones, spared_bytes_max)
         if is_tail_clean and not (is_in_segments or purged.has_spared or texts.has_spared):
@@ -220,5 +274,17 @@ class _Reclaim:
             return True
         if not is_worth_rewriting(chunks, spans, spared_bytes_max):
             return False
-        self._writer.add(stored_series(column.tolist(), tombstones=tombstones), ()).copy_to(column)
+        self._rewrite_tail(column, tombstones)
         return True
+
+    def _tail_repeats_dropped_value(self, column: NDArray[np.int64], tombstones: Sequence[Tombstone]) -> bool:
+        """Return whether the stats in a series' tail repeat a dropped reading, which itself may lie in a block."""
+        key = encode_id(int(column[REF]))
+        record = self._reader.get("heads", key)
+        if record is None:
+            return False
+        last_time = decode_tail(key, record).stats.last_time
+        return any(one.first <= last_time <= one.last for one in tombstones)
+
+    def _rewrite_tail(self, column: NDArray[np.int64], tombstones: Sequence[Tombstone]) -> None:
+        self._writer.add(stored_series(column.tolist(), tombstones=tombstones), ()).copy_to(column)

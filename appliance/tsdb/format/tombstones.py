@@ -27,6 +27,10 @@ from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.row_groups import Readings, Refs
 from appliance.tsdb.format.segments import Segment
 from appliance.tsdb.format.stats import GROUP_BITS
+from appliance.tsdb.head import DropReason
+
+REASONS_FORMAT: Final = 2
+"""The format with a column of reasons, from feature level 17."""
 
 _COUNT: Final = struct.Struct(">I")
 _COLUMN: Final = struct.Struct(">BI")
@@ -42,6 +46,7 @@ class Tombstone(NamedTuple):
     """A drop of one series' readings with first <= time <= last.
 
     checkpoint_index: that of the checkpoint that stored it. next_sequence: that of the series' next block then.
+    reason: a DropReason.
     """
 
     ref: int
@@ -50,19 +55,20 @@ class Tombstone(NamedTuple):
     checkpoint_index: int
     next_sequence: int
     purge_state: int = UNPURGED
+    reason: int = DropReason.UNKNOWN
 
     @property
     def span(self) -> Span:
         return Span(self.first, self.last)
 
-    @property
-    def drops_oldest(self) -> bool:
-        """Whether it drops all readings before a time, as retention does."""
-        return self.first == TIME_MIN
-
     def meets_segment(self, segment: Segment) -> bool:
         is_older = segment.newest < self.checkpoint_index
         return is_older and self.span.meets(segment.first_time, segment.last_time)
+
+
+def implied_reason(first: int) -> DropReason:
+    """Return the reason of a tombstone of format 1, by its first time. Retention's spans have no beginning."""
+    return DropReason.UNKNOWN if first == TIME_MIN else DropReason.DELETE
 
 
 def hidden_in_block(tombstones: Iterable[Tombstone], block: Block) -> tuple[Span, ...]:
@@ -96,7 +102,9 @@ class TombstoneGroup:
 
     def __init__(self, columns: NDArray[np.int64]) -> None:
         self._columns = columns
-        self.refs, self.firsts, self.lasts, self.checkpoint_indexes, _, self.purge_states = columns
+        self.refs, self.firsts, self.lasts, self.checkpoint_indexes, _, self.purge_states, self.reasons = (
+            columns
+        )
 
     def between(self, first_ref: int, last_ref: int) -> list[Tombstone]:
         begin, end = self.refs.searchsorted((first_ref, last_ref + 1)).tolist()
@@ -151,13 +159,18 @@ def store_tombstones(
     puts: list[Record],
     deletes: list[tuple[str, bytes]],
 ) -> None:
-    """Add the record of a group's tombstones to `puts`, or its key to `deletes` if it has none."""
+    """Add the record of a group's tombstones to `puts`, or its key to `deletes` if it has none.
+
+    It has format 1 if that implies all reasons, as it does below feature level 17.
+    """
     rows = [one for ref in sorted(by_ref) for one in by_ref[ref]]
     if not rows:
         deletes.append(("tombstones", encode_id(group)))
         return
-    parts = [bytes([FORMAT]), _COUNT.pack(len(rows))]
-    for codec, column in map(pack_column, np.array(rows, np.int64).T):
+    has_reasons = any(one.reason != implied_reason(one.first) for one in rows)
+    columns = np.array(rows, np.int64).T
+    parts = [bytes([REASONS_FORMAT if has_reasons else FORMAT]), _COUNT.pack(len(rows))]
+    for codec, column in map(pack_column, columns if has_reasons else columns[:-1]):
         parts += [_COLUMN.pack(codec, len(column)), column]
     puts.append(("tombstones", encode_id(group), b"".join(parts)))
 
@@ -165,13 +178,17 @@ def store_tombstones(
 @lru_cache(maxsize=8)
 def decode_tombstones(key: bytes, record: bytes) -> TombstoneGroup:
     """Decode a record. The cache spares the next query that work. Raises CorruptData, WrittenByNewer."""
+    has_reasons = record.startswith(bytes([REASONS_FORMAT]))
 
     def read(cursor: Cursor) -> TombstoneGroup:
         count = cursor.unpack(_COUNT)[0]
         columns = []
-        for _ in Tombstone._fields:
+        for _ in Tombstone._fields if has_reasons else Tombstone._fields[:-1]:
             codec, size = cursor.unpack(_COLUMN)
             columns.append(unpack_column(codec, count, np.dtype(np.int64), cursor.take(size)))
+        if not has_reasons:
+            firsts = columns[Tombstone._fields.index("first")]
+            columns.append(np.fromiter(map(implied_reason, firsts.tolist()), np.int64))
         return TombstoneGroup(np.array(columns))
 
-    return decode("tombstones", key, record, read)
+    return decode("tombstones", key, record, read, wanted=REASONS_FORMAT if has_reasons else FORMAT)

@@ -23,7 +23,7 @@ from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Columns, Times, decode_columns, value_type_of
 from appliance.tsdb.encoding.kinds import DELETED, FLOAT_KIND, INTEGER_KIND, NO_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, is_text_key, key_of, names_of, text_key
-from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of
+from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, DropReason, Rows, bits_of
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.capture import Found, FoundSeries, SeriesCapture
@@ -352,7 +352,7 @@ class SeriesTable:
 
     def drop_before(self, series: Series, before: int) -> None:
         """Drop a series' existing readings before a time. The next checkpoint removes them from the store."""
-        self._cut(series, Span(TIME_MIN, before - 1))
+        self._cut(series, Span(TIME_MIN, before - 1), DropReason.RETENTION)
         stats = self.stats
         row = series.row
         stats.first_time[row] = max(stats.first_time[row], before)
@@ -360,7 +360,7 @@ class SeriesTable:
 
     def drop_span(self, series: Series, span: Span, ends: Ends) -> None:
         """Drop the existing readings in a span of time. Some readings must remain; `ends` describes those."""
-        self._cut(series, span)
+        self._cut(series, span, DropReason.DELETE)
         stats = self.stats
         row = series.row
         with self.last_texts.counting(np.array([row])):
@@ -368,13 +368,14 @@ class SeriesTable:
         stats.written_from[row] = min(stats.written_from[row], span.first)
         self.present.after_delete(series, span)
 
-    def _cut(self, series: Series, span: Span) -> None:
+    def _cut(self, series: Series, span: Span, reason: DropReason) -> None:
         self.begin_change(series)
         stats = self.stats
         row = series.row
         extra = series.extra
-        cuts = [cut for cut in series.cuts if not span.covers(cut.span)]
-        stats.extras[row] = extra._replace(cuts=(*cuts, stats.head.cut(span)))
+        new = stats.head.cut(span, reason)
+        cuts = [cut for cut in series.cuts if not new.replaces(cut)]
+        stats.extras[row] = extra._replace(cuts=(*cuts, new))
         self.cut_rows.add(row)
 
     def set_attributes(self, sensor: str, metric: str, unit: str, labels: Mapping[str, str]) -> None:

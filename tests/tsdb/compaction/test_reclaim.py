@@ -15,10 +15,12 @@ from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.format.tombstones import PURGED, Tombstone, decode_tombstones, store_tombstones
+from appliance.tsdb.head import DropReason
 from appliance.tsdb.options import SegmentSizes
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, FakeStore, columns, seeds
+from tests.state.random_operations import span_delete
 
 SENSORS = [f"s{number}" for number in range(40)]
 READINGS = ("blocks", "late", "heads", "sheets")
@@ -241,6 +243,40 @@ def test_tombstones_have_golden_bytes() -> None:
     )
     assert puts == [("tombstones", key, record)]
     assert decode_tombstones(key, record).by_ref() == {1_025: [tombstone]}
+
+
+def test_tombstones_with_reasons_have_golden_bytes() -> None:
+    tombstones = [
+        Tombstone(1, TIME_MIN, 99, 7, 3, PURGED, DropReason.RETENTION),
+        Tombstone(1, TIME_MIN, 9, 8, 3, reason=DropReason.DELETE),
+    ]
+    puts: list[tuple[str, bytes, bytes]] = []
+    store_tombstones(0, {1: tombstones}, puts, [])
+    record = bytes.fromhex(
+        "02 00000002"
+        "00 00000010 0100000000000000 0100000000000000 00 00000010 0000000000000080 0000000000000080"
+        "00 00000010 6300000000000000 0900000000000000 00 00000010 0700000000000000 0800000000000000"
+        "00 00000010 0300000000000000 0300000000000000 00 00000010 0100000000000000 0000000000000000"
+        "00 00000010 0100000000000000 0200000000000000"
+    )
+    assert puts == [("tombstones", bytes(8), record)]
+    assert decode_tombstones(bytes(8), record).by_ref() == {1: tombstones}
+
+
+@pytest.mark.parametrize(("level", "record_format"), [(features.V0_6, 1), (features.V0_7, 2)])
+def test_a_delete_of_the_oldest_is_purged_and_retention_is_spared_in_the_format_of_the_level(
+    level: int, record_format: int
+) -> None:
+    cluster = filled(in_blocks=True, level=level)
+    cluster.commit(drop("s0", before=30), span_delete(cluster, ("s1", "m"), TIME_MIN, 29), delete("s2", 5, 9))
+    cluster.checkpoint()
+    assert cluster.store.tables["tombstones", bytes(8)][0] == record_format
+    settle(cluster)
+    record = cluster.store.tables["tombstones", bytes(8)]
+    assert record[0] == record_format
+    assert decode_tombstones(bytes(8), record).refs.tolist() == [
+        cluster.state.find_series("s0", "m").series_ref
+    ]
 
 
 def test_a_series_with_more_than_a_checkpoint_may_rewrite_still_gets_blocks() -> None:
