@@ -26,6 +26,7 @@ from appliance.consensus.snapshot_chunks import RecordDecoder, checksum, encode_
 from appliance.errors import CorruptData
 from appliance.limits import MIB, SNAPSHOT_CHUNK_BYTES
 from appliance.storage.store import TABLES, Record, StoreReader
+from appliance.tsdb.compaction.backup_records import backup_records
 from raftberry.internal.v1 import backup_pb2
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
@@ -65,7 +66,7 @@ def encode_backup(
 
     encoded = header.SerializeToString()
     yield hashed(MAGIC + _HEADER.pack(number, len(encoded)) + encoded + _LENGTH.pack(checksum(encoded)))
-    for chunk in encode_records(chain(reader.records(), first_spooled, spooled)):
+    for chunk in encode_records(chain(backup_records(reader), first_spooled, spooled)):
         if chunk:
             yield hashed(_BLOCK.pack(len(chunk), checksum(chunk)) + chunk)
     yield hashed(_LENGTH.pack(0)) + digest.digest()

@@ -120,6 +120,12 @@ def row_group_key(level: int, index: int, last: int, ordinal: int) -> bytes:
     return _KEY.pack(level, index, last, ordinal)
 
 
+def key_with_last(key: bytes, last: int) -> bytes:
+    """Return the key of a row group that has lost its series after `last`. It keeps its place among the others."""
+    level, index, _, ordinal = _KEY.unpack(key)
+    return row_group_key(level, index, last, ordinal)
+
+
 def encode_row_group(
     readings: Readings, values_config: ChunkConfig = VALUES_CONFIG, is_text: NDArray[np.bool_] | None = None
 ) -> bytes:
@@ -173,7 +179,7 @@ def _steps_of(times: Times) -> Times:
 
 def decode_row_group(key: bytes, record: bytes) -> Readings:
     """Decode a row group. Raises CorruptData, WrittenByNewer."""
-    if _has_text(record):
+    if has_text(record):
         return _decode_with_text(key, record)
 
     def read(cursor: Cursor) -> Readings:
@@ -241,7 +247,7 @@ def _read_packed(key: bytes, record: bytes) -> _Packed:
         if not 0 < series_count <= count <= ROW_GROUP_READINGS_MAX:
             raise ValueError(f"{count} readings of {series_count} series")
         lengths = [series_count, series_count, count, count]
-        if _has_text(record):
+        if has_text(record):
             step_count, id_count = cursor.unpack(_COUNTS)
             if not (0 < step_count <= count and 0 < id_count <= count):
                 raise ValueError(f"{step_count} times and {id_count} ids for {count} readings")
@@ -255,12 +261,12 @@ def _read_packed(key: bytes, record: bytes) -> _Packed:
     return _decode(key, record, read)
 
 
-def _has_text(record: bytes) -> bool:
+def has_text(record: bytes) -> bool:
     return bool(record) and record[0] == TEXT_FORMAT
 
 
 def _decode(key: bytes, record: bytes, read: Callable[[Cursor], T]) -> T:
-    return decode("sheets", key, record, read, wanted=TEXT_FORMAT if _has_text(record) else FORMAT)
+    return decode("sheets", key, record, read, wanted=TEXT_FORMAT if has_text(record) else FORMAT)
 
 
 def _decode_packed(row_groups: Sequence[_Packed]) -> RowGroups:
@@ -320,7 +326,7 @@ def _with_ids(numbers: Bits, ids: Bits, is_text: NDArray[np.bool_]) -> Bits:
 
 def decode_series_of(key: bytes, record: bytes, ref: int) -> tuple[Times, Bits]:
     """Return the times and bits of one series in a row group, decoding no more than needed. Raises CorruptData."""
-    if _has_text(record):
+    if has_text(record):
         readings = _decode_with_text(key, record)
         return readings.part(*readings.refs.searchsorted((ref, ref + 1)).tolist())[1:]
 
@@ -339,6 +345,17 @@ def decode_series_of(key: bytes, record: bytes, ref: int) -> tuple[Times, Bits]:
         return steps[begin:].cumsum() + steps[starts[:-1]].sum(), values[begin:].view(np.int64)
 
     return decode("sheets", key, record, read)
+
+
+def refs_in(key: bytes, record: bytes) -> Refs:
+    """Return the series of a row group, without decoding its readings. Raises CorruptData."""
+    codec, count, packed = _read_packed(key, record).refs
+
+    def read(cursor: Cursor) -> Refs:
+        cursor.rest()
+        return unpack_column(codec, count, _INTEGERS, packed)
+
+    return _decode(key, record, read)
 
 
 def extent_of(key: bytes, record: bytes) -> tuple[int, int]:
