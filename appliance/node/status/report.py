@@ -20,6 +20,7 @@ from appliance.node.status.device_problems import device_problems
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.status.status import NodeStatus, PeerStatus, Problem
+from appliance.node.status.waiting_writes import waiting_problem
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.util.shell import shell_command
 
@@ -137,6 +138,8 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     elif not running.has_quorum():
         text = "no majority has confirmed a leader within two election timeouts: writes wait or are refused"
         yield core.replicas.without_majority() or Problem("no_majority", text)
+    else:
+        yield Problem("writes_waiting", waiting_problem(core))
     yield Problem("two_clusters", core.superseding.problem())
     for name, text in core.superseding.left_behind().items():
         yield Problem("readings_left_behind", text, subject=name)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from appliance.errors import NotApplied, Overloaded
 from appliance.model import MemberId
 from appliance.node.status.status import Problem, SecurityStatus
+from appliance.node.status.waiting_writes import LONG_WAIT_NS
 from appliance.state.membership import AddLearner
 from raftberry.internal.v1 import peer_pb2
 from tests.memory_node import MemoryNode, memory_cluster, memory_node
@@ -69,6 +70,16 @@ async def test_a_leader_with_space_says_that_the_others_have_none() -> None:
 
 async def test_a_lost_majority_stops_writes() -> None:
     async with memory_node() as node:
+        with node.without_majority():
+            assert stopping(node) == ["no_majority"]
+
+
+async def test_a_long_wait_of_writes_is_an_outage_unless_a_lost_majority_explains_it() -> None:
+    async with memory_node() as node:
+        node.core.writes.delayed_ns = lambda: LONG_WAIT_NS - 1
+        assert stopping(node) == []
+        node.core.writes.delayed_ns = lambda: LONG_WAIT_NS
+        assert stopping(node) == ["writes_waiting"]
         with node.without_majority():
             assert stopping(node) == ["no_majority"]
 
