@@ -84,8 +84,8 @@ def try_fork():
     except RuntimeError:
         print("refused")
 
+grpc.__version__, sys.version_info = "1.51.1", (3, 13)
 with Client(sys.argv[1], timeout_s=120) as client:
-    grpc.__version__, sys.version_info = "1.51.1", (3, 13)
     try_fork()
     client.put("guarded/limit", "4")
     try_fork()
@@ -99,6 +99,7 @@ def test_a_fork_that_would_hang_is_refused_only_while_a_client_is_connected(clus
         command, env=environment(cluster, "guarded"), capture_output=True, text=True, check=False
     )
     assert done.stdout.split() == ["allowed", "refused", "allowed"], done.stderr
+    assert "sudo apt install ./python3-grpcio-raftberry_" in done.stderr
 
 
 def test_each_reading_of_the_manuals_sensor_is_stored_once_with_its_time(

@@ -26,6 +26,9 @@ from raftberry_grpc.errors import (
     PermissionDenied,
     RaftberryError,
 )
+from raftberry_grpc.upstream import prefer_packaged_grpc
+
+prefer_packaged_grpc()
 
 if TYPE_CHECKING:
     from raftberry_grpc.client import Client

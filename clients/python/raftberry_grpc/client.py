@@ -78,6 +78,7 @@ class Client:
                 "timeout_s and spool_bytes are finite numbers above 0, and flush_interval_s may be 0 too"
             )
         forks.check_process()
+        forks.warn_of_hanging_forks()
         token = (os.environ.get("RAFTBERRY_TOKEN", "") if token is None else token).strip()
         base.fingerprint_of(token)  # raises for a token that was cut short
         ca = os.environ.get("RAFTBERRY_CA") or b"" if ca is None else ca

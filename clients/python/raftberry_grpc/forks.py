@@ -2,6 +2,7 @@
 
 If a call is in progress at a fork, an old gRPC skips its own preparation. Calls in the child then hang or crash.
 With Debian 13's gRPC, the fork itself never returns while a channel is open (github.com/grpc/grpc/issues/31885).
+upstream.py avoids that build where it can.
 """
 
 from __future__ import annotations
@@ -15,6 +16,9 @@ from typing import Final
 from weakref import WeakSet
 
 import grpc
+
+from raftberry_grpc import upstream
+from raftberry_grpc.records import log
 
 _FORK_SAFE_VERSION: Final = (1, 80)
 _ADVICE: Final = 'Start it by multiprocessing.get_context("spawn"), or fork before the parent makes a client'
@@ -53,10 +57,25 @@ def _refuse_fork(event: str, _arguments: tuple[object, ...]) -> None:
         raise RuntimeError(f"gRPC {grpc.__version__} would hang for ever while it forks a process. {_ADVICE}")
 
 
+def _hangs_at_forks() -> bool:
+    # Debian 12 has the same version of gRPC, and its build can fork. Their Pythons tell the two apart.
+    return grpc.__version__.startswith("1.51.") and sys.version_info >= (3, 13)
+
+
+@cache
+def warn_of_hanging_forks() -> None:
+    """Warn once for each process. The guard below does not see the forks of `subprocess` or of C libraries."""
+    if _hangs_at_forks():
+        log.warning(
+            "Debian 13's gRPC %s hangs for good if this program forks, as bluepy and picamera2 do. %s",
+            grpc.__version__,
+            upstream.remedy(),
+        )
+
+
 @cache
 def _guard_against_hanging_forks() -> None:
-    # Debian 12 has the same version of gRPC, and its build can fork. Their Pythons tell the two apart.
-    if grpc.__version__.startswith("1.51.") and sys.version_info >= (3, 13):
+    if _hangs_at_forks():
         # Only an audit hook can prevent a fork. Python ignores the errors of `register_at_fork`.
         sys.addaudithook(_refuse_fork)
 
