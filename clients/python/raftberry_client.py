@@ -88,7 +88,7 @@ SPOOL_AFTER_S = 5.0
 RETRY_DELAY_S = 0.2
 RETRY_DELAY_MAX_S = 10.0
 REPEAT_S = 60.0
-"""The time between two log lines about a lasting trouble, and between two writes of refused readings to the spool."""
+"""The time between two log lines about a lasting trouble."""
 
 MEMORY_BYTES_MAX = 32 << 20
 SPOOL_BYTES_MAX = 100 << 20
@@ -322,6 +322,17 @@ class SpoolFailed(Exception):
     """The spool has done nothing. Its `state` and `problem` say why."""
 
 
+class SpoolInUse(OSError):
+    """Another client has the file."""
+
+
+_IN_USE = (
+    "another client or program is using it. That may be this very program: under Flask's reloader or gunicorn, in a "
+    "notebook's cell that is run again, or in a process that multiprocessing spawns, which imports __main__ anew. Give "
+    'a directory, as in spool="spool/": each client then takes a file of its own'
+)
+
+
 class _Loss(NamedTuple):
     subject: str
     text: str
@@ -342,12 +353,18 @@ class Spool:
 
     The rows of the request in flight are *lent*: they stay in the file, but are not counted or dropped. Afterwards they
     are *settled*, and are passed over until they can be deleted, which takes free space. Refused readings are *held*:
-    they wait uncounted for the next program, and are dropped first.
+    they wait uncounted for the next program, and are dropped first. If it is refused too, their rows stay in place.
     """
 
     def __init__(
-        self, path: str | os.PathLike[str], bytes_max: int = 0, *, is_exclusive: bool = False
+        self,
+        path: str | os.PathLike[str],
+        bytes_max: int = 0,
+        *,
+        is_exclusive: bool = False,
+        wait_s: float = 1.0,
     ) -> None:
+        """Open or create the file. If it `is_exclusive`, wait `wait_s` for a client that may be ending just now."""
         self.path = os.path.abspath(os.path.expanduser(path))
         # An empty file has six pages.
         self.bytes_max = max(bytes_max or SPOOL_BYTES_MAX, 16 * _PAGE_BYTES)
@@ -358,13 +375,21 @@ class Spool:
         self.log_lines: list[str] = []
         """Both wait here until the spool's user holds no lock, and reports them."""
 
-        self._file = _SpoolFile(self.path, is_exclusive=is_exclusive)
+        # Writers take turns with a file.
+        self._file = _SpoolFile(
+            self.path, wait_s if is_exclusive else RESPONSE_TIMEOUT_S, is_exclusive=is_exclusive
+        )
         self._lent: _Span | None = None
         self._settled: list[_Span] = []
         self._held = Queue()
         self._retried_until: int | None = None
         """The last id of the refused readings that earlier programs have left."""
 
+        self._refused_again_until = 0
+        """The last id of those that this program has tried in vain."""
+
+        self._lent_count = 0
+        self._lent_refused: list[Column] = []
         self._retry_s = 0.0
         try:
             self._open()
@@ -372,7 +397,10 @@ class Spool:
         except (OSError, sqlite3.Error) as error:
             if not _is_unwritable(self.path, error):
                 self._file.close()
-                why = "another client or program is using it" if str(error) == "database is locked" else error
+                is_locked = str(error) == "database is locked"
+                if is_locked and is_exclusive:
+                    raise SpoolInUse(f"the spool {self.path} cannot be opened: {_IN_USE}") from error
+                why = "another client or program is using it" if is_locked else error
                 # Programs with a Writer may catch SQLite's error.
                 raise (OSError if is_exclusive else sqlite3.OperationalError)(
                     f"the spool {self.path} cannot be opened: {why}. Name an unused file in a folder that this user "
@@ -385,8 +413,18 @@ class Spool:
         return self._file.is_exclusive
 
     @property
+    def waiting(self) -> int:
+        """The number of readings that `lend` has yet to return."""
+        return self.count
+
+    @property
     def is_lending(self) -> bool:
         return self._lent is not None
+
+    @property
+    def is_lending_refused(self) -> bool:
+        """Whether the lent readings are those that were refused to an earlier program."""
+        return self._lent is not None and self._lent.table == _REFUSED
 
     @property
     def has_readings(self) -> bool:
@@ -394,7 +432,11 @@ class Spool:
 
     @property
     def is_half_full(self) -> bool:
-        return self.has_readings and self._file.size_bytes > self.bytes_max // 2
+        return self.has_readings and self.room_bytes < self.bytes_max // 2
+
+    @property
+    def room_bytes(self) -> int:
+        return self.bytes_max - self._file.size_bytes
 
     def add(self, columns: Sequence[Column], *, is_lent: bool = False) -> None:
         """Store readings, durable when this returns. The oldest give way if the spool is full. Raises SpoolFailed."""
@@ -407,7 +449,8 @@ class Spool:
             for table in self._file.tables():
                 columns, count, last = self._read(table, bytes_max, size_of)
                 if last:
-                    self._lent = _Span(table, 0, last)
+                    self._lent = _Span(table, self._first_id(table), last)
+                    self._lent_count = count
                     self.count = max(0, self.count - count)
                     if (lost := count - count_of(columns)) > 0:
                         text = f"the spool {self.path} is damaged: {lost} readings are lost"
@@ -419,6 +462,11 @@ class Spool:
     def settle(self) -> None:
         """Remove the lent readings, now or when the disk allows it."""
         span, self._lent = self._lent, None
+        refused, self._lent_refused = self._lent_refused, []
+        if span and refused and count_of(refused) == self._lent_count:
+            self._refused_again_until = span.last
+            return
+        self.hold(refused)
         if span is None:
             return
         self._settled = [
@@ -432,7 +480,10 @@ class Spool:
                 self.count = self._count_unsent()
 
     def hold(self, columns: Sequence[Column]) -> None:
-        """Keep refused readings for the next program. They are written seldom, to spare the SD card."""
+        """Keep refused readings for the next program. Like those of an outage, they are written within seconds."""
+        if self.is_lending_refused:
+            self._lent_refused += columns
+            return
         for column in columns:
             self._held.add_column(column)
         if self._held.size_bytes >= BATCH_BYTES and self.state is SpoolState.WORKING:
@@ -443,7 +494,7 @@ class Spool:
     def maintain(self) -> None:
         """Write the refused readings that have waited long enough, and try a spool that has failed again."""
         if self.state is SpoolState.WORKING:
-            if self._held.columns and time.monotonic() - self._held.columns[0].began_s >= REPEAT_S:
+            if self._held.columns and time.monotonic() - self._held.columns[0].began_s >= SPOOL_AFTER_S:
                 self._save()
         elif self.state is not SpoolState.CLOSED and time.monotonic() >= self._retry_s:
             self._save()
@@ -493,6 +544,8 @@ class Spool:
         """Return whether all rows of the file are settled."""
         if not self._settled or self._lent or self._held.columns or self._count_unsent():
             return False
+        if self._refused_again_until:
+            return False
         held = {_LINES: "id < 0", _REFUSED: f"id > {self._retried_until}"}
         return not any(self._file.count(table, held[table]) for table in self._file.tables() if table in held)
 
@@ -533,7 +586,8 @@ class Spool:
         """Drop rows until the file is within its limit. Return the numbers of waiting and of held readings in them."""
         lost = lost_held = 0
         while self._file.excess_bytes(self.bytes_max) > 0:
-            if count := self._file.drop_first(_REFUSED, f"id > {self._retried_until}"):
+            held = (f"id <= {self._refused_again_until}", f"id > {self._retried_until}")
+            if count := next(filter(None, (self._file.drop_first(_REFUSED, one) for one in held)), 0):
                 lost_held += count
                 continue
             tables = (_REFUSED, _LINES, _PACKED)
@@ -543,12 +597,17 @@ class Spool:
             lost += count
         return lost, lost_held
 
+    def _first_id(self, table: str) -> int:
+        """Return the id above which the rows of a table are lent."""
+        return self._refused_again_until if table == _REFUSED else 0
+
     def _unsent(self, table: str) -> str:
         """Return the SQL condition for the rows of a table that wait to be sent."""
+        first = self._first_id(table)
         spans = [one for one in (*self._settled, self._lent) if one and one.table == table]
         # SQLite seeks by this first term, and would scan for the others.
-        terms = [f"id > {max((one.last for one in spans if one.after == 0), default=0)}"]
-        terms += [f"id NOT BETWEEN {one.after + 1} AND {one.last}" for one in spans if one.after]
+        terms = [f"id > {max((one.last for one in spans if one.after == first), default=first)}"]
+        terms += [f"id NOT BETWEEN {one.after + 1} AND {one.last}" for one in spans if one.after > first]
         if table == _REFUSED:
             terms.append(f"id <= {self._retried_until}")
         return " AND ".join(terms)
@@ -596,8 +655,9 @@ class Spool:
 class _SpoolFile:
     """The tables of a spool. Opening and reading write nothing, so that they work on a full or read-only disk."""
 
-    def __init__(self, path: str, *, is_exclusive: bool) -> None:
+    def __init__(self, path: str, timeout_s: float, *, is_exclusive: bool) -> None:
         self.path = path
+        self._timeout_s = timeout_s
         self.is_exclusive = is_exclusive
         self.size_bytes = 0
         self._connection: sqlite3.Connection | None = None
@@ -729,10 +789,8 @@ class _SpoolFile:
 
     def _connect(self, *, must_check: bool = False) -> None:
         self.close()
-        # Writers take turns with a file. An exclusive lock ends only with its client, which may be ending just now.
-        timeout_s = 1.0 if self.is_exclusive else RESPONSE_TIMEOUT_S
         self._connection = sqlite3.connect(
-            self.path, timeout=timeout_s, check_same_thread=False, isolation_level=None
+            self.path, timeout=self._timeout_s, check_same_thread=False, isolation_level=None
         )
         try:
             self._is_read_only = not os.access(self.path, os.W_OK)
@@ -784,6 +842,20 @@ class _SpoolFile:
         if self._connection is None:
             raise OSError("it is not open")
         return self._connection.execute(statement, values)
+
+
+def count_unused(path: str, *, with_refused: bool) -> int | None:
+    """Return the number of readings in a spool, or None if a client has it. Writes nothing. Raises SQLite's errors."""
+    with contextlib.closing(sqlite3.connect(path, timeout=0)) as database:
+        try:
+            present = {name for (name,) in database.execute("SELECT name FROM sqlite_master")}
+            tables = [one for one in _COUNTS if one in present and (with_refused or one != _REFUSED)]
+            queries = [f"SELECT total({_COUNTS[one]}) FROM {one}" for one in tables]
+            return sum(int(database.execute(query).fetchone()[0]) for query in queries)
+        except sqlite3.OperationalError as error:
+            if str(error) == "database is locked":
+                return None
+            raise
 
 
 def _is_unwritable(path: str, error: Exception) -> bool:
@@ -1084,7 +1156,7 @@ class Backlog:
         """Whether readings settle in the order of their writes. Other writers may fill a shared spool."""
 
         self._reports = reports
-        self._dequeued = spool.count if spool else 0
+        self._dequeued = spool.waiting if spool else 0
         self._is_moving = False
         self._losses: list[_Loss] = []
         self._reporters = 0
@@ -1104,7 +1176,7 @@ class Backlog:
 
     def has_settled(self, count: int) -> bool:
         """Return whether the first `count` readings have settled."""
-        is_spooled = self.spool is not None and (self.spool.count > 0 or self.spool.is_lending)
+        is_spooled = self.spool is not None and (self.spool.waiting > 0 or self.spool.is_lending)
         return self.settled >= count and (self._is_in_order or not is_spooled)
 
     def has_readings_before(self, moment_s: float) -> bool:
@@ -1132,7 +1204,7 @@ class Backlog:
                 if not columns:
                     self.spool.settle()
             else:
-                if self.spool and self.spool.count:
+                if self.spool and self.spool.waiting:
                     self._is_in_order = False
                 columns = self._pop(bytes_max, size_of)
             self.batch = Batch(columns) if columns else None
@@ -1150,13 +1222,20 @@ class Backlog:
                 self.spool.hold(columns)
 
     def is_late(self) -> bool:
-        """Return whether readings in memory have waited too long. Those that only wait for their interval have not."""
+        """Return whether readings that only memory holds have waited too long."""
         with self.changed:
-            if self.batch is None:
-                return False
-            is_spooled = self.spool is not None and self.spool.is_lending
-            oldest: Sequence[Batch | Column] = self.queue.columns if is_spooled else [self.batch]
+            oldest: Sequence[Batch | Column] = self.queue.columns
+            if self.batch and not (self.spool and self.spool.is_lending):
+                oldest = [self.batch]
             return bool(oldest) and time.monotonic() - oldest[0].began_s >= SPOOL_AFTER_S
+
+    def fits_spool(self) -> bool:
+        """Return whether the spool surely has room for all that memory holds. Its rows may leave pages half empty."""
+        with self.changed:
+            batch_bytes = sum(column.size_bytes for column in self.batch.rest()) if self.batch else 0
+            return (
+                self.spool is not None and 2 * (batch_bytes + self.queue.size_bytes) < self.spool.room_bytes
+            )
 
     def maintain_spool(self) -> None:
         with self._moving():
@@ -1265,7 +1344,7 @@ class Backlog:
                     self._losses += self.spool.losses
                     log_lines = self.spool.log_lines
                     self.spool.losses, self.spool.log_lines = [], []
-                left = (self.spool.count if self.spool else 0) + (self.batch.count if self.batch else 0)
+                left = (self.spool.waiting if self.spool else 0) + (self.batch.count if self.batch else 0)
                 self.settled += self._dequeued - left
                 self._dequeued, self._is_moving = left, False
                 self.changed.notify_all()
@@ -1300,6 +1379,10 @@ class SeriesRefused(Refused):
 
 class Forbidden(SeriesRefused):
     """The node refuses a series for a reason that the owner can remove, such as the scope of the token."""
+
+
+class _Unsendable(Forbidden):
+    """Only another transport can send these readings. That says nothing about the others of their series."""
 
 
 class Transport(abc.ABC):
@@ -1371,6 +1454,11 @@ class Delivery:
         self._give_up_s = math.inf
         self._sent_s = math.inf
         self._failed_s = -math.inf
+        self._is_spool_early = False
+        """Whether the spool has only readings that wait for their interval. Any others are due at once."""
+
+        self._still_forbidden: dict[Key, Forbidden] = {}
+        """The series of an earlier program's refused readings that the cluster has refused again."""
 
     @property
     def is_overdue(self) -> bool:
@@ -1392,6 +1480,25 @@ class Delivery:
                 lambda: is_done() or self._is_given_up(), min(timeout_s, threading.TIMEOUT_MAX)
             )
             return is_done()
+
+    def spool_late(self) -> None:
+        """Keep the readings that have waited too long from a crash, also those that only wait for their interval."""
+        backlog, spool = self._backlog, self._backlog.spool
+        with backlog.changed:
+            if spool is None or spool.state is not SpoolState.WORKING or not backlog.is_late():
+                return
+            is_in_trouble = self.failure is not None or self.is_overdue
+            if not is_in_trouble and not backlog.fits_spool():
+                # While the cluster takes readings, a small spool must drop none.
+                self._send_now()
+                return
+            if backlog.batch is None:
+                if backlog.queue.size_bytes + 16 * spool.waiting >= BATCH_BYTES:
+                    self._send_now()
+                if self._next_send_s - time.monotonic() < REQUEST_S:
+                    return
+                self._is_spool_early |= not spool.has_readings
+        backlog.spool_all()
 
     def finish(self, timeout_s: float) -> None:
         """Let `run` return once nothing waits, or after `timeout_s`."""
@@ -1430,6 +1537,10 @@ class Delivery:
             self.state = DeliveryState.STOPPED
             self._backlog.changed.notify_all()
 
+    def _send_now(self) -> None:
+        self._next_send_s = 0.0
+        self._backlog.changed.notify_all()
+
     def _is_given_up(self) -> bool:
         return time.monotonic() >= self._give_up_s
 
@@ -1449,16 +1560,23 @@ class Delivery:
             while not self._is_given_up() and (self.state is DeliveryState.RUNNING or not backlog.is_empty):
                 wait_s = self._next_send_s - time.monotonic()
                 is_due = wait_s <= 0 or self._is_hurried() or backlog.queue.size_bytes >= BATCH_BYTES
-                is_spooled = backlog.spool is not None and backlog.spool.has_readings
-                if backlog.batch or is_spooled or (is_due and backlog.queue.columns):
+                has_readings = bool(backlog.queue.columns)
+                if backlog.spool and backlog.spool.has_readings:
+                    has_readings = True
+                    is_due |= not self._is_spool_early or backlog.spool.is_half_full
+                if backlog.batch or (is_due and has_readings):
                     return True
-                backlog.changed.wait(wait_s if backlog.queue.columns else None)
+                backlog.changed.wait(wait_s if has_readings else None)
         return False
 
     def _begin_batch(self) -> None:
         began_s = time.monotonic()
+        was_early, self._is_spool_early = self._is_spool_early, False
+        if was_early and not self._is_hurried() and self._backlog.fits_spool():
+            # The readings of an interval share one request, which is one write to each node's disk.
+            self._backlog.spool_all()
         # A request is copied several times on its way. An outage must not make a small sensor a large process.
-        is_from_outage = self._backlog.has_readings_before(self._failed_s)
+        is_from_outage = not was_early and self._backlog.has_readings_before(self._failed_s)
         bytes_max = COLUMN_BYTES if is_from_outage else self._size.limit(began_s)
         self._backlog.begin_batch(bytes_max, self._transport.size_of)
         with self._backlog.changed:
@@ -1477,6 +1595,9 @@ class Delivery:
             if self._is_given_up():
                 return
             request, *later = batch.requests
+            if self._hold_if_still_forbidden(request):
+                batch.requests = later
+                continue
             try:
                 self._send(request)
                 batch.requests = later
@@ -1485,6 +1606,19 @@ class Delivery:
                 batch.requests = self._divide(request, error, is_first=batch.refusals == 1) + later
             self.failure, self._sent_s = None, math.inf
         self._backlog.end_batch()
+
+    def _is_retrying_refused(self) -> bool:
+        return self._backlog.spool is not None and self._backlog.spool.is_lending_refused
+
+    def _hold_if_still_forbidden(self, request: list[Column]) -> bool:
+        """Refuse readings without a request, if the cluster has just refused their series. A spool may hold months."""
+        if not self._is_retrying_refused():
+            self._still_forbidden.clear()
+        if not all(column.key in self._still_forbidden for column in request):
+            return False
+        self._backlog.hold(request)
+        self._reports.refused(request, self._still_forbidden[request[0].key])
+        return True
 
     def _send(self, request: list[Column]) -> None:
         began_s = self._sent_s = time.monotonic()
@@ -1501,6 +1635,8 @@ class Delivery:
         refused, rest = error.division or (request, [])
         if refused and isinstance(error, Forbidden):
             self._backlog.hold(refused)
+            if self._is_retrying_refused() and not isinstance(error, _Unsendable):
+                self._still_forbidden.update((column.key, error) for column in refused)
         if refused:
             self._reports.refused(refused, error)
         # A node may name one series at a time. If it refuses many, the whole rest must not be sent again for each.
@@ -1644,8 +1780,10 @@ class Outbox:
             with contextlib.suppress(queue.Empty):
                 is_urgent = self._must_spool.get(timeout=period_s)
             self.backlog.maintain_spool()
-            if is_urgent or self.backlog.is_late():
+            if is_urgent:
                 self.backlog.spool_all()
+            else:
+                self.delivery.spool_late()
             self.reports.log_omitted()
 
 
@@ -1923,7 +2061,7 @@ def _check_lines(request: list[Column]) -> None:
         else:
             rest.append(column)
     if unsendable:
-        raise Forbidden("only raftberry_grpc, which has spooled them, can send these", (unsendable, rest))
+        raise _Unsendable("only raftberry_grpc, which has spooled them, can send these", (unsendable, rest))
 
 
 def first_reachable(addresses: Sequence[tuple[str, int]]) -> int:

@@ -18,9 +18,11 @@ def follow(client):
             print(f"{change.value} is no number: the limit stays {limit} bar", flush=True)
 
 
-with Client(sys.argv[1:] or None, spool="pump.db") as client:
-    threading.Thread(target=follow, args=(client,), daemon=True).start()
-    while True:
+with Client(sys.argv[1:] or None, spool="spool/") as client:
+    follower = threading.Thread(target=follow, args=(client,), daemon=True)
+    follower.start()
+    while follower.is_alive():  # it outlasts an outage, but not a token without the right
         bar = round(random.uniform(3, 5), 2)  # read your sensor here
         client.write("pump", {"bar": bar, "limit": limit, "state": "off" if bar > limit else "on"})
         time.sleep(1)
+sys.exit("the pump stops, because it cannot follow the key pump/limit")

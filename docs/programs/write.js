@@ -1,5 +1,5 @@
 // Measures ten times a second, and keeps the readings in memory until the cluster has them.
-//   RAFTBERRY_TOKEN=rbt1_… node write.js [HOST:PORT]
+//   RAFTBERRY_TOKEN=rbt1_… node write.js [HOST:PORT | ipv4:ADDRESS:PORT,ADDRESS:PORT]
 const fs = require("node:fs");
 const grpc = require("@grpc/grpc-js");
 const loader = require("@grpc/proto-loader");
@@ -12,7 +12,6 @@ const SERVICE_CONFIG = {
   healthCheckConfig: { serviceName: "raftberry.v1.ReadingService" }, // grpc-js 1.14 ignores it, and retries
   methodConfig: [{
     name: [{ service: "raftberry.v1.ReadingService", method: "Write" }],
-    waitForReady: true,
     timeout: "5s",
     retryPolicy: {
       maxAttempts: 3, initialBackoff: "0.2s", maxBackoff: "1s", backoffMultiplier: 2,
@@ -28,6 +27,7 @@ const client = new ReadingService(
   process.argv[2] ?? "raftberry-cluster.local:7440",
   token ? grpc.credentials.createSsl(fs.readFileSync("raftberry-ca.pem")) : grpc.credentials.createInsecure(),
   {
+    "grpc.ssl_target_name_override": "raftberry.internal", // the name in the certificate of every node
     "grpc.service_config": JSON.stringify(SERVICE_CONFIG),
     "grpc.service_config_disable_resolution": 1,
     "grpc.keepalive_time_ms": 15_000, // notices a node that has lost its power
@@ -36,8 +36,8 @@ const client = new ReadingService(
     "grpc.enable_http_proxy": 0,
   },
 );
-// grpc-js takes waitForReady from here, not from the service config.
-const metadata = new grpc.Metadata({ waitForReady: true });
+// Without waitForReady, a call that gets no connection says why.
+const metadata = new grpc.Metadata();
 if (token) metadata.set("authorization", `Bearer ${token}`);
 
 const queue = [];

@@ -184,6 +184,7 @@ def make_world(monkeypatch, tmp_path):
     monkeypatch.setattr(base.Outbox, "_is_congested", lambda _: False)
     monkeypatch.setattr(base, "RETRY_DELAY_MAX_S", 0)
     monkeypatch.setattr(base, "REPEAT_S", 3_600)
+    monkeypatch.setattr(base, "SPOOL_AFTER_S", 3_600)
     monkeypatch.setattr(base, "MEMORY_BYTES_MAX", 200_000)
     monkeypatch.setattr(base, "REQUEST_BYTES_MIN", 10_000)
     monkeypatch.setattr(connection.Connection, "call", lambda _, __, request: worlds[0].call(request))

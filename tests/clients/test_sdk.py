@@ -531,7 +531,7 @@ def test_a_full_or_read_only_disk_gives_up_its_spool_and_stops_no_client(node, t
 def test_a_spool_serves_one_client(tmp_path):
     with (
         Client(NOWHERE, spool=tmp_path / "s"),
-        pytest.raises(OSError, match="another client"),
+        pytest.raises(OSError, match=r"another client.*reloader.*gunicorn.*notebook.*spawns.*directory"),
     ):
         Client(NOWHERE, spool=tmp_path / "s")
 

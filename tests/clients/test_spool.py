@@ -111,17 +111,40 @@ def test_a_full_spool_loses_refused_readings_first_and_then_the_oldest(tmp_path)
     assert [time_ns - T for _, time_ns, _ in drain(spool)] == list(range(loss.readings, 8_000))
 
 
-def test_refused_readings_are_written_once_a_minute(tmp_path, monkeypatch):
+def test_refused_readings_are_written_together_and_as_soon_as_others(tmp_path, monkeypatch):
     spool = Spool(tmp_path / "s")
     before = (tmp_path / "s").read_bytes()
-    monkeypatch.setattr(base, "REPEAT_S", 3_600)
+    monkeypatch.setattr(base, "SPOOL_AFTER_S", 3_600)
     for number in range(60):
         spool.hold([floats(number, 1)])
         spool.maintain()
     assert (tmp_path / "s").read_bytes() == before
-    monkeypatch.setattr(base, "REPEAT_S", 0)
+    monkeypatch.setattr(base, "SPOOL_AFTER_S", 0)
     spool.maintain()
     assert (spool.count, Spool(tmp_path / "s").count) == (0, 60)
+
+
+@pytest.mark.parametrize("when", ["now", "again"])
+def test_a_spool_on_a_full_disk_keeps_its_refused_readings(tmp_path, monkeypatch, when):
+    def delete(*_):
+        raise sqlite3.OperationalError("database or disk is full")
+
+    monkeypatch.setattr(base, "SPOOL_AFTER_S", 0)
+    spool = Spool(tmp_path / "s", is_exclusive=True)
+    spool.hold([floats(0, 5)])
+    spool.maintain()
+    if when == "again":
+        spool.close()
+        spool = Spool(tmp_path / "s", is_exclusive=True)
+        spool.hold(spool.lend(base.BATCH_BYTES, base.packed_size))
+        spool.settle()
+    spool.add([floats(5, 7)])
+    with monkeypatch.context() as patch:
+        patch.setattr(base._SpoolFile, "delete", delete)
+        assert len(drain(spool)) == 7
+        spool.retry_now()
+    spool.close()
+    assert [time_ns - T for _, time_ns, _ in drain(Spool(tmp_path / "s"))] == list(range(5))
 
 
 def test_the_lines_of_a_release_are_sent_first_and_stay_as_they_are_until_then(tmp_path):

@@ -47,6 +47,18 @@ def test_the_pump_follows_its_key(cluster: Cluster, tmp_path: Path) -> None:
             pump.kill()
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("right", ["read", "key-read"])
+def test_the_pump_stops_if_it_may_not_read_its_key(cluster: Cluster, tmp_path: Path, right: str) -> None:
+    node = cluster.nodes[0]
+    token = node.token(right, "--write", "pump/*", f"--{right}", "well/*")
+    command = [sys.executable, str(PROGRAMS / "pump.py"), node.client_address]
+    environment = THIS_TREE.environment | {"RAFTBERRY_TOKEN": token}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "--key-read" in done.stderr
+
+
 def test_the_board_continues_through_the_next_node_and_repeats_no_reading(
     cluster: Cluster, tmp_path: Path
 ) -> None:

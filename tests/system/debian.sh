@@ -1,6 +1,7 @@
 # Functions for the checks on machines. What they build stays in build/debian and dist, for all checks to use.
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' pyproject.toml | head -n 1)
+sdk_packages=("dist/python3-raftberry_${version}_all.deb" "dist/python3-grpcio-raftberry_${version}_$(dpkg --print-architecture).deb")
 
 # Sets $package to this tree's package. All checks pack it alike, so that it is built once for each state of the sources.
 build_package() {
@@ -52,6 +53,7 @@ in_root() {
 #   cloud  has only cloud-init, and is never booted
 #   plain  has no systemd, as the base of a container image
 #   python has no systemd either, but Python with venv, git and tmux
+#   sdk    has only what the Python SDK needs
 unpack_debian() {
   local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
   case "$2" in
@@ -68,6 +70,7 @@ unpack_debian() {
     cloud) packages=cloud-init ;;
     plain) packages=apt ;;
     python) packages=python3,python3-venv,git,tmux ;;
+    sdk) packages=python3-grpcio,python3-protobuf ;;
   esac
   base=$PWD/build/debian/$1-$2
   [ "$(cat "$base.complete" 2>/dev/null)" != "$packages" ] || return 0

@@ -1,4 +1,4 @@
-"""A sensor forks while its node fails, in a Debian with the SDK's packages. Run by script/check forks, in namespaces."""
+"""A sensor forks while its node fails, in a Debian with the SDK's packages. Run by script/check forks."""
 
 import shutil
 import signal

@@ -23,7 +23,8 @@ from appliance.problems import Severity, kind_of
 from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
 from raftberry.v1 import cluster_pb2
-from raftberry_grpc.connection import ROUND_PAUSE_S, Connection
+from raftberry_grpc.backoff import ROUND_PAUSE_S
+from raftberry_grpc.connection import Connection
 from raftberry_grpc.endpoints import DefaultEndpoint
 from raftberry_grpc.failures import NodeAbsent, no_node_answers
 from raftberry_grpc.refusals import Refusals

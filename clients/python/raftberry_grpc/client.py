@@ -26,6 +26,7 @@ from raftberry_grpc.failures import NotServed, without_command_advice
 from raftberry_grpc.queries import Query, readings_of
 from raftberry_grpc.records import EPOCH, Change, Entry, Reading, Undelivered
 from raftberry_grpc.sending import Flushes, GrpcTransport, reports_to, trouble_of
+from raftberry_grpc.spool_directory import open_spool
 from raftberry_grpc.watches import KeyFeed, ReadingFeed, Watch
 
 Value = Union[SupportsFloat, str, None]
@@ -53,7 +54,8 @@ class Client:
     nodes: `HOST`, `HOST:PORT` or `unix:PATH`. Any of them will do; name all. By default those of RAFTBERRY_ENDPOINTS,
         or else the node on this machine, or all nodes of `raftberry dev`.
     token: as `raftberry token create` prints it. By default that of RAFTBERRY_TOKEN.
-    spool: a file of at most `spool_bytes` that keeps readings through an outage and a restart of this program.
+    spool: a directory such as "spool/" that keeps readings through an outage and a restart of this program. Each client
+        takes a file of at most `spool_bytes` in it. It may also be a file, which serves one client at a time.
     on_error: gets the readings that are refused or dropped, in place of the log. Any thread may call it. It must
         return soon, and must not flush or close the client.
     flush_interval_s: the time between two requests with readings. Each request is a write to the nodes' disks.
@@ -95,7 +97,7 @@ class Client:
             self,
             # A short timeout is meant for reads. With it, a large batch might never get through.
             GrpcTransport(self._template.clone(timeout_s=max(timeout_s, base.RESPONSE_TIMEOUT_S))),
-            base.Spool(spool, spool_bytes, is_exclusive=True) if spool else None,
+            open_spool(spool, spool_bytes) if spool else None,
             reports_to(on_error),
             interval_s=flush_interval_s,
         )

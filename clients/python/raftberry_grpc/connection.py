@@ -18,6 +18,7 @@ from google.protobuf.message import Message
 
 from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
+from raftberry_grpc.backoff import ROUND_PAUSE_S, Backoff
 from raftberry_grpc.channels import Option, connect_timeout
 from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
 from raftberry_grpc.endpoints import DefaultEndpoint, chosen_now
@@ -37,9 +38,6 @@ CONNECT_TIMEOUT_S: Final = 2.0
 SLOW_CONNECT_TIMEOUT_S: Final = 5.0
 """The least and the most time for a connection. With TLS it takes four round trips, and over a mobile link or a
 satellite each may take a second. A machine that is off never answers."""
-
-ROUND_PAUSE_S: Final = 0.1
-"""The pause between two rounds over all endpoints, while the cluster elects a leader."""
 
 ROUND_S_MIN: Final = 2.0
 """The least remaining time for which another round starts.
@@ -112,6 +110,7 @@ class Connection:
         """The endpoint of each address."""
 
         self._rounds = Rounds(endpoints, self._connect, timeout_s)
+        self._backoff = Backoff()
 
     def __enter__(self) -> Connection:
         return self
@@ -146,12 +145,13 @@ class Connection:
 
         If it is not `is_repeatable`, it is retried only after an attempt that certainly had no effect.
         """
-        sending_s = request.ByteSize() / SLOW_LINK_BYTES_PER_S if self.is_unattended else 0.0
+        size_bytes = request.ByteSize()
+        sending_s = size_bytes / SLOW_LINK_BYTES_PER_S if self.is_unattended else 0.0
 
         def attempt(endpoint: str, timeout_s: float) -> Response:
             return self.call_at(endpoint, method, request, timeout_s=timeout_s + sending_s)
 
-        return self._with_failover(attempt, is_repeatable=is_repeatable)
+        return self._with_failover(attempt, is_repeatable=is_repeatable, size_bytes=size_bytes)
 
     def call_at(
         self, endpoint: str, method: Method[Request, Response], request: Request, *, timeout_s: float
@@ -322,14 +322,19 @@ class Connection:
         return error
 
     def _with_failover(
-        self, attempt: Callable[[str, float], Result], *, is_repeatable: bool, is_stream: bool = False
+        self,
+        attempt: Callable[[str, float], Result],
+        *,
+        is_repeatable: bool,
+        is_stream: bool = False,
+        size_bytes: int = 0,
     ) -> Result:
         """Call `attempt(address, timeout_s)` on each node, in rounds, until one succeeds or time runs out."""
         deadline = time.monotonic() + self.timeout_s
         ambiguous: errors.RaftberryError | None = None
         waits_for_node = self.waits_for_node
         while True:
-            refusals = Refusals()
+            refusals, began_s = Refusals(), time.monotonic()
             for address in self.round(refusals, is_stream=is_stream):
                 try:
                     result = attempt(address, self._attempt_s(deadline))
@@ -342,17 +347,22 @@ class Connection:
                     if error.leaves_doubt:
                         ambiguous = error
                 else:
+                    self._backoff.reset()
                     self.prefer(address)
                     # A probe that lingers at a dead node would count as a call in progress at a fork.
                     for other in self._rounds.connecting():
                         self.forget(other)
                     return result
-            is_late = time.monotonic() + ROUND_PAUSE_S + min(ROUND_S_MIN, self.timeout_s / 2) >= deadline
+            left_s = deadline - min(ROUND_S_MIN, self.timeout_s / 2) - time.monotonic()
+            is_late = left_s <= ROUND_PAUSE_S
             # A node that has refused this call while it founds or joins closes its ports once before it serves.
             waits_for_node |= ambiguous is None and refusals.may_pass
             if is_late or not (refusals.may_pass or (waits_for_node and refusals.may_start)):
                 raise _in_doubt(refusals.most_informative(), ambiguous)
-            time.sleep(ROUND_PAUSE_S)
+            pause_s = self._backoff.pause_s(
+                began_s, time.monotonic(), size_bytes, is_overloaded=refusals.is_overloaded
+            )
+            time.sleep(min(pause_s, left_s) if self.is_unattended else ROUND_PAUSE_S)
 
     def _attempt_s(self, deadline: float) -> float:
         if self.is_unattended and self._rounds.has_choice:

@@ -52,6 +52,12 @@ class Refusals:
         return self._has_passing_trouble and not self._is_denied
 
     @property
+    def is_overloaded(self) -> bool:
+        """Whether each node that has answered lacks room or rate. Unlike an election, that may last for days."""
+        answers = [one for one in self._errors.values() if not isinstance(one, failures.Unreachable)]
+        return bool(answers) and all(isinstance(one, errors.Overloaded) for one in answers)
+
+    @property
     def is_patient(self) -> bool:
         """Whether to wait for a node that has not answered within its head start."""
         return not self._has_passing_trouble and not self._is_denied

@@ -1,0 +1,174 @@
+"""A directory as a spool, for programs that run in several processes or make several clients.
+
+Invariant: a file has one client at a time, by SQLite's lock, which ends with its process. No reading moves between
+files, and no spool is deleted, so a full disk or a crash adds no way to lose them.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import secrets
+import sqlite3
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from raftberry_client import Column, SizeOf, Spool, SpoolFailed, SpoolInUse, SpoolState, count_unused
+
+SCAN_EVERY_S: Final = 5.0
+"""How often a client looks for the files of others that have ended."""
+
+LOCK_WAIT_S: Final = 0.1
+"""Long enough to outlast another client's look at a file. Workers that start together wait so long for each other."""
+
+
+def open_spool(path: str | os.PathLike[str], bytes_max: int) -> Spool:
+    """Open a directory, if the path is one or ends with a slash, and else a file. Raises OSError."""
+    given = os.path.expanduser(path)
+    whole = os.path.abspath(given)
+    # Up to 0.6.0, a path with a slash at its end made a file.
+    if not (os.path.isdir(whole) or (given.endswith(("/", os.sep)) and not os.path.exists(whole))):
+        return Spool(whole, bytes_max, is_exclusive=True)
+    # A client's own file is sent last, so it takes the newest.
+    for file in reversed(_files_in(whole)):
+        with suppress(OSError, sqlite3.Error, UnicodeError):
+            if count_unused(file, with_refused=False) is not None:
+                return DirectorySpool(file, bytes_max)
+    return DirectorySpool(os.path.join(whole, f"spool-{secrets.token_hex(6)}.db"), bytes_max)
+
+
+class DirectorySpool(Spool):
+    """A client's own file. Before its readings, it lends those of the abandoned files beside it, one file at a time."""
+
+    def __init__(self, path: str, bytes_max: int) -> None:
+        super().__init__(path, bytes_max, is_exclusive=True, wait_s=LOCK_WAIT_S)
+        self._abandoned: dict[str, int] = {}
+        """The number of readings in each file that had no client, oldest first. They stay free until their turn."""
+
+        self._draining: Spool | None = None
+        self._failed: list[Spool] = []
+        """Files that cannot be read, or emptied of what was sent. They stay open, or each scan would send them anew."""
+
+        self._unusable: set[str] = set()
+        self._next_scan_s = 0.0
+        # Refused readings are tried at a start. Otherwise the clients would hand them to each other for ever.
+        self._scan(with_refused=True)
+
+    @property
+    def waiting(self) -> int:
+        draining = self._draining
+        return self.count + sum(self._abandoned.values()) + (draining.count if draining else 0)
+
+    @property
+    def has_readings(self) -> bool:
+        has_others = bool(self._abandoned or self._draining) and self.state is not SpoolState.CLOSED
+        return has_others or super().has_readings
+
+    @property
+    def is_lending(self) -> bool:
+        draining = self._draining
+        return super().is_lending or (draining is not None and draining.is_lending)
+
+    @property
+    def is_lending_refused(self) -> bool:
+        draining = self._draining
+        return draining.is_lending_refused if draining else super().is_lending_refused
+
+    def lend(self, bytes_max: int, size_of: SizeOf) -> list[Column]:
+        while self._abandoned and self._draining is None:
+            self._draining = self._take(next(iter(self._abandoned)))
+        if self._draining is None:
+            return super().lend(bytes_max, size_of) if super().has_readings else []
+        try:
+            return self._draining.lend(bytes_max, size_of)
+        except SpoolFailed:
+            return []
+
+    def hold(self, columns: Sequence[Column]) -> None:
+        if self._draining:
+            self._draining.hold(columns)
+        else:
+            super().hold(columns)
+
+    def settle(self) -> None:
+        draining = self._draining
+        if draining is None:
+            super().settle()
+            return
+        draining.settle()
+        if not draining.has_readings:
+            self._draining = None
+            if draining.state is SpoolState.WORKING:
+                draining.close()
+            else:
+                self.log_lines.append(draining.problem)
+                self._failed.append(draining)
+        self._take_reports(draining)
+
+    def maintain(self) -> None:
+        super().maintain()
+        for other in list(self._failed):
+            other.maintain()
+            if other.state is SpoolState.WORKING:
+                other.close()
+                self._failed.remove(other)
+            self._take_reports(other)
+        if self.state is not SpoolState.CLOSED and time.monotonic() >= self._next_scan_s:
+            self._scan(with_refused=False)
+
+    def close(self) -> None:
+        for other in self._others():
+            other.close()
+            self._take_reports(other)
+        super().close()
+        # On a full disk, each start would leave one more file without a byte.
+        with suppress(OSError):
+            if not os.path.getsize(self.path):
+                os.remove(self.path)
+
+    def _others(self) -> list[Spool]:
+        return [*self._failed, self._draining] if self._draining else self._failed
+
+    def _scan(self, *, with_refused: bool) -> None:
+        self._next_scan_s = time.monotonic() + SCAN_EVERY_S
+        known = {self.path, *self._abandoned, *self._unusable, *(one.path for one in self._others())}
+        for path in _files_in(os.path.dirname(self.path)):
+            if path in known:
+                continue
+            try:
+                count = count_unused(path, with_refused=with_refused)
+            except (sqlite3.Error, UnicodeError):
+                # Opening it will salvage it, or say what is wrong. A flush must wait for that.
+                count = 1
+            if count:
+                # Another thread may be adding up the present ones.
+                self._abandoned = {**self._abandoned, path: count}
+
+    def _take(self, path: str) -> Spool | None:
+        self._abandoned = {other: count for other, count in self._abandoned.items() if other != path}
+        try:
+            return Spool(path, self.bytes_max, is_exclusive=True, wait_s=LOCK_WAIT_S)
+        except SpoolInUse:
+            return None
+        except OSError as error:
+            self._unusable.add(path)
+            self.log_lines.append(str(error))
+            return None
+
+    def _take_reports(self, other: Spool) -> None:
+        self.losses += other.losses
+        self.log_lines += other.log_lines
+        other.losses, other.log_lines = [], []
+
+
+def _files_in(folder: str) -> list[str]:
+    """Return the spools, oldest first. One without a byte belongs to a client that has not locked it yet."""
+    found = []
+    for path in glob.glob(os.path.join(glob.escape(folder), "spool-*.db")):
+        with suppress(OSError):
+            status = os.stat(path)
+            if status.st_size:
+                found.append((status.st_mtime_ns, path))
+    return [path for _, path in sorted(found)]
