@@ -73,6 +73,13 @@ def test_a_worker_that_is_forked_during_a_watch_stores_or_is_told_to_spawn(
     )
 
 
+def test_without_fork_handlers_a_forked_worker_is_told_to_spawn(cluster: Cluster) -> None:
+    command = [sys.executable, "-c", FORKING, "unhandled", cluster.leader().client_address]
+    settings = environment(cluster, "unhandled") | {"GRPC_ENABLE_FORK_SUPPORT": "0"}
+    done = subprocess.run(command, env=settings, capture_output=True, text=True, check=False)
+    assert 'get_context("spawn")' in done.stderr
+
+
 FORKING_ON_DEBIAN_13 = """
 import sys, grpc
 from raftberry_grpc import Client

@@ -30,9 +30,11 @@ class _Calls:
     def __init__(self) -> None:
         self.running: set[object] = set()
         self.is_inherited = False
+        self.has_connected = self.has_ancestor_connected = False
 
     def note_fork(self) -> None:
         self.is_inherited |= bool(self.running)
+        self.has_ancestor_connected = self.has_connected
 
 
 _calls: Final = _Calls()
@@ -46,6 +48,7 @@ _open_channels: Final[WeakSet[grpc.Channel]] = WeakSet()
 def note_opened(channel: grpc.Channel) -> None:
     _guard_against_hanging_forks()
     _open_channels.add(channel)
+    _calls.has_connected = True
 
 
 def note_closed(channel: grpc.Channel) -> None:
@@ -94,7 +97,12 @@ def check_process() -> None:
     """Raise RuntimeError if gRPC cannot work in this process."""
     version: str = grpc.__version__
     is_old = tuple(map(int, version.split(".")[:2])) < _FORK_SAFE_VERSION
-    is_prepared = os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "").lower() in ("1", "true", "yes")
+    setting = os.environ.get(upstream.FORK_SUPPORT, "").lower()
+    if _calls.has_ancestor_connected and not is_old and setting in ("0", "false", "no"):
+        raise RuntimeError(
+            f"this process was forked after its parent had connected, and gRPC cannot work in it. {_ADVICE}"
+        )
+    is_prepared = setting in ("1", "true", "yes")
     if _calls.is_inherited and is_old and not is_prepared:
         raise RuntimeError(
             f"this process was forked during a watch or a call of its parent, and gRPC {version} cannot work in it. "

@@ -2,6 +2,9 @@
 
 Debian 13's build hangs in its handler for forks, where it waits for its thread pool. `grpc_init` registers that handler
 whatever the settings are (`RegisterForkHandlers` in src/core/lib/surface/init.cc), so only another build avoids it.
+
+Upstream's handlers restart gRPC's threads in each child, where they work on the parent's calls. During an outage, that
+crashes many a helper before its exec. So they are switched off, and a child of a connected program gets no client.
 """
 
 from __future__ import annotations
@@ -9,8 +12,10 @@ from __future__ import annotations
 import os
 import sys
 from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.util import find_spec
 from typing import Final
 
+FORK_SUPPORT: Final = "GRPC_ENABLE_FORK_SUPPORT"
 DEBIAN_FOLDER: Final = "/usr/lib/python3/dist-packages"
 PACKAGED_FOLDER: Final = f"/usr/lib/python3-grpcio-raftberry/{EXTENSION_SUFFIXES[0].split('.')[1]}"
 """It ends with the ABI, such as cpython-313-aarch64-linux-gnu. So it is missing for a Python that cannot load it."""
@@ -18,8 +23,12 @@ PACKAGED_FOLDER: Final = f"/usr/lib/python3-grpcio-raftberry/{EXTENSION_SUFFIXES
 
 def prefer_packaged_grpc() -> None:
     """Put the package just before Debian's libraries. A grpcio that the user has installed stays ahead of both."""
-    if DEBIAN_FOLDER in sys.path and PACKAGED_FOLDER not in sys.path and os.path.isdir(PACKAGED_FOLDER):
-        sys.path.insert(sys.path.index(DEBIAN_FOLDER), PACKAGED_FOLDER)
+    if DEBIAN_FOLDER not in sys.path or PACKAGED_FOLDER in sys.path or not os.path.isdir(PACKAGED_FOLDER):
+        return
+    sys.path.insert(sys.path.index(DEBIAN_FOLDER), PACKAGED_FOLDER)
+    found = None if "grpc" in sys.modules else find_spec("grpc")
+    if found and str(found.origin).startswith(PACKAGED_FOLDER):
+        os.environ.setdefault(FORK_SUPPORT, "0")
 
 
 def remedy() -> str:
@@ -28,7 +37,7 @@ def remedy() -> str:
         return "Make `import raftberry_grpc` the program's first import: it then gets a gRPC that can fork"
     by_pip = (
         "`python3 -m venv --system-site-packages ~/sensor && ~/sensor/bin/pip install --upgrade grpcio`, "
-        "and run the program with ~/sensor/bin/python"
+        f"and run the program with `{FORK_SUPPORT}=0 ~/sensor/bin/python`"
     )
     if sys.maxsize < 2**32:
         return f"Type {by_pip}"
