@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import math
-import os
 import shutil
 import statistics
 import subprocess
@@ -33,6 +32,7 @@ from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.encoding.columns import Times, Values
 from appliance.util.batched import batched
 from benchmarks.harness import checkouts, machine, packages
+from benchmarks.harness.cold_cache import evict
 from benchmarks.harness.history import BATCH_NS, STEP_NS, batches, extend
 from benchmarks.harness.installed import Service
 from benchmarks.loads.large_queries import fill_once
@@ -178,17 +178,10 @@ def _round_width(days: float) -> int:
     return max(round(days * 1_440 / WINDOW_COUNT), 1) * 60 * SECOND_NS
 
 
-def evict(node: Node) -> None:
-    """Remove the store from the kernel's cache, apart from the pages that the node has mapped."""
-    for path in node.data.glob("store.*/data.mdb"):
-        with path.open("rb") as file:
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-
 def cold_bytes(program: Program, folder: Path, ask: Callable[[Node], object]) -> int:
     """Return the bytes that a query reads from the disk when nothing of the store is cached."""
     with running(program, folder) as node:
-        evict(node)
+        evict(node.data)
         process = psutil.Process(node.pid)
         before = process.io_counters().read_bytes
         ask(node)

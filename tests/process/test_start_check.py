@@ -20,7 +20,10 @@ def killed(tmp_path):
     with Node("pi", tmp_path / "data", program=Program.variant("all_files_large"), settings=settings) as node:
         node.serve()
         rng = Random(1)
-        write(node, "press", "force", [rng.random() for _ in range(20_000)], range(10**18, 10**18 + 20_000))
+        for metric in "xyz":
+            write(
+                node, "press", metric, [rng.random() for _ in range(20_000)], range(10**18, 10**18 + 20_000)
+            )
         node.checkpoint()
         put(node, "last")
         node.checkpoint()
