@@ -509,7 +509,7 @@ def _check_sizes(config: Config) -> None:
     journal = config.journal
     lower_bounds = (
         ("storage.size_max", storage.size_max_bytes, _STORE_SIZE_MIN),
-        ("journal.size_max", journal.size_max_bytes, _JOURNAL_SIZE_MIN),
+        ("journal.size_max", journal.base_bytes, _JOURNAL_SIZE_MIN),
         ("storage.checkpoint_bytes", storage.checkpoint_bytes, limits.MIB),
     )
     for what, size_bytes, size_bytes_min in lower_bounds:
@@ -521,7 +521,7 @@ def _check_sizes(config: Config) -> None:
         raise ConfigurationError(
             'storage.scrub_rate: at 0 the check would never end; storage.scrub_interval = "0s" switches it off'
         )
-    half = journal.size_max_bytes // 2
+    half = journal.base_bytes // 2
     for what, size_bytes in (
         ("storage.checkpoint_bytes", storage.checkpoint_bytes),
         ("watch.keep_bytes", config.watch.keep_bytes),

@@ -83,7 +83,12 @@ class StorageOptions(Section, frozen=True):
 class JournalOptions(Section, frozen=True):
     """The section [journal]."""
 
-    size_max_bytes: Size = msgspec.field(default=Size(256 * limits.MIB), name="size_max")
+    size_max_bytes: Size = msgspec.field(default=Size(0), name="size_max")
+
+    @property
+    def base_bytes(self) -> int:
+        """The configured limit of the log, or else the one from which it grows with the store."""
+        return self.size_max_bytes or 256 * limits.MIB
 
 
 class WatchOptions(Section, frozen=True):

@@ -89,6 +89,9 @@ class LogImage:
         self._entries = entries
         self._hot_first = entries[0][1] if entries else last.index + 1
         self._hot_bytes = sum(len(entry[0]) for entry in entries)
+        self.appended_bytes = 0
+        """The size of all entries that were appended since the start."""
+
         self._cold_read = cold_read
         self.last_index = last.index
         self.recovered_index = last.index
@@ -307,6 +310,7 @@ class LogImage:
         self.last_index = idx
         self._last_term = term
         self._hot_bytes += len(command)
+        self.appended_bytes += len(command)
         self.on_queued()
         if command.startswith(CONFIGURATION):
             self._configurations.append(decode_configuration(idx, command))

@@ -120,7 +120,7 @@ def assemble(
     *,
     on_quarantined: Callable[[str], None],
     on_left: Callable[[], None],
-    restart_for_log: Callable[[], bool],
+    restart_for_log: Callable[[str], bool],
     remedy: Callable[[], str],
 ) -> Parts:
     """Recover journal and store, and wire up the node, its peer links and its broker. Raises CorruptData.
@@ -330,7 +330,8 @@ def node_options(config: Config, maps: StorageOptions) -> NodeOptions:
     disk_quota_bytes = quota_of_disk(read_resources(config.data).disk_size_bytes)
     log_bytes_max = mappable_log_bytes(maps)
     return NodeOptions(
-        journal_bytes_max=min(config.journal.size_max_bytes, log_bytes_max),
+        journal_bytes_max=min(config.journal.base_bytes, log_bytes_max),
+        is_journal_automatic=config.journal.size_max_bytes == 0,
         watch_keep_bytes=min(config.watch.keep_bytes, log_bytes_max),
         mappable_log_bytes=log_bytes_max,
         mappable_quota_bytes=mappable_quota_bytes(maps),

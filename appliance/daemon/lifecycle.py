@@ -136,7 +136,7 @@ class Lifecycle:
 
         self.secret_problems: list[Problem] = []
         self._reported: dict[Path, Problem] = {}
-        self._has_restarted_for_log = False
+        self._log_finding = ""
         self._board_changed_ns: int | None = None
         self.rebuild_refusal = ""
         """Why the peers have refused for good to rebuild this node, or an empty string."""
@@ -163,17 +163,27 @@ class Lifecycle:
             f"backup, and replace it. `{shell_command('sudo rm', str(marker))}` ends this warning",
         )
 
-    def restart_for_log(self) -> bool:
+    def restart_for_log(self, finding: str) -> bool:
         """End the phase, so that the next start checks the log. Refuse if such a start has found nothing before."""
-        if self._has_restarted_for_log:
+        if self._log_finding:
             return False
-        self._has_restarted_for_log = True
+        self._log_finding = finding
         self.restart()
         return True
 
+    def check_old_log(self, directory: DataDirectory) -> bool:
+        """Verify the whole log if the node has read damage in it. Return whether to start again. Raises CorruptData."""
+        if not self._log_finding:
+            return False
+        directory.journal.recover()
+        # What remains is damage in entries that were trimmed, and not deleted yet.
+        if is_mended := trim_damaged_log(directory, self._log_finding):
+            self._log_finding = ""
+        return is_mended
+
     def mend_log(self, directory: DataDirectory, error: CorruptData) -> bool:
         """Trim the log if the damage that a start found is only in its old part. Return whether to start again."""
-        self._has_restarted_for_log = False
+        self._log_finding = ""
         with more_time(self.notifier, "checking damaged data"):
             return trim_damaged_log(directory, str(error))
 

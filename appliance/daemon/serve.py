@@ -332,6 +332,8 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
         if follows_crash and not await check_files(lifecycle, serving):
             return
         with more_time(lifecycle.notifier, "recovering journal and store"):
+            if lifecycle.check_old_log(serving.directory):
+                return
             jump_ahead(serving.directory, time.time_ns())
             parts = assemble(
                 serving,

@@ -184,11 +184,12 @@ class NodeCore:
             self,
             plan.checkpoint,
             recovered.size_bytes,
+            catch_up=self.catch_up,
             scrub_record=lambda: self.scrub.record(),  # noqa: PLW0108 - it is created below
             is_dropping=lambda: self.retention.is_dropping,
         )
         self.clock_exchange: ClockExchange = ClockExchange(
-            self, self._add_reports, lambda: (self.housekeeping.shortage, self.catch_up.own_late_index)
+            self, self._add_reports, lambda: (self.housekeeping.shortage, self.catch_up.reported_state())
         )
         self.scrub: Scrub = Scrub(self, me.member_id, journal, self.housekeeping.checkpoints.backfill.rebuild)
         self.key_expiry = KeyExpiry(self, self.housekeeping.checkpoints)
@@ -411,7 +412,7 @@ class NodeCore:
 
     def on_damage(self, error: CorruptData) -> None:
         """Go into quarantine. For damage in the log that is not stored, if a new start will check the log at once."""
-        if error.is_in_log and not self.quarantine_reason and self._hooks.restart_for_log():
+        if error.is_in_log and not self.quarantine_reason and self._hooks.restart_for_log(str(error)):
             self._step_aside("quarantined", str(error))
         else:
             self.quarantine(str(error))

@@ -53,7 +53,7 @@ class NodeHooks(Struct, frozen=True, kw_only=True):
     on_store_replaced: Callable[[Store], None] = _ignore
     """Called with the new store after a snapshot was installed."""
 
-    restart_for_log: Callable[[], bool] = lambda: False
+    restart_for_log: Callable[[str], bool] = lambda _finding: False
     """Asks for a new start, which may trim a damaged entry. Returns whether one follows."""
 
     on_quarantined: Callable[[str], None] = _ignore

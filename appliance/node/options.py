@@ -12,7 +12,10 @@ DROP_OLDEST = "drop_oldest"
 
 class NodeOptions(Struct, frozen=True):
     journal_bytes_max: int = 256 * MIB
-    """Limit of the journal. It is trimmed to this size even if a connected follower then needs a snapshot."""
+    """Limit of the log for members that are behind or absent. Only one that goes on from a snapshot gets more."""
+
+    is_journal_automatic: bool = False
+    """True if no limit is configured. It then grows from journal_bytes_max with the store (space/quota.py)."""
 
     watch_keep_bytes: int = 64 * MIB
     """Log that is kept for resumed watches and for followers that were disconnected."""

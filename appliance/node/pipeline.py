@@ -10,7 +10,8 @@ from collections import deque
 from collections.abc import Callable
 
 from appliance.consensus import Engine, LogImage
-from appliance.node.scheduler import Priority, Scheduler
+from appliance.limits import MIB, PEER_IN_FLIGHT_BYTES_MAX
+from appliance.node.scheduler import Event, Priority, Scheduler
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram
 from appliance.node.workers import Workers
 from appliance.storage.journal import Journal
@@ -18,6 +19,10 @@ from appliance.times.clock import Clock
 
 _LATENCIES_KEPT = 256
 """The status shows the median and maximum of so many commits. More would hide a change of the disk for longer."""
+
+BACKLOG_BYTES_MAX = 256 * MIB
+"""The most log that a follower stores ahead of applying it. Its leader may have gigabytes for it, which would fill its
+disk and delay its next start. Without acks, the leader's flow control waits."""
 
 
 class CommitPipeline:
@@ -47,6 +52,10 @@ class CommitPipeline:
         self._before_commit = before_commit
         self._began_ns: int | None = None
         self._on_committed = on_committed
+        self._unapplied: deque[tuple[int, int]] = deque()
+        """The last index of each batch that is not applied yet, and the log's `appended_bytes` up to there."""
+
+        self._applied_bytes = 0
 
         self.latencies_ns: deque[int] = deque(maxlen=_LATENCIES_KEPT)
         self.durations = Histogram(COMMIT_BOUNDS_NS)
@@ -63,12 +72,34 @@ class CommitPipeline:
         """Write all queued changes of the log as one transaction, on the committer thread, unless one is running."""
         if self._began_ns is not None or not self._log.has_queued:
             return
+        backlog_bytes = self._backlog_bytes()
+        if backlog_bytes > PEER_IN_FLIGHT_BYTES_MAX:
+            # Housekeeping evicts as entries are applied, which may rest for a whole checkpoint.
+            self._engine.evict_entries()
+        if backlog_bytes > BACKLOG_BYTES_MAX and self._may_wait_for_apply():
+            self._job.wake_on(Event.APPLIED)
+            self._job.wake_on(Event.LEADERSHIP)
+            return
+        self._unapplied.append((self._log.last_index, self._log.appended_bytes))
         self._before_commit()
         sequence, operations = self._log.take_batch()
         self._began_ns = self._clock.monotonic_ns()
         self._engine.commit_began()
         self._workers.write(
             "journal", lambda: self._journal.commit(operations), lambda _: self._committed(sequence)
+        )
+
+    def _backlog_bytes(self) -> int:
+        """Return the size of the entries that this process has appended and not applied."""
+        while self._unapplied and self._unapplied[0][0] <= self._engine.applied_index:
+            _, self._applied_bytes = self._unapplied.popleft()
+        return self._log.appended_bytes - self._applied_bytes
+
+    def _may_wait_for_apply(self) -> bool:
+        """Return whether this node follows, and can apply more without a commit. An election must not wait."""
+        engine = self._engine
+        return (
+            engine.leader is not None and not engine.is_leader and engine.applied_index < engine.commit_index
         )
 
     def _committed(self, sequence: int) -> None:

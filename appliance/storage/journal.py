@@ -31,10 +31,10 @@ class RecoveredJournal(Struct, frozen=True):
 class Journal(Protocol):
     """The interface of a journal, as the module describes it."""
 
-    def recover(self) -> RecoveredJournal:
-        """Verify checksum, contiguity and terms of all retained entries, and return the journal's state.
+    def recover(self, first_index: int = 0) -> RecoveredJournal:
+        """Verify checksum, contiguity and terms of the entries from `first_index` on, and return the journal's state.
 
-        Raises CorruptData, which names the damaged entry.
+        The last entry is always among them. `read` verifies the others. Raises CorruptData, which names the entry.
         """
 
     def begin_boot(self) -> int:

@@ -193,9 +193,11 @@ def _decode_count(key: bytes, record: bytes | memoryview | None, *, where: str) 
 class EntryChain:
     """Verifies a journal's entries in order: their checksums, that none is missing, and that terms never fall."""
 
-    def __init__(self, state: JournalState) -> None:
+    def __init__(self, state: JournalState, first_index: int = 0) -> None:
+        """Begin at the retained entry that is nearest to `first_index`."""
         self._state = state
-        self._index = state.anchor.index
+        self.first_index = max(min(first_index, state.last.index), state.anchor.index + 1)
+        self._index = self.first_index - 1
         self._term = state.anchor.term
 
     def check(self, index: int, record: bytes | memoryview) -> Entry:

@@ -10,7 +10,7 @@ Measured on 4 KiB pages: one commit sends 16 KB to the device for a small entry.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -43,20 +43,31 @@ from appliance.storage.lmdb_environment import (
 )
 from appliance.storage.lmdb_files import DATA_FILE, FileCheck
 from appliance.storage.lmdb_leaf_padding import NewestLeaf
-from appliance.storage.lmdb_page_size import open_with_usual_pages
+from appliance.storage.lmdb_page_size import open_with_usual_pages, rewritten
 from appliance.storage.records import REBUILD_HINT
 
 JOURNAL_MAP_BYTES: Final = 4 * GIB
 """The map of a journal whose limit is not known, as in a recovery. A larger file gets a larger one."""
 
 SWEEP_ENTRIES_MAX: Final = 2_000
-SWEEP_BYTES_MAX: Final = 64 << 20
-"""The most trimmed entries that one commit deletes. It bounds the commit's time, and exceeds what a commit adds."""
+SWEEP_BYTES_MAX: Final = 8 * MIB
+"""The most trimmed entries that one commit deletes. It exceeds what a commit usually adds, and bounds the commit's
+time: entries that are days old must be read from the disk for it."""
+
+SPARE_BYTES_MAX: Final = 512 * MIB
+"""The unused part of the file from which a start gives it back. The usual ups and downs of the log stay below it."""
+
+SHRINK_BYTES_MAX: Final = 256 * MIB
+"""The most log that a start copies for that. A longer one is still kept for a member."""
 
 RESERVE_STEP_BYTES: Final = MIB
 """The space that is reserved beyond the need, so that few laps of the ring change the file system's records."""
 
 _Transaction: TypeAlias = "lmdb.Transaction[memoryview]"
+
+
+class _SweepFailed(Exception):
+    """A trimmed entry is damaged."""
 
 
 class LmdbJournal:
@@ -70,6 +81,9 @@ class LmdbJournal:
         self._swept_index = -1
         """An anchor at or below which no entry is left, or -1."""
 
+        self._sweep_failure = ""
+        """The damage at which the sweep has stopped. Reads report it, so that no commit fails for a needless entry."""
+
     @classmethod
     def create(cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES) -> LmdbJournal:
         """Create a new, empty journal. The directory must not exist."""
@@ -80,16 +94,24 @@ class LmdbJournal:
         cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES, check: FileCheck | None = None
     ) -> LmdbJournal:
         """Open a journal. Raises DataDirectoryRefused if there is none, CorruptData if its file is damaged."""
-        return cls(open_with_usual_pages(directory, map_bytes=map_bytes, check=check))
+        environment = open_with_usual_pages(directory, map_bytes=map_bytes, check=check)
+        with ExitStack() as on_error:
+            on_error.callback(environment.close)
+            if _is_worth_shrinking(environment):
+                # A copy could skip records behind a damaged page, so all that it takes is verified first.
+                first_key = layout.entry_key(cls(environment).recover().anchor.index + 1)
+                environment = rewritten(environment, map_bytes=map_bytes, first_key=first_key)
+            on_error.pop_all()
+        return cls(environment)
 
-    def recover(self) -> RecoveredJournal:
+    def recover(self, first_index: int = 0) -> RecoveredJournal:
         assert self._environment is not None, "the journal is closed"
         # Without buffers: to copy a small record is faster than to make a view of it.
         with lmdb_errors("journal"), self._environment.begin() as transaction:
             state = layout.decode_state(transaction.get(layout.STATE_KEY))
-            chain = layout.EntryChain(state)
+            chain = layout.EntryChain(state, first_index)
             with transaction.cursor() as cursor:
-                if cursor.set_range(layout.entry_key(state.anchor.index + 1)):
+                if cursor.set_range(layout.entry_key(chain.first_index)):
                     chain.check_all(cursor)
             chain.end()
             peers = layout.decode_peers(transaction.get(layout.PEERS_KEY))
@@ -123,7 +145,7 @@ class LmdbJournal:
         return True
 
     def is_sweeping(self) -> bool:
-        return self._swept_index == -1
+        return self._swept_index == -1 and not self._sweep_failure
 
     def begin_boot(self) -> int:
         with lmdb_errors("journal"), self._begin_write() as transaction:
@@ -132,6 +154,14 @@ class LmdbJournal:
         return boot_count
 
     def commit(self, operations: Sequence[JournalOperation]) -> None:
+        try:
+            self._commit(operations)
+        except _SweepFailed as failure:
+            self._sweep_failure = str(failure)
+            self._newest.forget()
+            self._commit(operations)
+
+    def _commit(self, operations: Sequence[JournalOperation]) -> None:
         with lmdb_errors("journal commit"), self._begin_write() as transaction:
             before = layout.decode_state(transaction.get(layout.STATE_KEY))
             state = before
@@ -140,13 +170,19 @@ class LmdbJournal:
                 self._apply(transaction, operation)
             if state != before:
                 transaction.put(layout.STATE_KEY, layout.encode_state(state))
-            if state.anchor.index != self._swept_index:
-                count, is_done = _sweep(transaction, state)
+            if state.anchor.index != self._swept_index and not self._sweep_failure:
+                try:
+                    with lmdb_errors("journal"):
+                        count, is_done = _sweep(transaction, state)
+                except CorruptData as error:
+                    raise _SweepFailed(str(error)) from None
                 if count:
                     self._newest.forget()
                 self._swept_index = state.anchor.index if is_done else -1
 
     def read(self, first_index: int, *, count_max: int, bytes_max: int) -> list[Entry]:
+        if self._sweep_failure:
+            raise CorruptData("trimmed log", self._sweep_failure)
         entries: list[Entry] = []
         size_bytes = 0
         with lmdb_errors("journal"), self._begin() as transaction:
@@ -169,7 +205,7 @@ class LmdbJournal:
 
     def size_bytes(self) -> int:
         assert self._environment is not None, "the journal is closed"
-        return used_bytes(self._environment)
+        return _retained_bytes(self._environment)
 
     def close(self) -> None:
         """Drop the reference to the environment. It closes when the reads in other threads have ended too."""
@@ -203,6 +239,20 @@ class LmdbJournal:
         return write_transaction(self._environment)
 
 
+def _is_worth_shrinking(environment: lmdb.Environment) -> bool:
+    bytes_max = min(allocated_bytes(environment) - SPARE_BYTES_MAX, SHRINK_BYTES_MAX)
+    return bytes_max > 0 and _retained_bytes(environment) <= bytes_max
+
+
+def _retained_bytes(environment: lmdb.Environment) -> int:
+    """Return the bytes in use, less an even share for the trimmed entries that wait for the sweep."""
+    with lmdb_errors("journal"), environment.begin() as transaction:
+        state = layout.decode_state(transaction.get(layout.STATE_KEY))
+        record_count = transaction.stat()["entries"]
+    retained_count = state.last.index - state.anchor.index + len(layout.NAMES_BEHIND_ENTRIES)
+    return used_bytes(environment) * retained_count // max(record_count, retained_count)
+
+
 def _delete_from(transaction: _Transaction, index: int) -> None:
     with transaction.cursor() as cursor:
         found = cursor.set_range(layout.entry_key(index))
@@ -225,7 +275,10 @@ def _sweep(transaction: _Transaction, state: JournalState) -> tuple[int, bool]:
             if count == SWEEP_ENTRIES_MAX or size_bytes > SWEEP_BYTES_MAX:
                 return count, False
             count += 1
-            size_bytes += len(cursor.value())
+            # LMDB trusts the pages that it frees, and no start has verified these.
+            record = cursor.value()
+            layout.decode_entry(layout.entry_index(bytes(cursor.key())), record)
+            size_bytes += len(record)
             found = cursor.delete()
     return count, True
 

@@ -1,4 +1,4 @@
-"""Copies a small environment to pages of the usual size, because LMDB never changes a file's page size.
+"""Copies a small environment to a new file, because LMDB neither changes a file's page size nor shrinks it.
 
 Invariant: the old file stays complete until the new one, with the same records, is durable and takes its name. Called
 when the journal is opened, before any thread exists.
@@ -9,14 +9,13 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from itertools import islice
 from pathlib import Path
 from typing import Final
 
 import lmdb
 
 from appliance.errors import StorageFailed
-from appliance.limits import PAGE_BYTES
+from appliance.limits import MIB, PAGE_BYTES
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.lmdb_environment import (
     create_environment,
@@ -28,8 +27,8 @@ from appliance.storage.lmdb_environment import (
 from appliance.storage.lmdb_files import DATA_FILE, FileCheck
 
 _COPY_DIRECTORY: Final = "renewed"
-_TRANSACTION_RECORDS: Final = 1_000
-"""The records that one transaction copies. It bounds the dirty pages in memory."""
+_TRANSACTION_BYTES: Final = 4 * MIB
+"""The amount that one transaction copies. It bounds the dirty pages in memory."""
 
 
 def open_with_usual_pages(
@@ -44,8 +43,24 @@ def open_with_usual_pages(
     if page_bytes_of(environment) == PAGE_BYTES:
         return environment
     # The old pages only cost speed and wear; `doctor` reports them.
-    with closing(environment), suppress(StorageFailed), environment.begin() as reading:
-        replace_data_file(directory, iter(reading.cursor()), map_bytes=map_bytes)
+    return rewritten(environment, map_bytes=map_bytes)
+
+
+def rewritten(environment: lmdb.Environment, *, map_bytes: int, first_key: bytes = b"") -> lmdb.Environment:
+    """Close an environment, replace its file by a copy of the records from `first_key` on, and open that.
+
+    If the copy fails, the old file is opened again.
+    """
+    directory = Path(environment.path())
+    with (
+        closing(environment),
+        suppress(StorageFailed),
+        lmdb_errors("journal"),
+        environment.begin() as reading,
+    ):
+        cursor = reading.cursor()
+        cursor.set_range(first_key)
+        replace_data_file(directory, iter(cursor), map_bytes=map_bytes)
     # This raises if it was the sync after the rename that failed.
     sync_directory(directory)
     return open_environment(directory, map_bytes=map_bytes)
@@ -59,7 +74,7 @@ def replace_data_file(directory: Path, records: Iterator[tuple[bytes, bytes]], *
             closing(create_environment(copy, map_bytes=map_bytes)) as target,
             lmdb_errors(f"copying to {copy}"),
         ):
-            while portion := list(islice(records, _TRANSACTION_RECORDS)):
+            while portion := _next_portion(records):
                 with write_transaction(target) as transaction:
                     for key, value in portion:
                         transaction.put(key, value, append=True)
@@ -68,3 +83,14 @@ def replace_data_file(directory: Path, records: Iterator[tuple[bytes, bytes]], *
         sync_directory(directory)
     finally:
         remove(copy)
+
+
+def _next_portion(records: Iterator[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    portion = []
+    size_bytes = 0
+    for key, value in records:
+        portion.append((key, value))
+        size_bytes += len(key) + len(value)
+        if size_bytes >= _TRANSACTION_BYTES:
+            break
+    return portion

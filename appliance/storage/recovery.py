@@ -51,7 +51,8 @@ def recover(journal: Journal, store: Store) -> tuple[RecoveredJournal, RecoveryP
 
 def read_plan(journal: Journal, checkpoint: Position) -> tuple[RecoveredJournal, RecoveryPlan]:
     """Verify the journal, and plan how to reconcile it with the store's checkpoint. It writes nothing."""
-    recovered = journal.recover()
+    # Older entries may be gigabytes. The checkpoint's own shows that log and store have one history.
+    recovered = journal.recover(checkpoint.index)
     term = _term_at(journal, recovered, checkpoint)
     return recovered, plan_recovery(recovered, checkpoint, term_at_checkpoint=term)
 

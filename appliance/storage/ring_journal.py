@@ -136,8 +136,8 @@ class RingJournal:
             lap = _with_page(lap, page)
         self._lap = lap
 
-    def recover(self) -> RecoveredJournal:
-        recovered = self._backing.recover()
+    def recover(self, first_index: int = 0) -> RecoveredJournal:
+        recovered = self._backing.recover(first_index)
         lap = self._lap
         return replace(
             recovered,

@@ -10,7 +10,7 @@ import pytest
 from tests.process.support.client import key_of
 
 
-@pytest.mark.parametrize("is_running", [False, True], ids=["found by the start", "found by the scrub"])
+@pytest.mark.parametrize("is_running", [False, True], ids=["while stopped", "while running"])
 def test_a_single_node_trims_a_damaged_old_entry_and_reports_its_disk(start_cluster, is_running):
     (node,) = start_cluster(size=1, settings={"RAFTBERRY_STORAGE__SCRUB_INTERVAL": "1s"})
     mark = random.Random(1).randbytes(16).hex()

@@ -142,9 +142,9 @@ class _Journal:
         self._memory = MemoryJournal(disk.backing)
         self.reserve = self._memory.reserve
 
-    def recover(self) -> RecoveredJournal:
-        found = outcome(self._lmdb.recover)
-        require_same(self._lmdb, found, self._memory, "same_on_lmdb")
+    def recover(self, first_index: int = 0) -> RecoveredJournal:
+        found = outcome(lambda: self._lmdb.recover(first_index))
+        require_same(self._lmdb, found, self._memory, "same_on_lmdb", first_index)
         if isinstance(found, CorruptData):
             raise found
         return found

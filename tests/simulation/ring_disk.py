@@ -201,9 +201,9 @@ class _Journal:
         self.drain_ring = journal.drain_ring
         self.close = journal.close
 
-    def recover(self) -> RecoveredJournal:
-        found = self._journal.recover()
-        require_same(self._journal, found, self._plain, "same_in_ring")
+    def recover(self, first_index: int = 0) -> RecoveredJournal:
+        found = self._journal.recover(first_index)
+        require_same(self._journal, found, self._plain, "same_in_ring", first_index)
         self._disk.counts["pages_recovered"] += len(self._disk.ring.overwritten)
         return replace(found, size_bytes=self.size_bytes())
 
@@ -216,7 +216,7 @@ class _Journal:
             disk.ring.forget(max(disk.ring.overwritten))
             require_same(
                 self._journal,
-                RingJournal(MemoryJournal(disk.backing), disk.ring).recover(),
+                outcome(RingJournal(MemoryJournal(disk.backing), disk.ring).recover),
                 self._plain,
                 "same_in_ring",
             )
@@ -254,9 +254,11 @@ class _Journal:
         return self._plain.size_bytes()
 
 
-def require_same(journal: Journal, found: RecoveredJournal | CorruptData, plain: Journal, check: str) -> None:
+def require_same(
+    journal: Journal, found: RecoveredJournal | CorruptData, plain: Journal, check: str, first_index: int = 0
+) -> None:
     """Check that a journal, which has recovered `found`, holds the same as the plain one, or the same damage."""
-    expected = outcome(plain.recover)
+    expected = outcome(lambda: plain.recover(first_index))
     require(
         _logical(found) == _logical(expected), check, f"the journal holds {found}, expected is {expected}"
     )
@@ -272,8 +274,9 @@ def outcome(read: Callable[[], Result]) -> Result | CorruptData:
         return error
 
 
-def _entries(journal: Journal, recovered: RecoveredJournal) -> list[Entry]:
-    return journal.read(recovered.anchor.index + 1, count_max=ALL, bytes_max=ALL)
+def _entries(journal: Journal, recovered: RecoveredJournal) -> list[Entry] | str:
+    found = outcome(lambda: journal.read(recovered.anchor.index + 1, count_max=ALL, bytes_max=ALL))
+    return str(found) if isinstance(found, CorruptData) else found
 
 
 def _logical(recovered: RecoveredJournal | CorruptData) -> RecoveredJournal | str:

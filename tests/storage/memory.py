@@ -128,11 +128,12 @@ class MemoryJournal:
     def __init__(self, disk: MemoryDisk) -> None:
         self._disk = disk
 
-    def recover(self) -> RecoveredJournal:
+    def recover(self, first_index: int = 0) -> RecoveredJournal:
         state = self._disk.journal_state()
-        chain = layout.EntryChain(state)
+        chain = layout.EntryChain(state, first_index)
         for index in sorted(self._disk.entries):
-            chain.check(index, self._disk.entries[index])
+            if index >= chain.first_index:
+                chain.check(index, self._disk.entries[index])
         chain.end()
         return RecoveredJournal(
             anchor=state.anchor,

@@ -37,7 +37,7 @@ def store_map_bytes_max() -> int:
 
 def map_sizes(config: Config) -> StorageOptions:
     """Return the sizes of the maps for a configuration."""
-    log_bytes = max(config.journal.size_max_bytes, config.watch.keep_bytes)
+    log_bytes = max(config.journal.base_bytes, config.watch.keep_bytes)
     wanted_bytes = max(
         STORE_MAP_BYTES,
         2 * config.storage.size_max_bytes,
@@ -68,7 +68,7 @@ def lowered_size_problems(config: Config, options: NodeOptions) -> list[Problem]
     """Return a problem for each size of the configuration that cannot be mapped."""
     sizes = (
         ("storage.size_max", options.store_bytes_max, options.mappable_quota_bytes),
-        ("journal.size_max", config.journal.size_max_bytes, options.mappable_log_bytes),
+        ("journal.size_max", config.journal.base_bytes, options.mappable_log_bytes),
         ("watch.keep_bytes", config.watch.keep_bytes, options.mappable_log_bytes),
     )
     return [

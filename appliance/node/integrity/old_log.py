@@ -3,7 +3,7 @@
 The journal's file is written anew, because LMDB cannot delete from a damaged page.
 
 Invariant: term, vote and all entries after the checkpoint come from the newest commit, with right checksums. The whole
-store is verified first, because a salvage would need the old log to mend it. Runs while no node does.
+store is verified first, if a salvage could use the trimmed entries to mend it. Runs while no node does.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from appliance.errors import Fatal
 from appliance.model import Position
 from appliance.node.integrity.scrub import check_store_record
+from appliance.node.upkeep.watch_history import read_history_index
 from appliance.state import StateMachine
 from appliance.storage import layout
 from appliance.storage.batch import JournalState
@@ -25,7 +26,7 @@ from appliance.storage.files import write_file
 from appliance.storage.lmdb_files import DATA_FILE
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES
 from appliance.storage.lmdb_page_size import replace_data_file
-from appliance.storage.remains.lmdb_pages import LmdbPages
+from appliance.storage.remains.lmdb_pages import KEYS_STOP, LmdbPages
 
 log = logging.getLogger(__name__)
 
@@ -40,19 +41,22 @@ def trim_damaged_log(directory: DataDirectory, finding: str) -> bool:
     """
     folder = directory.path / JOURNAL_DIRECTORY
     try:
-        with closing(LmdbPages(folder / DATA_FILE)) as pages:
+        with closing(LmdbPages(folder / DATA_FILE, scratch=folder)) as pages:
             state = _trimmed_state(pages, directory)
             if state is None:
                 return False
-            _verify_store(directory)
+            with directory.store.snapshot() as reader:
+                history_index = read_history_index(reader)
+            if state.anchor.index > history_index:
+                _verify_store(directory)
             write_file(directory.path / DAMAGED_FILE, f"{finding}\n".encode())
             first_key = layout.entry_key(state.anchor.index + 1)
             records = (
                 (key, layout.encode_state(state) if key == layout.STATE_KEY else pages.record(location))
-                for key, location in sorted(pages.records.items())
-                if key >= first_key
+                for key, location in pages.records.between(first_key, KEYS_STOP)
             )
-            replace_data_file(folder, records, map_bytes=JOURNAL_MAP_BYTES)
+            map_bytes = max(JOURNAL_MAP_BYTES, 2 * (folder / DATA_FILE).stat().st_size)
+            replace_data_file(folder, records, map_bytes=map_bytes)
     except Fatal as error:
         log.error("the damaged log is kept: %s", error)
         return False

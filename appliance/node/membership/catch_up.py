@@ -10,6 +10,7 @@ Invariant: nothing here delays a write. Loop thread only.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
 from typing import Final
 
 from appliance.model import MemberId
@@ -76,6 +77,9 @@ class _Lag:
         self.snapshot_index = 0
         """The index of the last snapshot that it was sent."""
 
+        self.outrun_limit = ""
+        """What had no room for the log that the member needed after a snapshot."""
+
     def add(self, now_ns: int, transfer_id: int | None, position: int, end: int) -> None:
         """Record the member's position in a snapshot, or in the log if `transfer_id` is None."""
         if transfer_id != self.stage.transfer_id:
@@ -97,17 +101,28 @@ class CatchUp:
         self._late_applied: dict[MemberId, int] = {}
         """The applied index of each follower that has reported itself as late."""
 
-        self.own_late_index: int | None = None
+        self._own_late_index: int | None = None
         """This node's applied index, while it has not applied what it had committed at the sample before."""
+
+        self.is_any_behind = len(node.state.configuration.members) > 1
+        """Whether a member is away or behind, as the last leader said. A node that starts must assume so."""
 
         self._leading_since_ns: int | None = None
         self._job = node.isolated_jobs.add("the lag of members", self._sample, on=[Event.LEADERSHIP])
 
+    def reported_state(self) -> object:
+        """Return a value that changes when a report must be sent at once."""
+        return self._node.engine.is_leader and self.is_any_behind, self._own_late_index
+
     def add_report(self, sample: peer_pb2.ClockSample) -> None:
-        if self.own_late_index is not None:
-            sample.late_applied_index = self.own_late_index
+        sample.is_any_behind = self.is_any_behind
+        if self._own_late_index is not None:
+            sample.late_applied_index = self._own_late_index
 
     def on_report(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
+        if member == self._node.engine.leader and sample.is_any_behind != self.is_any_behind:
+            self.is_any_behind = sample.is_any_behind
+            self._node.scheduler.emit(Event.STORAGE)
         if sample.HasField("late_applied_index") and self._node.engine.is_leader:
             self._late_applied[member] = sample.late_applied_index
         else:
@@ -150,6 +165,26 @@ class CatchUp:
             progressing=is_moving and lag.snapshot_count <= SNAPSHOTS_MAX,
         )
 
+    def indexes_after_snapshots(self) -> Iterator[tuple[MemberId, int]]:
+        """Yield each member that advances in a snapshot or in the log after it, and the last index that it has then."""
+        node = self._node
+        now_ns = node.clock.monotonic_ns()
+        for member in node.members:
+            lag = self._lags.get(member)
+            if transfer := node.sender.progress_of(member):
+                if transfer.stored_bytes:
+                    yield member, transfer.position.index
+            elif lag is not None and lag.snapshot_index and now_ns - lag.moved_ns < GIVE_UP_NS:
+                yield member, max(node.engine.match_index(member), lag.snapshot_index)
+
+    def note_outrun(self, member: MemberId, limit: str) -> None:
+        """Record that the log which a member needs after its snapshot is trimmed, and for which limit."""
+        if lag := self._lags.get(member):
+            lag.outrun_limit = limit
+
+    def outrun_limit_of(self, member: MemberId) -> str:
+        return self._lags[member].outrun_limit if member in self._lags else ""
+
     def _index_of(self, member: MemberId) -> int:
         match_index = self._node.engine.match_index(member)
         return min(match_index, self._late_applied.get(member, match_index))
@@ -163,13 +198,17 @@ class CatchUp:
         now_ns = self._node.clock.monotonic_ns()
         commits = self._commits
         is_late = bool(commits) and engine.applied_index < commits[-1][1]
-        self.own_late_index = engine.applied_index if is_late else None
+        self._own_late_index = engine.applied_index if is_late else None
         commits.append((now_ns, engine.commit_index))
         while len(commits) > 1 and now_ns - commits[1][0] >= HISTORY_NS:
             commits.popleft()
         if engine.is_leader:
             self._leading_since_ns = self._leading_since_ns or now_ns
             self._sample_members(now_ns)
+            others = self._node.members.keys() - {self._node.me.member_id}
+            self.is_any_behind = not all(
+                engine.is_connected(one) and self.has_caught_up(one) for one in others
+            )
         else:
             self._leading_since_ns = None
             self._lags.clear()
@@ -182,7 +221,11 @@ class CatchUp:
             lag = earlier.get(member)
             # A record outlasts a lost link for as long as a transfer does.
             has_moved_lately = lag is not None and now_ns - lag.moved_ns < GIVE_UP_NS
-            if not (node.engine.is_connected(member) or has_moved_lately) or not self._is_behind(member):
+            if not (node.engine.is_connected(member) or has_moved_lately):
+                continue
+            # It also outlasts the problem, since a flood may write more than the usual log within BEHIND_AFTER_NS.
+            is_finishing = lag is not None and self.lags_by(member, SAMPLE_EVERY_NS)
+            if not (is_finishing or self._is_behind(member)):
                 continue
             lag = self._lags[member] = lag or _Lag(now_ns)
             if transfer := node.sender.progress_of(member):

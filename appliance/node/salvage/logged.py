@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from appliance.errors import NotApplied
+from appliance.node.upkeep.watch_history import read_history_index
 from appliance.state import legacy_operations
 from appliance.state.checkpoint import read_outcome
 from appliance.state.entry import command_of
@@ -18,8 +19,9 @@ from raftberry.internal.v1 import command_pb2
 
 def logged_batches(journal: JournalRemains, checkpoint: StoreReader) -> Iterator[Batch]:
     """Yield the writes up to the checkpoint that took effect, in their order."""
+    history_index = read_history_index(checkpoint)
     for index in journal.indexes():
-        if index > checkpoint.position.index or index in journal.unproven:
+        if not history_index < index <= checkpoint.position.index or index in journal.unproven:
             continue
         entry, _, _ = journal.entry(index)
         if command := command_of(index, entry):

@@ -1,6 +1,6 @@
 """Sending a checkpoint to a follower whose log ends before this node's log begins.
 
-Invariant: each follower has at most one transfer. The log after the checkpoint is kept meanwhile (housekeeping
+Invariant: each follower has at most one transfer. The log after the checkpoint is kept meanwhile (the trimmer
 limits how much). At most WINDOW chunks are unanswered; the follower answers when a chunk is on its disk.
 
 A transfer outlasts a lost link. After one, and after a silence, an empty chunk probes the follower, which names the
@@ -116,13 +116,6 @@ class SnapshotSender:
         return TransferProgress(
             transfer.transfer_id, transfer.reader.position, transfer.stored_bytes, transfer.total_bytes
         )
-
-    def oldest_index(self) -> int | None:
-        """Return the lowest index of the snapshots being sent, after which the log must be kept.
-
-        None if there is none.
-        """
-        return min((transfer.reader.position.index for transfer in self._transfers.values()), default=None)
 
     def _step(self) -> None:
         """Send the next chunks of each transfer.

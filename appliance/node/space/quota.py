@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection
-from typing import Final
+from typing import Final, NamedTuple
 
 from appliance.limits import GIB, MIB
 from appliance.node.options import DROP_OLDEST, WRITE_LIMIT_PERCENT, NodeOptions
@@ -43,6 +43,12 @@ KEPT_MIN_PART: Final = 16
 LOG_PART: Final = 8
 LOG_SLACK_PART: Final = 32
 """The fractions of a nearly full quota for the log's size and for its growth. Readings matter more than history."""
+
+LONG_LOG_PART: Final = 10
+"""The fraction of the quota to which the log grows for an absent member. It fits above the limit for writes."""
+
+JOURNAL_AMPLIFICATION_MAX: Final = 2
+"""The most that a byte of log takes in the journal's file: an entry of just over half a page fills a whole one."""
 
 _DROPPING: Final = "the oldest readings are being dropped, retry later"
 
@@ -81,6 +87,12 @@ def needs_space(operation: command_pb2.Operation) -> bool:
     """Return whether an operation adds data, and is therefore refused while the store or the disk is full."""
     kind = operation.WhichOneof("kind")
     return grows(operation.change_broker) if kind == "change_broker" else kind in _OFF_LIMITS_WHEN_FULL
+
+
+class LogRoom(NamedTuple):
+    size_bytes: int
+    limit: str
+    """What allows no more: `quota`, `disk` or `address space`."""
 
 
 class Space:
@@ -327,23 +339,57 @@ class Space:
 
     def log_bytes_max(self) -> int:
         """Return the most log to keep for members that are behind: `journal.size_max`, or what the quota leaves."""
-        return max(min(self._options().journal_bytes_max, self.quota_bytes - self.store_bytes), 0)
+        bytes_max = max(self._options().journal_bytes_max, self._long_log_bytes())
+        return max(min(bytes_max, self.quota_bytes - self.store_bytes), 0)
 
     def log_bytes_for_absent(self) -> int:
-        """Return the most log to keep for a member that is not connected, and may never return.
-
-        The journal's file never shrinks. So the log leaves the store what its quota allows, up to 7/8 of the disk.
-        """
+        """Return the most log to keep for a member that is not connected, and may never return."""
         full_store_bytes = (
             self._quota_limit_bytes() if self.drops_oldest else self.limit_bytes - self.usual_log_bytes()
         )
         bytes_max = min(self.log_bytes_max(), self.quota_bytes - full_store_bytes)
-        if (store_bytes_max := self.disk.store_bytes_max) is None:
+        if (shared_bytes := self._shared_disk_bytes()) is None:
             return bytes_max
-        shared_bytes = store_bytes_max + self.observed_journal_bytes
+        return max(min(bytes_max, self._log_share_bytes(shared_bytes)), 0)
+
+    def log_room_for_transfer(self) -> LogRoom:
+        """Return the most log to keep for a member that goes on from a snapshot, whatever `journal.size_max` says."""
+        rooms = [
+            LogRoom(self.quota_bytes - self.store_bytes, "quota"),
+            LogRoom(self._options().mappable_log_bytes // JOURNAL_AMPLIFICATION_MAX, "address space"),
+        ]
+        if (shared_bytes := self._shared_disk_bytes()) is not None:
+            rooms.append(LogRoom(self._log_share_bytes(shared_bytes) // JOURNAL_AMPLIFICATION_MAX, "disk"))
+        return min(rooms)
+
+    def _long_log_bytes(self) -> int:
+        """Return how long the log may grow without a configured `journal.size_max`.
+
+        Beyond the size of the store, a snapshot is cheaper. The disk keeps room for one, and for a full store.
+        """
+        options = self._options()
+        if not options.is_journal_automatic:
+            return 0
+        file_bytes_max = options.mappable_log_bytes
+        if (shared_bytes := self._shared_disk_bytes()) is not None:
+            reserved_bytes = max(self.limit_bytes, self.disk.pages.file_bytes + self.store_bytes)
+            file_bytes_max = min(file_bytes_max, shared_bytes - reserved_bytes)
+        return min(
+            self.quota_bytes // LONG_LOG_PART, self.store_bytes, file_bytes_max // JOURNAL_AMPLIFICATION_MAX
+        )
+
+    def _shared_disk_bytes(self) -> int | None:
+        """Return the part of the disk that store and log share. None if it is not known."""
+        store_bytes_max = self.disk.store_bytes_max
+        return None if store_bytes_max is None else store_bytes_max + self.observed_journal_bytes
+
+    def _log_share_bytes(self, shared_bytes: int) -> int:
+        """Return the log's share of the disk.
+
+        Only a start shrinks the journal. So the log leaves the store what its quota allows, up to 7/8 of the disk.
+        """
         store_share_bytes = min(self.limit_bytes, shared_bytes - shared_bytes // LOG_PART)
-        room_bytes = shared_bytes - max(store_share_bytes, self.disk.pages.file_bytes)
-        return max(min(bytes_max, room_bytes), 0)
+        return shared_bytes - max(store_share_bytes, self.disk.pages.file_bytes)
 
     def usual_log_bytes(self) -> int:
         """Return the size of the log beside a nearly full quota, while no member is behind."""

@@ -18,6 +18,11 @@ def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
         if status is None:
             continue
         progress = progress_text(status)
+        if limit := core.catch_up.outrun_limit_of(member.member_id):
+            progress += (
+                f"; it cannot catch up at this rate, because the {limit} of {core.me.name} has no room for the log "
+                "that is written during a snapshot: make room there, use a faster link, or write less for a while"
+            )
         if member.member_id not in core.log.configuration.copies:
             if member.member_id == core.me.member_id:
                 text = f"this node is catching up: {progress}; requests through it wait"

@@ -1,8 +1,6 @@
 """The job that bounds a node's disk use: it drives checkpoints, trims the log, and decides when writes are refused.
 
-Invariant: the log is trimmed only up to the last durable checkpoint. Entries that a running snapshot, a slow follower
-or an absent member needs are kept, but never more than journal_bytes_max. Time alone starts nothing here: an idle node
-writes nothing. Loop thread only.
+Invariant: time alone starts nothing here, so an idle node writes nothing. Loop thread only.
 """
 
 from __future__ import annotations
@@ -12,6 +10,7 @@ from typing import Final, NamedTuple
 
 from appliance.errors import OutOfSpace, Overloaded
 from appliance.model import MemberId, Position
+from appliance.node.membership.catch_up import CatchUp
 from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.growth import GROWTH_KEY, StoreGrowth
@@ -20,6 +19,7 @@ from appliance.node.space.quota import Space, needs_space
 from appliance.node.space.refusals import MembersWithSpace, SpaceRefusals
 from appliance.node.upkeep.checkpoints import Checkpoints
 from appliance.node.upkeep.log_sizes import LogSizes
+from appliance.node.upkeep.log_trimmer import LogTrimmer
 from appliance.node.upkeep.write_budget import WriteBudget
 from appliance.state import Applied
 from appliance.storage.store import Record
@@ -51,6 +51,7 @@ class Housekeeping:
         checkpoint: Position,
         journal_bytes: int,
         *,
+        catch_up: CatchUp,
         scrub_record: Callable[[], Record],
         is_dropping: Callable[[], bool],
     ) -> None:
@@ -62,9 +63,6 @@ class Housekeeping:
         self._scrub_record = scrub_record
         self._is_dropping = is_dropping
         self._node = node
-        self.sizes = LogSizes(
-            first_index=node.log.anchor.index + 1, last_index=node.log.last_index, size_bytes=journal_bytes
-        )
         self.no_room = ""
         """Why operations that need space are refused. On a follower its own disk counts, on the leader also a
         majority's."""
@@ -78,9 +76,6 @@ class Housekeeping:
         self._is_short = False
         self._next_limit_bytes = 0
         """The size of the log at which the job must run again."""
-
-        self._held_bytes = 0
-        """The log beyond its usual size that the last trim kept for members that are behind."""
 
         self._job = node.scheduler.add(
             self._step,
@@ -96,11 +91,14 @@ class Housekeeping:
         self.space = Space(lambda: node.options, kept)
         self.budget = WriteBudget(node.clock, lambda: node.options.write_budget_bytes)
         self.checkpoints = Checkpoints(node, checkpoint, self.space, self._own_records)
-        # Until its links are up, all members are absent to a node.
-        self._note_held_log(
-            node.log.anchor.index if len(node.state.configuration.members) > 1 else checkpoint.index
+        self.trimmer = LogTrimmer(
+            node, self.space, catch_up, checkpoint_index=checkpoint.index, journal_bytes=journal_bytes
         )
         self._evaluate_space()
+
+    @property
+    def sizes(self) -> LogSizes:
+        return self.trimmer.sizes
 
     # events ----------------------------------------------------------------------------------------------
 
@@ -120,8 +118,7 @@ class Housekeeping:
         self.checkpoints.installed(position)
         self.growth.restart()
         self.space.disk.observe(None, self._node.store.pages())
-        self.sizes = LogSizes(first_index=1, last_index=0, size_bytes=0)
-        self._held_bytes = 0
+        self.trimmer.installed()
 
     # the job ---------------------------------------------------------------------------------------------
 
@@ -131,7 +128,10 @@ class Housekeeping:
         self._node.state.free_deleted_series()
         self._evaluate_space()
         self.checkpoints.advance(is_dropping=self._is_dropping())
-        self._trim()
+        if self.trimmer.trim(self.checkpoints.latest.index):
+            self._job.poll_in(PROGRESS_POLL_NS)
+        if self.space.disk.waits_for_reader:
+            self._node.sender.end_stalled()
         self._node.engine.evict_entries()
         self._evaluate_space()
         self._plan_next_step(began_ns)
@@ -165,7 +165,7 @@ class Housekeeping:
             self._job.poll_in(PROGRESS_POLL_NS)
 
     def _own_records(self) -> list[Record]:
-        return [self._scrub_record(), self.growth.record()]
+        return [self._scrub_record(), self.growth.record(), *self.trimmer.records()]
 
     def add_space_report(self, sample: peer_pb2.ClockSample) -> None:
         """Fill in the fields of an outgoing clock sample that report this node's disk space."""
@@ -254,7 +254,7 @@ class Housekeeping:
     def _measure(self) -> None:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
-        self.space.journal_bytes = self.sizes.total_bytes - self._held_bytes
+        self.space.journal_bytes = self.sizes.total_bytes - self.trimmer.held_bytes
         self.space.disk.pages = self._node.store.pages()
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
@@ -274,55 +274,4 @@ class Housekeeping:
             self.space.journal_bytes > keep_bytes + slack_bytes
             and (self.checkpoints.applied_bytes > slack_bytes or self.checkpoints.run is not None)
             and self.sizes.index_to_trim_to(keep_bytes) > self.checkpoints.latest.index
-        )
-
-    def _trim(self) -> None:
-        """Trim the log to watch_keep_bytes, or to less if the store is nearly full.
-
-        More is kept for members that are behind or absent, as far as there is room.
-        """
-        node = self._node
-        keep_bytes = self.space.log_bytes_kept()
-        wanted_index = min(self.sizes.index_to_trim_to(keep_bytes), self.checkpoints.latest.index)
-        followers_index = self._index_for_followers()
-        needed_index = min(followers_index, self._index_for_absent())
-        # Members and snapshots hold the log back only up to this size, but nothing overrides the checkpoint.
-        bytes_max = max(self.space.log_bytes_max(), keep_bytes)
-        index = max(min(wanted_index, needed_index), self.sizes.index_to_trim_to(bytes_max))
-        index = min(index, self.checkpoints.latest.index, node.log.durable_index)
-        if max(min(followers_index, node.log.durable_index), index, node.log.anchor.index) < wanted_index:
-            self._job.poll_in(PROGRESS_POLL_NS)
-        if index > node.log.anchor.index:
-            node.log.trim_to(index)
-            self.sizes.trimmed_to(index)
-            node.state.forget_outcomes_to(index)
-            node.events.record("trimmed", node.log.term, index)
-        self._note_held_log(needed_index)
-
-    def _index_for_followers(self) -> int:
-        """Return the index after which a connected follower or a running snapshot needs the log."""
-        engine = self._node.engine
-        indexes = [self._node.log.last_index]
-        if engine.is_leader:
-            indexes += [max(engine.match_index(member), 0) for member in engine.connected_members]
-        if (oldest := self._node.sender.oldest_index()) is not None:
-            indexes.append(oldest)
-        return min(indexes)
-
-    def _index_for_absent(self) -> int:
-        """Return the index after which the log is kept for members that are not connected.
-
-        It spares them a snapshot, for which their disk may have no room. Every node keeps it, because any may lead when
-        the member returns. Only the leader of the time knows how far that member got, so all that fits is kept.
-        """
-        node = self._node
-        if all(member == node.me.member_id or node.engine.is_connected(member) for member in node.members):
-            return node.log.last_index
-        return self.sizes.index_to_trim_to(self.space.log_bytes_for_absent())
-
-    def _note_held_log(self, needed_index: int) -> None:
-        """Measure the log that only the members which need it after `needed_index` keep from being trimmed."""
-        usual_index = self.sizes.index_to_trim_to(self.space.usual_log_bytes())
-        self._held_bytes = self.sizes.bytes_between(
-            needed_index, min(usual_index, self.checkpoints.latest.index)
         )

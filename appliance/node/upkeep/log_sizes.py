@@ -1,11 +1,12 @@
 """Approximate size of the log between two indexes, to decide how much of it to keep.
 
-Entries are counted in buckets of BUCKET_BYTES, so that a year of log costs a few kilobytes of memory.
+Entries are counted in buckets of BUCKET_BYTES, so that a gigabyte of log costs 64 kB of memory.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from array import array
+from bisect import bisect_right
 
 from appliance.limits import KIB
 
@@ -19,18 +20,27 @@ ENTRY_OVERHEAD = 64
 class LogSizes:
     def __init__(self, *, first_index: int, last_index: int, size_bytes: int) -> None:
         """Start with the log found at startup, whose `size_bytes` are taken as evenly spread over its entries."""
-        self._buckets: deque[tuple[int, int]] = deque()
-        """The last index and the size of each full bucket, oldest first."""
+        self._last_indexes = array("q", [0])
+        self._ends_bytes = array("q", [0])
+        """The last index of each full bucket, and the sum of all sizes up to there. Item 0 is the trimmed log."""
 
         self._open_bytes = 0
-        self._counted_to = last_index
+        self._counted_to = first_index - 1
         self.total_bytes = 0
-        count = last_index - first_index + 1
-        if count > 0:
-            steps = max(1, min(count, size_bytes // BUCKET_BYTES))
-            for step in range(1, steps + 1):
-                self._buckets.append((first_index - 1 + count * step // steps, size_bytes // steps))
-            self.total_bytes = size_bytes
+        self.add_evenly(last_index, size_bytes)
+
+    def add_evenly(self, last_index: int, size_bytes: int) -> None:
+        """Count further entries of the log found at startup, of which only the total size is known."""
+        count = last_index - self._counted_to
+        if count <= 0:
+            return
+        steps = max(1, min(count, size_bytes // BUCKET_BYTES))
+        begin_bytes = self._ends_bytes[-1]
+        for step in range(1, steps + 1):
+            self._last_indexes.append(self._counted_to + count * step // steps)
+            self._ends_bytes.append(begin_bytes + size_bytes * step // steps)
+        self._counted_to = last_index
+        self.total_bytes += size_bytes
 
     def added(self, index: int, size: int) -> None:
         """Count an applied entry, unless it was in the log at the start."""
@@ -39,34 +49,38 @@ class LogSizes:
         self._open_bytes += size + ENTRY_OVERHEAD
         self.total_bytes += size + ENTRY_OVERHEAD
         if self._open_bytes >= BUCKET_BYTES:
-            self._buckets.append((index, self._open_bytes))
+            self._last_indexes.append(index)
+            self._ends_bytes.append(self._ends_bytes[-1] + self._open_bytes)
             self._open_bytes = 0
 
     def index_to_trim_to(self, keep_bytes: int) -> int:
         """Return the highest index up to which the log can be trimmed, leaving at least `keep_bytes`. 0: none."""
-        over = self.total_bytes - keep_bytes
-        index = 0
-        for last_index, size in self._buckets:
-            if size > over:
-                break
-            over -= size
-            index = last_index
-        return index
+        return self._last_indexes[self._count_beyond(keep_bytes)]
 
     def bytes_between(self, after_index: int, last_index: int) -> int:
         """Return the size of the full buckets that end after one index, and up to another."""
-        return sum(size for end, size in self._buckets if after_index < end <= last_index)
+        return max(
+            self._ends_bytes[self._count_to(last_index)] - self._ends_bytes[self._count_to(after_index)], 0
+        )
 
     def next_trim_bytes(self, keep_bytes: int) -> int:
         """Return the log size at which more could next be trimmed while leaving `keep_bytes`."""
         next_bucket_bytes = self.total_bytes - self._open_bytes + BUCKET_BYTES
-        due_bytes = keep_bytes
-        for _, size in self._buckets:
-            due_bytes += size
-            if due_bytes > self.total_bytes:
-                return min(due_bytes, next_bucket_bytes)
-        return next_bucket_bytes
+        following = self._count_beyond(keep_bytes) + 1
+        if following == len(self._ends_bytes):
+            return next_bucket_bytes
+        return min(keep_bytes + self._ends_bytes[following] - self._ends_bytes[0], next_bucket_bytes)
 
     def trimmed_to(self, index: int) -> None:
-        while self._buckets and self._buckets[0][0] <= index:
-            self.total_bytes -= self._buckets.popleft()[1]
+        count = self._count_to(index)
+        self.total_bytes -= self._ends_bytes[count] - self._ends_bytes[0]
+        del self._ends_bytes[:count]
+        del self._last_indexes[1 : count + 1]
+
+    def _count_to(self, index: int) -> int:
+        """Count the buckets that end at or before an index."""
+        return bisect_right(self._last_indexes, index, lo=1) - 1
+
+    def _count_beyond(self, keep_bytes: int) -> int:
+        """Count the oldest buckets without which the log still has `keep_bytes`."""
+        return bisect_right(self._ends_bytes, self._ends_bytes[0] + self.total_bytes - keep_bytes, lo=1) - 1

@@ -12,12 +12,14 @@ import pytest
 from appliance.errors import CorruptData
 from appliance.model import HardState, MemberId, Position
 from appliance.node.integrity.old_log import DAMAGED_FILE, trim_damaged_log
+from appliance.node.upkeep.watch_history import history_record
 from appliance.state import StateMachine
 from appliance.state.operations import put_key
-from appliance.storage import lmdb_files
-from appliance.storage.batch import Append, SetHardState
+from appliance.storage import lmdb_files, lmdb_journal
+from appliance.storage.batch import Append, SetHardState, TrimTo
 from appliance.storage.directory import DataDirectory
 from appliance.storage.recovery import recover
+from appliance.storage.store import StoreBatch
 from tests.node.recovery.test_force_new_cluster import entry_of, open_directory
 
 LAST = 80
@@ -95,6 +97,59 @@ def test_the_log_stays_for_a_salvage_if_more_is_damaged(tmp_path, part, mark):
     spoil(tmp_path / "data/journal/data.mdb", value_of(20))
     spoil(tmp_path / "data" / part / "data.mdb", mark)
     assert trim(tmp_path) is None
+
+
+@pytest.mark.parametrize("damaged", [2, 39, 40, 41, LAST])
+def test_a_start_verifies_the_log_from_the_checkpoint_on_and_a_read_the_rest(tmp_path, damaged):
+    make_node(tmp_path, 40)
+    spoil(tmp_path / "data/journal/data.mdb", value_of(damaged))
+    with open_directory(tmp_path) as directory:
+        if damaged < 40:
+            assert recover(directory.journal, directory.store)[0].hard_state == HARD
+        else:
+            with pytest.raises(CorruptData, match=f"entry {damaged}"):
+                recover(directory.journal, directory.store)
+        with pytest.raises(CorruptData, match=f"entry {damaged}"):
+            directory.journal.read(2, count_max=LAST, bytes_max=1 << 20)
+
+
+def test_the_store_is_not_read_for_entries_that_only_a_member_could_use(tmp_path):
+    make_node(tmp_path, 40)
+    with open_directory(tmp_path) as directory:
+        directory.store.commit(StoreBatch(directory.store.checkpoint(), [history_record(30)]))
+    spoil(tmp_path / "data/journal/data.mdb", value_of(20))
+    spoil(tmp_path / "data/store.1/data.mdb", value_of(9))
+    assert trim(tmp_path) == Position(21, 1)
+
+
+def test_damage_that_the_sweep_meets_fails_no_commit_and_is_mended(tmp_path):
+    make_node(tmp_path, 40)
+    spoil(tmp_path / "data/journal/data.mdb", value_of(20))
+    with open_directory(tmp_path) as directory:
+        directory.journal.commit([TrimTo(30, 1)])
+        with pytest.raises(CorruptData, match="entry 20") as raised:
+            directory.journal.read(31, count_max=1, bytes_max=0)
+        assert raised.value.is_in_log
+    assert trim(tmp_path) == Position(30, 1)
+
+
+@pytest.mark.parametrize(("trimmed", "is_shrunk"), [(5, False), (75, True)])
+def test_a_start_gives_back_a_file_that_is_large_and_nearly_empty(tmp_path, monkeypatch, trimmed, is_shrunk):
+    make_node(tmp_path, LAST)
+    monkeypatch.setattr(lmdb_journal, "SWEEP_ENTRIES_MAX", 2)
+    with open_directory(tmp_path) as directory:
+        directory.journal.commit([TrimTo(trimmed, ENTRIES[trimmed - 2][2])])
+    file = tmp_path / "data/journal/data.mdb"
+    size_bytes = file.stat().st_size
+    monkeypatch.setattr(lmdb_journal, "SPARE_BYTES_MAX", 20_000)
+    monkeypatch.setattr(lmdb_journal, "SHRINK_BYTES_MAX", 10_000)
+    with open_directory(tmp_path) as directory:
+        found = directory.journal.recover()
+        assert (found.hard_state, found.boot_count) == (HARD, 1)
+        assert (
+            directory.journal.read(trimmed + 1, count_max=LAST, bytes_max=1 << 20) == ENTRIES[trimmed - 1 :]
+        )
+    assert (file.stat().st_size < size_bytes / 2) == is_shrunk
 
 
 @pytest.mark.slow

@@ -77,7 +77,7 @@ def test_a_transfer_resumes_after_a_lost_link_within_five_minutes(outage_s: int,
         isolate(back.made, back.machine)
         back.made.run_for(outage_s * SECOND_MS)
         assert back.machine.core.receiver.is_receiving == (transfer_count == 1)
-        assert (back.leader.sender.oldest_index() is not None) == (transfer_count == 1)
+        assert (back.leader.sender.progress_of(back.member) is not None) == (transfer_count == 1)
         back.finish()
         assert back.offsets().count(0) == back.offsets().count(49_000) == transfer_count
 

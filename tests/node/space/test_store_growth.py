@@ -82,6 +82,11 @@ def test_the_sizes_are_written_with_a_checkpoint_only_and_read_at_the_start() ->
         core.checkpoint(lambda _: None)
         made.settle()
         again = Housekeeping(
-            core, core.state.position, 0, scrub_record=core.scrub.record, is_dropping=lambda: False
+            core,
+            core.state.position,
+            0,
+            catch_up=core.catch_up,
+            scrub_record=core.scrub.record,
+            is_dropping=lambda: False,
         )
         assert again.growth.per_day_bytes() == 240

@@ -18,7 +18,7 @@ TINY = NodeOptions(journal_bytes_max=4_000, watch_keep_bytes=0, checkpoint_bytes
 
 
 @pytest.mark.slow
-def test_a_transfer_that_takes_long_does_not_let_the_journal_grow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_transfer_without_progress_does_not_let_the_journal_grow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_sizes, "BUCKET_BYTES", 200)
     with cluster(options=TINY) as made:
         leader, behind = made.elect(), made.followers[0]
@@ -35,12 +35,13 @@ def test_a_transfer_that_takes_long_does_not_let_the_journal_grow(monkeypatch: p
         assert leader.core.log.anchor.index > behind.core.log.last_index
         made.connect()
         made.run_for(500)
-        held_from = leader.core.sender.oldest_index()
-        assert held_from is not None, "a transfer is under way, and stays so"
+        transfer = leader.core.sender.progress_of(pair[1])
+        assert transfer is not None, "a transfer is under way, and stays so"
+        held_from = transfer.position.index
         write(5)
         assert leader.core.log.anchor.index <= held_from < leader.core.housekeeping.checkpoints.latest.index
         write(100)
-        assert leader.core.sender.oldest_index() == held_from
+        assert leader.core.sender.progress_of(pair[1]) == transfer
         assert leader.core.housekeeping.sizes.total_bytes < TINY.journal_bytes_max + 1_000
 
 

@@ -1,0 +1,138 @@
+"""Decides how much of the log is kept, and trims the rest. space/quota.py has the limits.
+
+Invariant: the log is trimmed only up to the last durable checkpoint. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from appliance import features
+from appliance.node.membership.catch_up import CatchUp
+from appliance.node.parts import NodeParts
+from appliance.node.space.quota import Space
+from appliance.node.upkeep.log_sizes import LogSizes
+from appliance.node.upkeep.watch_history import history_record, read_history_index
+from appliance.storage.store import Record
+
+
+class LogTrimmer:
+    def __init__(
+        self, node: NodeParts, space: Space, catch_up: CatchUp, *, checkpoint_index: int, journal_bytes: int
+    ) -> None:
+        self._node = node
+        self._space = space
+        self._catch_up = catch_up
+        self.sizes = self._estimate_sizes(checkpoint_index, journal_bytes)
+        with node.store.snapshot() as reader:
+            self._history_index = read_history_index(reader)
+        self.held_bytes = 0
+        """The log beyond its usual size that the last trim kept for members that are behind."""
+
+        # Until its links are up, all members are absent to a node.
+        if len(node.state.configuration.members) > 1:
+            self._note_held_log(node.log.anchor.index, checkpoint_index)
+
+    def _estimate_sizes(self, checkpoint_index: int, journal_bytes: int) -> LogSizes:
+        """Spread the journal's size over the entries that a start has found."""
+        anchor_index, last_index = self._node.log.anchor.index, self._node.log.last_index
+        options = self._node.options
+        tail_bytes = journal_bytes * (last_index - checkpoint_index) // max(last_index - anchor_index, 1)
+        if checkpoint_index > anchor_index:
+            # The tail counts towards the quota. Many small entries there must not be charged for gigabytes before them.
+            tail_bytes = min(tail_bytes, max(self._space.usual_log_bytes(), options.checkpoint_bytes_min))
+        sizes = LogSizes(
+            first_index=anchor_index + 1, last_index=checkpoint_index, size_bytes=journal_bytes - tail_bytes
+        )
+        sizes.add_evenly(last_index, tail_bytes)
+        return sizes
+
+    def installed(self) -> None:
+        """Start again with the empty log after a snapshot."""
+        self.sizes = LogSizes(first_index=1, last_index=0, size_bytes=0)
+        self.held_bytes = 0
+
+    @property
+    def history_index(self) -> int:
+        """The first index after which a watch can resume."""
+        return max(self._history_index, self._node.log.anchor.index)
+
+    def records(self) -> list[Record]:
+        """Return what a checkpoint must store together with the deletion of forgotten outcomes."""
+        return [history_record(self._history_index)] if self._history_index else []
+
+    def trim(self, checkpoint_index: int) -> bool:
+        """Trim the log to watch_keep_bytes, or to less if the store is nearly full.
+
+        More is kept for members that are behind or absent, as far as there is room. Return whether the progress of a
+        follower or of the journal would allow more to be trimmed.
+        """
+        node = self._node
+        keep_bytes = self._space.log_bytes_kept()
+        wanted_index = min(self.sizes.index_to_trim_to(keep_bytes), checkpoint_index)
+        followers_index = self._index_for_followers()
+        needed_index = min(followers_index, self._index_for_absent())
+        # Members hold the log back only up to this size, but nothing overrides the checkpoint.
+        bytes_max = max(self._space.log_bytes_max(), keep_bytes)
+        index = max(min(wanted_index, needed_index), self.sizes.index_to_trim_to(bytes_max))
+        index = min(index, checkpoint_index, node.log.durable_index)
+        snapshots_index = self._index_for_snapshots(index)
+        index = min(index, snapshots_index)
+        if index > node.log.anchor.index:
+            node.log.trim_to(index)
+            self.sizes.trimmed_to(index)
+            node.state.forget_outcomes_to(index)
+            node.events.record("trimmed", node.log.term, index)
+        self._shorten_history(min(wanted_index, node.log.durable_index))
+        self._note_held_log(min(needed_index, snapshots_index), checkpoint_index)
+        moving_index = min(followers_index, snapshots_index, node.log.durable_index)
+        return max(moving_index, node.log.anchor.index) < wanted_index
+
+    def _index_for_followers(self) -> int:
+        """Return the index after which a connected follower needs the log."""
+        engine = self._node.engine
+        followers = engine.connected_members if engine.is_leader else ()
+        return min([self._node.log.last_index, *map(engine.match_index, followers)])
+
+    def _index_for_absent(self) -> int:
+        """Return the index after which the log is kept for members that are away, or catch up from another node.
+
+        It spares them a snapshot, for which their disk may have no room. Every node keeps it, because any may lead when
+        the member returns. Only the leader of the time knows how far that member got, so all that fits is kept.
+        """
+        node = self._node
+        are_all_connected = all(
+            one == node.me.member_id or node.engine.is_connected(one) for one in node.members
+        )
+        if are_all_connected and (node.engine.is_leader or not self._catch_up.is_any_behind):
+            return node.log.last_index
+        return self.sizes.index_to_trim_to(self._space.log_bytes_for_absent())
+
+    def _index_for_snapshots(self, trim_index: int) -> int:
+        """Return the index after which members need the log to go on from their snapshots.
+
+        Give up those for which there is no room, if a trim to `trim_index` takes their entries.
+        """
+        log = self._node.log
+        indexes = [log.last_index]
+        for member, index in self._catch_up.indexes_after_snapshots():
+            if index < log.anchor.index:
+                continue
+            room = self._space.log_room_for_transfer()
+            if index < min(trim_index, self.sizes.index_to_trim_to(room.size_bytes)):
+                self._catch_up.note_outrun(member, room.limit)
+            else:
+                indexes.append(index)
+        return min(indexes)
+
+    def _shorten_history(self, index_max: int) -> None:
+        """Forget the outcomes of the entries that only members need (watch_history.py)."""
+        node = self._node
+        index = min(self.sizes.index_to_trim_to(node.options.journal_bytes_max), index_max)
+        # An earlier version would replay these entries to a watch without their outcomes.
+        if index > self.history_index and node.state.feature_level >= features.V0_7:
+            self._history_index = index
+            node.state.forget_outcomes_to(index)
+
+    def _note_held_log(self, needed_index: int, checkpoint_index: int) -> None:
+        """Measure the log that only the members which need it after `needed_index` keep from being trimmed."""
+        usual_index = self.sizes.index_to_trim_to(self._space.usual_log_bytes())
+        self.held_bytes = self.sizes.bytes_between(needed_index, min(usual_index, checkpoint_index))
