@@ -85,7 +85,9 @@ def booted(folder: Path) -> Iterator[Machine]:
     monitor.settimeout(HANG_S)
     with its_shell, its_monitor:
         qemu = subprocess.Popen(
-            ["qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-cpu", "max", "-m", "1024", "-nodefaults",
+            ["qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "1024", "-nodefaults",
+             # Five levels of page tables and copies by single bytes are slow to emulate.
+             "-cpu", "max,la57=off,erms=off",
              # Its clock counts instructions, so that a busy host makes none of systemd's timeouts pass.
              "-icount", "shift=0",
              "-display", "none", "-device", "qemu-xhci", "-serial", f"file:{folder / 'console'}",
