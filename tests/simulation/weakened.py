@@ -15,7 +15,7 @@ from appliance.node.status.waiting_writes import waiting_problem
 from appliance.state import OperationResult
 from appliance.state.operations import put_key
 from appliance.times.nanoseconds import TIME_MAX
-from tests.simulation.failure import require
+from tests.simulation.failure import CheckFailed, require
 from tests.simulation.history import Attempted
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
@@ -112,14 +112,12 @@ def _weaken(world: World, machine: Machine, weakness: Weakness) -> None:
 
 def _check(world: World, sensor: _Sensor, *, must_commit: bool) -> None:
     now_ns, machine = world.schedule.now_ns, sensor.machine
-    if must_commit:
-        is_served = now_ns - sensor.served_promptly_ns <= HEALED_WITHIN_NS
-        require(is_served, "healthy_majority_commits", f"writes wait at {machine.name}; {world.describe()}")
+    if must_commit and now_ns - sensor.served_promptly_ns > HEALED_WITHIN_NS:
+        raise CheckFailed("healthy_majority_commits", f"writes wait at {machine.name}; {world.describe()}")
     if now_ns - sensor.served_ns > TOLD_WITHIN_NS:
+        if not _shows_outage(machine):
+            raise CheckFailed("waiting_is_told", f"{machine.name} looks healthy; {world.describe()}")
         world.counts["weakened_wait_told"] += 1
-        require(
-            _shows_outage(machine), "waiting_is_told", f"{machine.name} looks healthy; {world.describe()}"
-        )
 
 
 def _shows_outage(machine: Machine) -> bool:

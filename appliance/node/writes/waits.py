@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from appliance.errors import NoLeader, OutcomeUnknown
+from appliance.errors import NoLeader, OutcomeUnknown, Overloaded
 from appliance.node.writes.outcome import Done, Outcome
 from appliance.times.nanoseconds import SECOND_NS
 
@@ -23,23 +23,37 @@ RETRY_WITHIN_NS: Final = 10 * SECOND_NS
 class Waits:
     def __init__(self, now_ns: Callable[[], int]) -> None:
         self._now_ns = now_ns
-        self.since_ns = 0
-        """The start of the delay. It means nothing while no write waits."""
-
+        self._since_ns = 0
         self._continues_until_ns = 0
+        self._failed_ns = 0
+        """When a write last failed because of a delay."""
 
-    def measure(self, done: Done, *, is_alone: bool) -> Done:
-        """Return a wrapper of a new write's `done` that notes the answer. is_alone: no other write waits."""
+    def delayed_ns(self, *, has_callers: bool) -> int:
+        """Return the length of the present delay. One in which writes have failed lasts while they may be retried."""
         now_ns = self._now_ns()
-        if is_alone and now_ns >= self._continues_until_ns:
-            self.since_ns = now_ns
+        if has_callers:
+            return now_ns - self._since_ns
+        return max(0, self._failed_ns - self._since_ns) if now_ns < self._failed_ns + RETRY_WITHIN_NS else 0
+
+    def measure(self, done: Done, *, has_callers: bool) -> Done:
+        """Return a wrapper of a new write's `done` that notes the answer. has_callers: other writes wait."""
+        now_ns = self._now_ns()
+        if not has_callers and now_ns >= self._continues_until_ns:
+            self._since_ns = now_ns
         return partial(self._answer, done, now_ns)
+
+    def note_failure(self) -> None:
+        """Note that a write has missed its deadline, or was refused because too many wait at the leader."""
+        self._failed_ns = self._now_ns()
+        self._continues_until_ns = self._failed_ns + RETRY_WITHIN_NS
 
     def _answer(self, done: Done, submitted_ns: int, outcome: Outcome) -> None:
         now_ns = self._now_ns()
-        if now_ns - submitted_ns > PROMPT_NS_MAX or isinstance(outcome, (NoLeader, OutcomeUnknown)):
+        if isinstance(outcome, (NoLeader, OutcomeUnknown)):
+            self.note_failure()
+        elif now_ns - submitted_ns > PROMPT_NS_MAX:
             self._continues_until_ns = now_ns + RETRY_WITHIN_NS
-        else:
+        elif not isinstance(outcome, Overloaded):  # a quick refusal does not show that writes commit
             self._continues_until_ns = 0
-            self.since_ns = now_ns
+            self._since_ns = now_ns
         done(outcome)

@@ -112,7 +112,7 @@ class WritePath:
         if operation.token and self._feature_level() < features.V0_2:
             operation.token = ""
         self._proposals.submit(
-            operation, deadline_ns, self._waits.measure(done, is_alone=not self._proposals)
+            operation, deadline_ns, self._waits.measure(done, has_callers=self.has_callers)
         )
         if timing.delay_ns:
             self._batching.add_delayed(1, self._clock.monotonic_ns() + timing.delay_ns)
@@ -179,8 +179,8 @@ class WritePath:
         return bool(self._proposals)
 
     def delayed_ns(self) -> int:
-        """Return for how long callers have got no prompt answer. 0 if none waits."""
-        return self._clock.monotonic_ns() - self._waits.since_ns if self._proposals else 0
+        """Return for how long callers have got no prompt answer."""
+        return self._waits.delayed_ns(has_callers=self.has_callers)
 
     def hold(self, duration_ns: int) -> None:
         """Pause proposals and forwarding for a time, so that the target of a leadership transfer can catch up.
@@ -402,6 +402,8 @@ class WritePath:
         self._proposals.refused(list(refused.requests), is_overload=is_overload, text=refused.text)
         if not is_overload:
             self._engine.leader_denied(member, frame.term)
+        elif not refused.text:
+            self._waits.note_failure()
         self._job.wake()
 
     def _forward_again(self) -> bool:
