@@ -481,6 +481,8 @@ class Guard:
             if not answer.is_overtaking:
                 self._replica.followers[member].note_live_answer(answer.commit_index, answer.round)
             self.reads.echoed(member, answer.round)
+        else:
+            self.overtaking.deny_leadership(member)
 
     def _on_append_entries_reply(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.term > self._replica.log.term:

@@ -60,3 +60,9 @@ class Overtaking:
         frame.heartbeat_reply.is_overtaking = True
         frame.heartbeat_reply.round = round_number
         self._send_bulk(leader, frame)
+
+    def deny_leadership(self, follower: MemberId) -> None:
+        """Tell a follower that this node has stepped down. It takes the frames still under way for signs of life."""
+        frame = self._replica.frame(self._replica.log.term)
+        frame.forward_refused.reason = peer_pb2.ForwardRefused.Reason.REASON_NOT_LEADER
+        self._send_bulk(follower, frame)

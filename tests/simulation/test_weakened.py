@@ -12,6 +12,7 @@ from appliance.consensus.slow_link import SlowLink
 from appliance.consensus.slow_store import SlowStore
 from appliance.node.status.waiting_writes import waiting_problem
 from appliance.node.upkeep.checkpoints import Checkpoints
+from appliance.node.writes import forwarding
 from appliance.node.writes.write_path import WritePath
 from appliance.state import StateOptions
 from appliance.state.settings.operations import set_broker
@@ -31,7 +32,7 @@ def elections_while_weakened(weakness: Weakness, who: str, size: int = 3) -> int
         weak = {"leader": [leader], "follower": [follower], "both": [leader, follower], "all": world.machines}
         run_weakened(world, world.machines, weak[who], weakness, random.Random(1))
         finish(world)
-        assert not any(waiting_problem(process_of(one).core) for one in world.machines)
+        world.run_until(lambda: not any(waiting_problem(process_of(one).core) for one in world.machines))
         return world.counts["weakened_leader_replaced"]
 
 
@@ -118,6 +119,14 @@ def test_a_leader_stays_if_its_link_is_quick_again_at_the_trial() -> None:
         s.links.uplinks.lift_limits()
         s.wait(8_000)
         assert election_count(s) == 0
+
+
+def test_the_last_frames_of_a_leader_that_has_stepped_down_delay_no_election() -> None:
+    with led_stage() as s:
+        s.links.uplinks.sending_rates[s.nodes[0].station] = 200_000
+        s.stall(s.nodes[0], 2_500)
+        append_large(s, 1_000_000)
+        s.until(lambda: election_count(s) == 1, "elected", within_ms=5_000)
 
 
 def test_a_node_gives_way_only_a_few_times_in_an_hour() -> None:
@@ -229,3 +238,16 @@ def test_callers_that_give_up_early_and_try_again_make_a_problem_until_one_succe
         s.wait(500)
         s.put(follower)
         assert not waiting_problem(core)
+
+
+def test_refusals_of_a_leader_with_a_full_queue_are_a_problem_until_the_retries_end() -> None:
+    with led_stage() as s:
+        follower = s.nodes[1]
+        s.patch.setattr(forwarding, "PROPOSALS_PENDING_MAX", 0)
+        for _ in range(3):
+            assert not waiting_problem(process_of(follower).core)
+            s.put(follower)
+            s.wait(6_000)
+        assert waiting_problem(process_of(follower).core)
+        s.wait(5_000)
+        assert not waiting_problem(process_of(follower).core)
