@@ -226,9 +226,12 @@ def alarms(responses: Sequence[Answer]) -> list[str]:
     for name, problem in sorted(reported, key=lambda pair: _severity_rank(pair[1])):
         reporters.setdefault(problem.text, []).append(name)
     names = {status.name for status in statuses}
+    # On a slow link, a node's status waits behind the chunks of its snapshot.
+    advancing = {peer.name for peer in members_of(responses) if peer.catch_up.progressing}
     for status in statuses:
         for peer in status.peers:
-            if peer.connected and peer.name in status.silent_peers and peer.name not in names:
+            is_silent = peer.name in status.silent_peers and peer.name not in names
+            if peer.connected and is_silent and peer.name not in advancing:
                 reporters.setdefault(f"{peer.name} is connected but does not answer", []).append(status.name)
     return [f"{', '.join(sorted(nodes))}: {text}" for text, nodes in reporters.items()]
 
@@ -352,7 +355,7 @@ def _peer_row(peer: cluster_pb2.Peer, last_index: int | None, *, is_silent: bool
     `last_index` is the leader's, or None without a leader. `is_silent` says that another node asked it in vain. Older
     nodes do not ask.
     """
-    is_reached = peer.connected and not is_silent
+    is_reached = peer.connected and (peer.catch_up.progressing or not is_silent)
     row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
     known = {
         "name": peer.name,

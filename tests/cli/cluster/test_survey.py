@@ -80,3 +80,14 @@ def test_problems_are_ordered_by_the_severity_that_their_node_gives() -> None:
     status.problems.add(code="disk_low", severity="critical", text="low")
     status.problems.add(code="shared_address", severity="outage", text="unheld")
     assert alarms([Answer("a:1", status)]) == ["a: unheld", "a: low", "a: hint without a severity"]
+
+
+@pytest.mark.parametrize(("is_progressing", "role"), [(True, "voter"), (False, "unreachable")])
+def test_a_node_whose_status_waits_behind_its_snapshot_is_not_unreachable(is_progressing, role):
+    status = cluster_pb2.GetStatusResponse(name="a", role=cluster_pb2.ROLE_LEADER, silent_peers=["b"])
+    status.peers.add(
+        name="b", connected=True, voter=True, catch_up={"progressing": is_progressing, "percent": 9}
+    )
+    answers = [Answer("a:1", status)]
+    assert [(row["role"], row["catch_up_percent"]) for row in rows(answers)] == [("leader", None), (role, 9)]
+    assert bool(alarms(answers)) != is_progressing
