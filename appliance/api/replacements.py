@@ -26,7 +26,7 @@ from appliance.errors import ConditionFailed, InvalidArgument, NotFound
 from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
 from appliance.node.standby import AnyNode
-from appliance.node.yielding import maybe_yield
+from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import StateMachine
 from appliance.state.descriptions.device_changes import is_hint
 from appliance.state.descriptions.layer import check_text
@@ -50,12 +50,6 @@ def check_replacement(wanted: Replacement) -> None:
             raise InvalidArgument(field, "empty; `raftberry device list` shows the devices")
     if len(wanted.pairs) > limits.REPLACED_SERIES_MAX:
         raise InvalidArgument("pairs", f"{len(wanted.pairs)} pairs; at most {limits.REPLACED_SERIES_MAX}")
-    # The search for the devices may describe every series. A name that none can have does not wait for it.
-    path_bytes_max = 2 * limits.NAME_BYTES_MAX + len("/")
-    for pair in wanted.pairs:
-        size_bytes = max(len(pair.old_series.encode()), len(pair.new_series.encode()))
-        if size_bytes > path_bytes_max:
-            raise InvalidArgument("pairs", f"a series' name of {size_bytes} bytes; at most {path_bytes_max}")
 
 
 async def device_ids(node: AnyNode, wanted: Replacement) -> tuple[str, str]:
@@ -181,16 +175,35 @@ def check_not_replaced(state: StateMachine, ids: tuple[str, str]) -> None:
 
 
 async def _members(node: AnyNode, old: str, new: str) -> tuple[list[Member], list[Member], set[str]]:
-    """Return the series of the old device, those of the new one, and the sensors of all other devices.
+    """Return the series of the old device, those of the new one, and their sensors that a third device shares.
 
     Each list has the main values first and the diagnostic ones last.
     """
-    found: dict[str, dict[Names, None]] = {old: {}, new: {}}
-    other_sensors: set[str] = set()
-    async with aclosing(DeviceSearch(node).descriptions(with_roll_ups=True)) as descriptions:
+    search = DeviceSearch(node)
+    found: dict[str, dict[Names, None]] = {}
+    # An unknown device is refused before a search of all series for the other one.
+    for device in (old, new):
+        if (narrowed := await search.narrowed_to(device)) is not search:
+            found |= await _series_of(narrowed, [device])
+    if rest := [device for device in (old, new) if device not in found]:
+        found |= await _series_of(search, rest)
+    members: dict[str, list[Member]] = {}
+    for device, names in found.items():
+        members[device] = [await _member(node, name) async for name in yielding(names)]
+        members[device].sort(key=lambda one: (one.shown.diagnostic, one.shown.rank))
+    sensors = {sensor for names in found.values() for sensor, _ in names}
+    of_sensors = search.where(lambda sensor, _: sensor in sensors)
+    async with aclosing(of_sensors.descriptions(with_roll_ups=True)) as descriptions:
+        shared_sensors = {one.sensor async for one in descriptions if one.device not in found}
+    return members[old], members[new], shared_sensors
+
+
+async def _series_of(search: DeviceSearch, devices: Sequence[str]) -> dict[str, dict[Names, None]]:
+    """Return the series of each device, also those with only roll-ups left. Raises NotFound, ConditionFailed."""
+    found: dict[str, dict[Names, None]] = {device: {} for device in devices}
+    async with aclosing(search.descriptions(with_roll_ups=True)) as descriptions:
         async for one in descriptions:
             if one.device not in found:
-                other_sensors.add(one.sensor)
                 continue
             found[one.device][one.sensor, rolled_from(one.metric)[0]] = None
             if len(found[one.device]) > limits.REPLACED_SERIES_MAX:
@@ -198,16 +211,10 @@ async def _members(node: AnyNode, old: str, new: str) -> tuple[list[Member], lis
                     f"{one.device} has more than {limits.REPLACED_SERIES_MAX} series: nothing was changed; "
                     "`raftberry correction continue` joins single ones"
                 )
-    members: dict[str, list[Member]] = {}
     for device, names in found.items():
         if not names:
             raise NotFound(f"there is no device {device!r}; `raftberry device list` shows them all")
-        members[device] = []
-        for name in names:
-            members[device].append(await _member(node, name))
-            await maybe_yield()
-        members[device].sort(key=lambda one: (one.shown.diagnostic, one.shown.rank))
-    return members[old], members[new], other_sensors
+    return found
 
 
 async def _member(node: AnyNode, names: Names) -> Member:

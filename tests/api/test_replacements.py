@@ -1,16 +1,55 @@
-"""The checks of a replacement that come before the search for its devices."""
+"""The search for the devices of a replacement."""
+
+from unittest.mock import patch
 
 import pytest
 
-from appliance.api.replacements import check_replacement
-from appliance.errors import InvalidArgument
-from appliance.limits import NAME_BYTES_MAX
+from appliance.api.replacements import device_ids, plan_replacement
+from appliance.api.services.device_search import DeviceSearch
+from appliance.devices.descriptions import Descriptions
+from appliance.errors import NotFound
+from appliance.names.origins import FieldType, Origin
+from appliance.state.descriptions.layer import Layer
 from raftberry.v1.device_change_pb2 import Replacement
+from tests.memory_node import NOW_NS, memory_node
+from tests.state.descriptions.changes import discover, own, own_device
 
 
-@pytest.mark.parametrize("field", ["old_series", "new_series"])
-def test_a_name_that_is_too_long_for_any_series_is_refused_before_the_search(field):
-    longest = f"{'s' * NAME_BYTES_MAX}/{'m' * NAME_BYTES_MAX}"
-    check_replacement(Replacement(old_device="a", new_device="b", pairs=[{field: longest}]))
-    with pytest.raises(InvalidArgument, match="402 bytes; at most 401"):
-        check_replacement(Replacement(old_device="a", new_device="b", pairs=[{field: f"{longest}m"}]))
+@pytest.mark.parametrize(("old", "new"), [("none", "other"), ("fridge", "Cold room"), ("phone999", "fridge")])
+async def test_an_unknown_device_is_refused_without_describing_other_series(old: str, new: str) -> None:
+    async with memory_node() as node:
+        for sensor in ("fridge", "phone1", "phone2", "zigbee2mqtt/Door"):
+            await node.store(sensor, "temperature", {NOW_NS: 1.0})
+        await node.store("phone1", "error", {NOW_NS: "none"})
+        await node.commit(own_device("fridge", Layer(device_name="Old fridge")))
+        wanted = Replacement(old_device=old, new_device=new)
+        with (
+            patch.object(
+                Descriptions, "describe", autospec=True, side_effect=Descriptions.describe
+            ) as describe,
+            pytest.raises(NotFound, match="there is no device"),
+        ):
+            await plan_replacement(node, await device_ids(node, wanted), wanted)
+        assert {call.args[1] for call in describe.call_args_list} <= {"fridge"}
+
+
+async def test_a_device_is_found_by_an_id_or_name_that_its_series_do_not_have() -> None:
+    async with memory_node() as node:
+        for sensor in ("a", "b", "c", "sensor.d", "Straße"):
+            await node.store(sensor, "value", {NOW_NS: 1.0})
+        await node.store("sensor.d", "friendly_name_str", {NOW_NS: "Attic"})
+        tags = ("entity_id", "e"), ("friendly_name", "Porch")
+        await node.store("sensor.e", "value", {NOW_NS: 1.0}, Origin("state", tags, "value", FieldType.FLOAT))
+        await node.commit(own_device("a", Layer(device_name="Boiler")))
+        await node.commit(own([("b", "value")], Layer(device="pump")))
+        await node.commit(discover("topic", {("c", "value"): Layer(device="0x1f", device_name="Lamp")}))
+        sensors = {
+            "boiler": "a",
+            "pump": "b",
+            "0x1f": "c",
+            "Lamp": "c",
+            "Attic": "sensor.d",
+            "Porch": "sensor.e",
+            "STRASSE": "Straße",
+        }
+        assert {name: (await DeviceSearch(node).device(name)).sensor for name in sensors} == sensors

@@ -10,6 +10,7 @@ from contextlib import aclosing
 from itertools import groupby
 from typing import Final
 
+from appliance.devices.candidates import WantedDevice, given_names
 from appliance.devices.description import Description
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
@@ -19,8 +20,11 @@ from appliance.names.spelling import composed
 from appliance.node.reads.scan import capture
 from appliance.node.reads.series_search import CheckRead, search_for
 from appliance.node.standby import AnyNode
-from appliance.node.yielding import maybe_yield
+from appliance.node.yielding import maybe_yield, yielding
+from appliance.times.time_slice import ITEMS_PER_STEP
 from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.selector import IsVisible
+from appliance.util.batched import batched
 
 AMBIGUOUS_NAMED_MAX: Final = 5
 """The number of ids that the refusal of an ambiguous name lists."""
@@ -53,6 +57,27 @@ class DeviceSearch:
                 if with_roll_ups or not is_roll_up(name[1]):
                     yield Descriptions(self._node.state).describe(*name)
 
+    async def narrowed_to(self, device: str) -> DeviceSearch:
+        """Return a search without the series that cannot be in a device with this id or name, or else this search.
+
+        To test the names of a series takes a small part of the time that its description takes.
+        """
+        wanted = WantedDevice(device)
+        async for some in yielding(batched(given_names(self._node.state), ITEMS_PER_STEP)):
+            if any(map(wanted.may_be_in, filter(None, some))):
+                return self
+        return self.where(wanted.may_be_in)
+
+    def where(self, is_wanted: IsVisible) -> DeviceSearch:
+        """Return a search of only the series whose sensor and metric pass a test."""
+
+        def check_read(sensor: str, metric: str) -> IsVisible:
+            if (is_visible := self._check_read(sensor, metric)) is None:
+                return is_wanted
+            return lambda *names: is_visible(*names) and is_wanted(*names)
+
+        return DeviceSearch(self._node, check_read)
+
     async def device(self, wanted: str, *, by_original_name: bool = False) -> Description | None:
         """Find the device with the id `wanted`, or else with that name, and return the description of one of its
         series. `by_original_name` compares the names from before the owner's changes.
@@ -63,7 +88,8 @@ class DeviceSearch:
         named: dict[str, Description] = {}
         # The sensors of most devices begin with the id, so the search of all series is rarely needed.
         for sensor in ("*",) if is_pattern(wanted) else (f"{wanted}*", "*"):
-            async with aclosing(self.descriptions(sensor)) as found:
+            search = await self.narrowed_to(wanted) if sensor == "*" else self
+            async with aclosing(search.descriptions(sensor)) as found:
                 async for one in found:
                     if one.device == wanted:
                         return one

@@ -165,6 +165,10 @@ class OwnerLayer:
     def of_series(self, names: Names) -> Layer:
         return self._series.layers.get(names, EMPTY)
 
+    def layers(self) -> list[Layer]:
+        """Return the layers of all series and devices."""
+        return [*self._series.layers.values(), *self._devices.layers.values()]
+
     def of_device(self, device: str) -> Layer:
         return self._devices.layers.get(device, EMPTY)
 

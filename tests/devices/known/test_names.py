@@ -13,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance import limits
+from appliance.devices.candidates import WantedDevice, given_names
 from appliance.devices.description import Description, Kind
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
@@ -31,11 +32,16 @@ def summary(one: Description) -> str:
 
 
 async def described(*messages: tuple[str, Any]) -> list[Description]:
-    """Return the descriptions of the series that messages make."""
+    """Return the descriptions of the series that messages make, and check that a search would find them."""
     async with ticking_node() as node:
         house = House(node, ["#"])
         await house.send(*messages)
-        return [house.describe(*each) for each in dict.fromkeys(node.state.series_names(include_text=True))]
+        found = [house.describe(*each) for each in dict.fromkeys(node.state.series_names(include_text=True))]
+        given = list(filter(None, given_names(node.state)))
+        for one in found:
+            for wanted in map(WantedDevice, (one.device, one.device_name)):
+                assert wanted.may_be_in(one.sensor, one.metric) or any(map(wanted.may_be_in, given)), one
+        return found
 
 
 def entity(measurement: str, entity_id: str, fields: str) -> tuple[str, str]:
