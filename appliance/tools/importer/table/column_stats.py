@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from appliance import limits
 from appliance.tools.importer.cells import Distinct, Group, group_by_shape
 from appliance.tools.importer.numbers import COMMA, POINT, Kind, separator_in, value_shape
 from appliance.tools.importer.table.blocks import Block
@@ -15,6 +16,17 @@ from appliance.tools.importer.table.number_times import NUMBER_SHAPE, NumberRang
 
 SHAPES_MAX: Final = 500
 """A column with more shapes is text."""
+
+CELLS_MAX: Final = 2 * limits.SERIES_MAX
+"""The distinct cells of a column that are remembered. No cluster takes so many names."""
+
+VARIED_SHARE: Final = 0.9
+VARIED_ROWS_MIN: Final = 10
+"""Fewer rows may well be one reading of each of a few sensors."""
+
+
+def differs_in_nearly_every_row(distinct_count: int, row_count: int) -> bool:
+    return row_count >= VARIED_ROWS_MIN and distinct_count >= VARIED_SHARE * row_count
 
 
 class Example(Struct, frozen=True):
@@ -35,10 +47,18 @@ class ColumnStats(Struct):
     numbers: NumberRange = field(default_factory=NumberRange)
     """The range of the numbers, in columns that may hold times."""
 
+    may_name_series: bool = False
+    cells: set[int] = field(default_factory=set)
+    counted_rows: int = 0
+    """The rows whose cells have their hashes in `cells`. Unless a column may name series, two distinct ones do."""
+
     def add(self, column: Distinct[str], block: Block, *, is_time: bool, now_unix_nano: int) -> None:
         """Update the column's shapes, decimal separators and number range with the cells of the next block."""
         if self.is_text:
             return
+        if len(self.cells) < (cells_max := CELLS_MAX if self.may_name_series else 2):
+            self.cells.update(map(hash, column.cells[:cells_max]))
+            self.counted_rows += len(column.rows)
         first_rows = cache(column.first_rows)
 
         def example(index: int) -> Example:
@@ -53,6 +73,13 @@ class ColumnStats(Struct):
                 self.numbers.add(group.shape, group.cells, now_unix_nano=now_unix_nano)
         if len(self.shapes) > SHAPES_MAX:
             self.is_text = True
+
+    @property
+    def has_varied_numbers(self) -> bool:
+        """Whether a column that may name series holds numbers that differ in nearly every row, as row numbers do."""
+        return differs_in_nearly_every_row(len(self.cells), self.counted_rows) and not self.shapes_of_kind(
+            Kind.TEXT
+        )
 
     def shapes_of_kind(self, kind: Kind) -> dict[str, Example]:
         """Return the column's cell shapes that are numbers, missing values or text, each with an example."""

@@ -146,7 +146,10 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
         values = _fields(names, table, roles, [index for index in free if index not in keys], options)
     else:
         keys = {index for index in free if index in sensors or _is_key(folded[index], table.columns[index])}
-        others = [index for index in free if index not in keys]
+        varied = _varied_numbers(table, times, keys - sensors) if naming is Naming.COLUMNS else set()
+        # --metric names the one column of readings, which is another.
+        others = [index for index in free if index not in (keys if options.metric else keys - varied)]
+        keys -= varied
         if names[: len(HISTORY_COLUMNS)] == HISTORY_COLUMNS and 1 in others:
             values = _history_columns(layout, table, others, options)
         else:
@@ -287,6 +290,16 @@ def _naming(layout: Layout, folded: Sequence[str], options: ImportOptions) -> Na
 def _is_key(name: str, stats: ColumnStats) -> bool:
     """Return whether a column identifies the series of a row: it has a name such as `sensor`, and is not empty."""
     return name in KEY_NAMES and any(stats.shapes)
+
+
+def _varied_numbers(table: TableStats, times: TimePlan, keys: set[int]) -> set[int]:
+    """Return those of the columns `keys` whose numbers would make a series of nearly each row.
+
+    That is right only for a table with a single time, such as the latest readings of many stations.
+    """
+    if all(len(table.columns[index].cells) == 1 for index in times.columns):
+        return set()
+    return {index for index in keys if table.columns[index].has_varied_numbers}
 
 
 def _fields(

@@ -14,6 +14,7 @@ from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import GAPS
 from appliance.tools.importer.refusal import FileRefused, Remedy, quoted
 from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.column_stats import differs_in_nearly_every_row
 from appliance.tools.importer.table.columns import ROW_NUMBERS
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import ImportOptions
@@ -200,6 +201,9 @@ class _DeviceColumn(Struct):
         """Describe two values that were in use at the same time. Return an empty text if there are none."""
         numbers_rows = self.counting_steps > COUNTER_SHARE * self.step_count
         if numbers_rows and self.name.casefold() in ("id", "idx"):
+            return ""
+        cells = {cell for _, cell in self.spans}
+        if differs_in_nearly_every_row(len(cells), self.step_count + 1) and all(map(str.isdecimal, cells)):
             return ""
         spans = sorted((source, *span, cell) for (source, cell), span in self.spans.items())
         for (source, _, last, before), (next_source, first, _, after) in pairwise(spans):

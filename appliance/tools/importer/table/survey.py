@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
 from typing import Final
 
@@ -34,8 +35,11 @@ from appliance.tools.importer.table.channels.by_header import (
     possible_tables,
 )
 from appliance.tools.importer.table.channels.by_rows import FurtherTimes
+from appliance.tools.importer.table.channels.footers import Footers, find_footers, without_footers
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import (
+    METRIC_NAMES,
+    SENSOR_NAMES,
     ColumnPlan,
     ValueColumn,
     plan_columns,
@@ -172,6 +176,7 @@ class Survey:
         self._time_columns: tuple[int, ...] = ()
         self._first_row: tuple[str, ...] = ()
         self._remark: tuple[int, str] | None = None
+        self._footers: Footers = {}
         self._untimed_count = 0
         self._first_untimed_line = 0
         self._undated_hour: tuple[int, str] | None = None
@@ -199,6 +204,8 @@ class Survey:
         if not self._time_columns:
             whole = block.at(range(block.row_count - 1)) if is_unfinished and block.row_count > 1 else block
             self._find_times(whole)
+        if self._footers:
+            block = without_footers(block, self._footers)
         self.stacked.add(block, self._time_columns[0])
         for further in self._further.values():
             further.add(block)
@@ -230,15 +237,27 @@ class Survey:
 
     def _find_times(self, block: Block) -> None:
         layout, options = self._layout, self._options
-        stats = self._empty_stats(frozenset())
-        stats.add(block)
-        own = self._time_columns = find_time_columns(layout, stats, block, options)
+        stats, own = self._own_times(block)
+        footers = find_footers(
+            block, {index for one in all_time_columns(layout, stats, options) for index in one}
+        )
+        if any(index not in own for _, index in footers):
+            # Where only the footer decides between two columns, releases took the other one.
+            with suppress(FileRefused):
+                stats, own = self._own_times(without_footers(block, footers))
+                self._footers = footers
+        self._time_columns = own
         channels = channels_beside(layout, stats, own, options)
         possible = possible_tables(layout, stats, own, all_time_columns(layout, stats, options), options)
         by_times = {one.times: one for one in (*possible, *channels)}
         self._further = {one: FurtherTimes(own, one) for one in by_times.values()}
         self._channels = {one: DateEvidence(self._now_unix_nano) for one in channels}
         self._stats = self._empty_stats(frozenset((own[0], *(one.times[0] for one in channels))))
+
+    def _own_times(self, block: Block) -> tuple[TableStats, tuple[int, ...]]:
+        stats = self._empty_stats(frozenset())
+        stats.add(block)
+        return stats, find_time_columns(self._layout, stats, block, self._options)
 
     def add(self, block: Block) -> None:
         """Update the column statistics and the evidence on the date order with the next block."""
@@ -285,6 +304,9 @@ class Survey:
                 f"warning: the times in {listed(quoted(option_name(names, one)) for one in noted)} repeat or are "
                 "doubtful, so no reading gets them"
             )
+        if self._footers:
+            (line, _), footer = min(self._footers.items())
+            notes.append(f"text below the times is left out, such as {quoted(footer)} in line {line}")
         if self._remark:
             notes.append(
                 f"text beyond the named columns is left out, such as {quoted(self._remark[1])} "
@@ -505,7 +527,9 @@ class Survey:
             for index, name in enumerate(names)
             if names_time(name) or (chosen and name.casefold() == chosen)
         )
-        return TableStats([ColumnStats() for _ in names], may_be_times, self._now_unix_nano)
+        key_names = SENSOR_NAMES | METRIC_NAMES
+        columns = [ColumnStats(may_name_series=name.casefold() in key_names) for name in names]
+        return TableStats(columns, may_be_times, self._now_unix_nano)
 
 
 def _no_date(line: int, clock: str) -> Unreadable:

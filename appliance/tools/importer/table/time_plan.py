@@ -125,7 +125,7 @@ def find_time_columns(
             (index,) for index, stats in enumerate(table.columns) if _fits_format(stats, options)
         ]
         return _first_channel(layout, table, fitting, options) or _preferred(names, fitting, block)
-    candidates = _candidates(names, table.columns, table.now_unix_nano)
+    candidates = _candidates(names, table.columns, table.now_unix_nano, is_good=_is_good)
     if len(candidates) == 2:
         twins = {find_twin(one, names, table, block) for one in candidates}
         if len(twins) == 1:
@@ -147,10 +147,10 @@ def channels_beside(
 
 
 def all_time_columns(layout: Layout, table: TableStats, options: ImportOptions) -> list[tuple[int, ...]]:
-    """Return all columns, and pairs of date and time of day, that look like times."""
+    """Return all columns, and pairs of date and time of day, that look like times, also with a damaged cell."""
     written = [
         one
-        for one in _candidates(layout.names, table.columns, table.now_unix_nano)
+        for one in _candidates(layout.names, table.columns, table.now_unix_nano, is_good=_begins_with_time)
         if any(map(time_shape, table.columns[one[0]].shapes))
     ]
     others = [
@@ -305,9 +305,16 @@ def _refuse_name(names: Sequence[str], name: str) -> NoReturn:
 
 
 def _candidates(
-    names: Sequence[str], columns: Sequence[ColumnStats], now_unix_nano: int
+    names: Sequence[str],
+    columns: Sequence[ColumnStats],
+    now_unix_nano: int,
+    *,
+    is_good: Callable[[ColumnStats], bool],
 ) -> list[tuple[int, ...]]:
-    """Return the possible time columns: single columns with times, and adjacent pairs of date and time of day."""
+    """Return the possible time columns: single columns with times, and adjacent pairs of date and time of day.
+
+    is_good: tests a column of written times. Those that fail it are returned only if all do.
+    """
     joined = _date_and_clock(names, columns)
     used = {index for pair in joined for index in pair}
     whole = [
@@ -320,7 +327,7 @@ def _candidates(
     in_digits = [one for one in candidates if not _names_months(columns[one[0]])]
     if in_digits or any(may_be_epoch(stats, now_unix_nano=now_unix_nano) for stats in columns):
         candidates = in_digits
-    good = [one for one in candidates if all(_is_good(columns[index]) for index in one)]
+    good = [one for one in candidates if all(is_good(columns[index]) for index in one)]
     if not candidates:
         good = [
             (index,)
@@ -337,6 +344,10 @@ def _names_months(stats: ColumnStats) -> bool:
 
 def _is_good(stats: ColumnStats) -> bool:
     return all(_is_written(shape) for shape in time_cells(stats))
+
+
+def _begins_with_time(stats: ColumnStats) -> bool:
+    return all(map(_is_written, time_cells(stats)[:1]))
 
 
 def _date_and_clock(names: Sequence[str], columns: Sequence[ColumnStats]) -> list[tuple[int, ...]]:

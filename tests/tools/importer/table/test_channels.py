@@ -88,3 +88,35 @@ def test_doubtful_dates_have_the_order_of_the_first_channel_or_are_refused(tmp_p
     ]
     with pytest.raises(FileRefused, match="2 March or 3 February"):
         metrics(tmp_path, "date,a,date,b", "2026-01-13,1,02/03/2026,2")
+
+
+@pytest.mark.parametrize(
+    ("header", "options", "time"),
+    [
+        ("Start time,Start SoC,End time,End SoC,Energy", {"time_column": "Start time"}, A),
+        ("Start time,Start SoC,End time,End SoC,Energy", {"time_column": "End time"}, B),
+        ("Start time,Start SoC,End time,End SoC,Energy", {}, B),
+        ("Time 1,Oven,Time 2,Hall,Energy", {"time_column": "Time 1"}, B),
+    ],
+)
+def test_a_column_that_is_named_after_no_channel_takes_the_named_times(tmp_path, header, options, time):
+    found = metrics(tmp_path, header, f"{A},1,{B},2,3", **options)
+    assert found.pop("Energy") == [(time, 3)]
+    assert sorted(found.values()) == [[(A, 1)], [(B, 2)]]
+
+
+@pytest.mark.parametrize("footer", ["End of data", ",,End of data,", "End of data,,,\n2 rows,,,"])
+@pytest.mark.parametrize(
+    "header",
+    ["Time 1,a,Time 2,b", "oven_time,oven,hall_time,hall", "Date,gas,Read at,water", "time,a,time of max,b"],
+)
+def test_a_footer_moves_no_reading(tmp_path, header, footer):
+    table = f"{header}\n{A},1,{B},2\n{B},3,{C},4\n"
+    found, report = read_with_report(tmp_path, f"{table}{footer}\n")
+    assert found == read(tmp_path, table)
+    assert any("End of data" in note for note in report.notes)
+
+
+def test_a_damaged_time_gives_its_channel_no_other_times(tmp_path):
+    found = metrics(tmp_path, "oven_time,oven,hall_time,hall", f"{A},1,{B},2", f"ERR,3,{C},4")
+    assert found == {"oven": [(A, 1)], "hall": [(B, 2), (C, 4)]}

@@ -17,6 +17,7 @@ from appliance.cli.data.import_source import OpenFile
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, check_is_text
 from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import TableReport, read_table
 from appliance.tools.importer.table.zones import parse_zone
@@ -182,3 +183,27 @@ def test_a_column_of_a_wide_export_is_left_out_by_its_metric(tmp_path: Path) -> 
 def test_a_leap_second_is_the_first_of_the_next_minute(tmp_path: Path) -> None:
     found = read(tmp_path, "time,t\n2016-12-31 23:59:60,1\n")
     assert found == {("logger", "t"): [("2017-01-01 00:00:00", 1.0)]}
+
+
+@pytest.mark.parametrize("block_characters", [300, 10_000])
+@pytest.mark.parametrize(
+    ("name", "cells", "step_s", "options", "series_count"),
+    [
+        pytest.param("Property", range(40), 60, {}, 2, id="row numbers"),
+        pytest.param("Sensor", [*range(39), 3], 60, {}, 2, id="nearly all differ"),
+        pytest.param("Property", range(40), 60, {"metric": "m"}, 1, id="one metric"),
+        pytest.param("Sensor", range(40), 60, {"sensor_columns": ("Sensor",)}, 40, id="named by the user"),
+        pytest.param("Sensor", [*range(20)] * 2, 60, {}, 20, id="each twice"),
+        pytest.param("Sensor", range(9), 60, {}, 9, id="few rows"),
+        pytest.param("Station", range(40), 0, {}, 40, id="one time"),
+        pytest.param("Sensor", [f"s{number}" for number in range(40)], 60, {}, 40, id="text"),
+    ],
+)
+def test_numbers_that_differ_in_nearly_every_row_are_no_names(
+    tmp_path, monkeypatch, block_characters, name, cells, step_s, options, series_count
+):
+    monkeypatch.setattr(blocks, "block_characters", lambda _: block_characters)
+    rows = (f"{cell},{1_767_607_200 + number * step_s},21.5\n" for number, cell in enumerate(cells))
+    found, report = read_with_report(tmp_path, f"{name},time,t\n{''.join(rows)}", **options)
+    assert len(found) == series_count
+    assert not any("--sensor-column" in note for note in report.notes)

@@ -80,11 +80,15 @@ def find_channels(
         channels = labelled_channels
     wanted = {index for index in readings if not options.leaves_out(names[index], index)}
     own_count = sum(len(one.members & readings) for one in channels if one.times == own)
+    # --time dates the `Energy` in `Start time,Start SoC,End time,End SoC,Energy`.
+    unnamed = (
+        _named_after_none(names, starts, readings) if options.time_column and labelled_channels else set()
+    )
     return [
-        Channel(times, members)
+        Channel(times, members - unnamed)
         for times, members in channels
         if times != own
-        and members & wanted
+        and (members - unnamed) & wanted
         and (names, times) not in options.noted_times
         and not any(options.leaves_out(names[index], index) for index in times)
         # A bare time of day is often that of a peak, as in `Date,Time,Temp,High,Time,Rain`.
@@ -203,10 +207,20 @@ def _by_position(
     return []
 
 
+def _labels(names: Sequence[str], starts: Sequence[TimeColumns]) -> dict[str, TimeColumns]:
+    """Return the times of the channels by the words and numbers that tell their names apart."""
+    common = set.intersection(*(_parts(names[times[-1]]) for times in starts))
+    return {label: times for times in starts for label in _parts(names[times[-1]]) - common}
+
+
+def _named_after_none(names: Sequence[str], starts: Sequence[TimeColumns], readings: set[int]) -> set[int]:
+    labels = _labels(names, starts).keys()
+    return {index for index in readings if labels.isdisjoint(_parts(names[index]))}
+
+
 def _by_label(names: Sequence[str], starts: Sequence[TimeColumns], readings: Sequence[int]) -> list[Channel]:
     """Match columns as in `Time 1,Time 2,Temp 1,Temp 2`. Empty if that leaves a channel without readings."""
-    common = set.intersection(*(_parts(names[times[-1]]) for times in starts))
-    by_label = {label: times for times in starts for label in _parts(names[times[-1]]) - common}
+    by_label = _labels(names, starts)
     groups: dict[TimeColumns, set[int]] = {times: set() for times in starts}
     for index in readings:
         owners = {by_label[part] for part in _parts(names[index]) if part in by_label}
