@@ -37,7 +37,7 @@ Post = Callable[[Callable[[], None]], object]
 class WebhookSender:
     """Sends messages to webhooks and mail servers.
 
-    on_loop: runs a call on the loop thread. are_members_local: whether all members are on this machine's loopback.
+    on_loop: runs a call on the loop thread. are_members_local: whether all members are on this machine.
     """
 
     def __init__(
@@ -136,7 +136,9 @@ def webhook_sender(
 
 
 def are_on_one_machine(members: Iterable[Member]) -> bool:
-    return all(is_loopback(split_address(one.peer_address, what="address")[0]) for one in members)
+    """Return whether loopback means the same machine whichever member leads, as it does for a single one."""
+    hosts = [split_address(one.peer_address, what="address")[0] for one in members]
+    return len(hosts) == 1 or all(map(is_loopback, hosts))
 
 
 def trusted_authorities(environment: Mapping[str, str]) -> ssl.SSLContext:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from appliance.model import Member
 from appliance.notify.address_check import refusal
+from appliance.notify.sender import are_on_one_machine
 
 
 @pytest.mark.parametrize(
@@ -39,3 +41,11 @@ def test_some_addresses_are_always_refused(address: str) -> None:
 def test_loopback_is_allowed_only_for_clusters_on_loopback(address: str) -> None:
     assert refusal(address, is_encrypted=False, is_loopback_allowed=True) == ""
     assert "name this machine as others do" in refusal(address, is_encrypted=True, is_loopback_allowed=False)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "is_one"), [(["pi-1"], True), (["127.0.0.1", "127.0.0.2"], True), (["pi-1", "pi-2"], False)]
+)
+def test_a_single_node_may_notify_loopback_also_when_it_is_open_to_the_network(hosts, is_one):
+    members = [Member(number, host, number, f"{host}:7001") for number, host in enumerate(hosts)]
+    assert are_on_one_machine(members) is is_one
