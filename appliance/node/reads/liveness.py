@@ -52,6 +52,8 @@ LIMIT_KEPT_NS: Final = 6 * HOUR_NS
 _AMBIENT: Final = ("temperature", "humidity", "atmospheric_pressure")
 """The classes for which a value near 0 does not mean that something is switched off."""
 
+_LOADS: Final = ("power", "apparent_power", "reactive_power", "power_factor", "current")
+
 Result = TypeVar("Result")
 
 
@@ -311,6 +313,7 @@ class Liveness:
             value=last.value,
             may_rest=last.is_text or description.kind in (Kind.STATE, Kind.METER),
             rests_at_zero=description.device_class not in _AMBIENT,
+            is_load=description.device_class in _LOADS,
         )
         pauses = await self._read(last, read)
         self._pauses.put(key, (last.time, count, pauses), ENTRY_BYTES)

@@ -62,6 +62,7 @@ class Sender(NamedTuple):
 
 DAYS = timer(86_400, 9 * 24)
 WORKING_DAYS = each(timer(7 * 86_400, 3 * 7 * 24), DAYS[:5])
+RIG_DAYS = np.array([0, 3, 7, 9, 13, 18]) * DAY_NS
 SENDERS = {
     "timer, hourly": Sender(lambda: timer(3_600, 30), 4.1, 4.1),
     "timer, each minute": Sender(lambda: timer(60, 26), 0.1, 0.1),
@@ -75,7 +76,14 @@ SENDERS = {
     "batches, daily": Sender(lambda: timer(3_600, 6 * 24), 51, 51, batch_ns=DAY_NS),
     "asleep at night": Sender(lambda: each(DAYS, timer(10, 10)), 31, NEVER, 3),
     "asleep at night, hourly": Sender(lambda: each(DAYS, timer(3_600, 10)), 33, NEVER, 3),
-    "off at weekends": Sender(lambda: each(WORKING_DAYS, timer(60, 24)), 99, NEVER, 1),
+    "off at weekends": Sender(lambda: each(WORKING_DAYS, timer(60, 24)), 99, NEVER, 2),
+    "out for a day a week ago": Sender(
+        lambda: each(np.delete(timer(86_400, 16 * 24), 9), timer(300, 24)), 0.5, NEVER, 1
+    ),
+    "a test rig": Sender(lambda: each(RIG_DAYS, timer(30, 2)), NEVER, NEVER, 3),
+    "a rig that now runs always": Sender(
+        lambda: np.append(each(RIG_DAYS, timer(600, 2)), 22 * DAY_NS + timer(600, 16 * 24)), 0.9, 0.9, 3
+    ),
     "clock a year behind": Sender(lambda: timer(3_600, 30), 4.1, 4.1, behind_ns=365 * DAY_NS),
     "clock behind, 10 Hz": Sender(lambda: timer(0.1, 0.2), 0.1, NEVER, 0, MINUTE_NS // 2, HOUR_NS),
     "clock a little ahead": Sender(lambda: timer(60, 26), 0.2, 0.2, behind_ns=-4 * MINUTE_NS),
@@ -251,3 +259,37 @@ async def test_a_device_that_says_offline_at_each_dusk_and_never_online_is_in_tu
         assert await cause(node, "pressure") is None
         await node.wait(8 * HOUR_NS)
         assert await cause(node, "pressure") == "offline"
+
+
+@pytest.mark.parametrize(
+    ("metric", "times", "middle", "is_reported"),
+    [
+        pytest.param("vibration", timer(0.01, 0.12), 0, True, id="100 Hz for minutes"),
+        pytest.param("vibration", timer(10, 26), 0, True, id="a timer for a day"),
+        pytest.param("flow", timer(10, 26), 9, True, id="its first 0"),
+        pytest.param("power", timer(10, 26), 0, True, id="a power that swings through 0"),
+        pytest.param("power", timer(10, 26), 9, False, id="a heater's plug"),
+        pytest.param("power", timer(10, 2), 2, False, id="a washer's first run"),
+    ],
+)
+async def test_a_last_value_near_0_excuses_only_what_may_be_a_plug(metric, times, middle, is_reported):
+    values = np.append(middle + 2 * np.sin(0.777 * np.arange(len(times) - 1)), 0.1)
+    async with memory_node() as node:
+        await store(node, metric, times - times[-1] + NOW_NS - HOUR_NS, values)
+        assert await cause(node, metric) == ("overdue" if is_reported else None)
+
+
+@pytest.mark.parametrize(
+    ("days_ago", "off_h", "is_reported"),
+    [([7], 24, True), ([14, 7], 24, False), ([18, 12, 6], 140, False), ([18, 9], 200, True)],
+    ids=["one week", "two weeks", "mostly off", "only twice"],
+)
+async def test_earlier_absences_excuse_one_only_if_they_are_a_habit(days_ago, off_h, is_reported):
+    ages = timer(3_600, 20 * 24)[::-1]
+    since_off = np.subtract.outer(np.array([*days_ago, 0]) * DAY_NS, ages)
+    is_on = ~((since_off >= 0) & (since_off < off_h * HOUR_NS)).any(axis=0)
+    times = NOW_NS - 10 * HOUR_NS - ages
+    async with memory_node() as node:
+        await store(node, "online", times, is_on * 1.0)
+        await store(node, "pressure", times[is_on], np.full(is_on.sum(), 5.0))
+        assert await cause(node, "pressure") == ("offline" if is_reported else None)

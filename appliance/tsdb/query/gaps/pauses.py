@@ -1,4 +1,4 @@
-"""Learns from a week of a series which pauses are usual for its sender, and so which silence proves an outage.
+"""Learns from the last weeks of a series which pauses are usual for its sender, and so which silence proves an outage.
 
 Invariant: the result depends on the readings' own times, and not on their rate. One interval is sampled in each
 minute, and summaries stand in for readings without a longer one. Any thread, one at a time.
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, Times, Values
 from appliance.tsdb.format.summaries import Floats, Mask, Summaries
 from appliance.tsdb.query.iterator import overlapping
@@ -22,7 +22,10 @@ from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.summaries import stand_ins
 from appliance.tsdb.query.summaries.reading import Use
 
-LEARNED_NS: Final = 7 * DAY_NS + DAY_NS // 2
+WEEK_NS: Final = 7 * DAY_NS
+MONTH_NS: Final = 30 * DAY_NS
+
+LEARNED_NS: Final = WEEK_NS + DAY_NS // 2
 """The span that shows what is usual. Its first day lies around the same time a week ago."""
 
 RECURRENCES: Final = 3
@@ -37,6 +40,12 @@ REGULAR_SHARE: Final = 0.9
 PAUSES_SEEN_MIN: Final = 20
 """The least span of readings without a timer, in multiples of their usual pause. One quiet night is too few."""
 
+OFF_NS: Final = 36 * HOUR_NS
+"""No daily schedule has a longer pause. A machine that spends most of a month in such pauses runs only now and then."""
+
+STREAM_NS: Final = SECOND_NS // 2
+"""A sender with shorter intervals samples a signal. No plug reports its changes so fast."""
+
 
 class Pauses(NamedTuple):
     """The habits of a sender, as its series shows them."""
@@ -45,7 +54,7 @@ class Pauses(NamedTuple):
     """The median interval."""
 
     usual_ns: float = 0
-    """The longest pause that recurs, if the sender is regular."""
+    """The longest pause that recurs, if the sender is regular. Infinite if it runs only now and then."""
 
     limit_ns: float = math.inf
     """The silence after the last reading that proves an outage. Infinite if none does."""
@@ -67,21 +76,32 @@ def limit_after(pause_ns: float) -> float:
 
 
 def read_pauses(
-    readings: SeriesReader, last: int, value: float, *, may_rest: bool, rests_at_zero: bool
+    readings: SeriesReader, last: int, value: float, *, may_rest: bool, rests_at_zero: bool, is_load: bool
 ) -> Pauses:
-    """Learn from the readings up to the one with this time and value. may_rest: it is known as a state or a meter."""
-    begins, lengths, values, repeats = _sampled(readings, last)
+    """Learn from the readings up to the one with this time and value.
+
+    may_rest: it is known as a state or a meter. is_load: it is known as a power or a current, as plugs send them.
+    """
+    begins, lengths, values, repeats = _sampled(readings, last - LEARNED_NS, last)
     if len(lengths) < TIMER_INTERVALS:
         return Pauses()
-    usual_ns, limit_ns = _usual_and_limit(begins, lengths, last)
+    weekly_ns = _longest_around(begins, lengths, last - WEEK_NS)
+    if weekly_ns > _recurring_ns(lengths):
+        earlier = last - 2 * WEEK_NS
+        pauses = _sampled(readings, earlier - DAY_NS // 2, last - LEARNED_NS + DAY_NS)[:2]
+        weekly_ns = min(weekly_ns, _longest_around(*pauses, earlier))
+    usual_ns, limit_ns = _usual_and_limit(lengths, weekly_ns)
     span_ns = last - begins.item(0)
     is_regular = _keeps_timer(lengths) or span_ns >= max(DAY_NS, PAUSES_SEEN_MIN * usual_ns)
     if not is_regular:
         return Pauses(_median(lengths))
+    if _is_mostly_off(readings, *_long_pauses(readings, last), last):
+        return Pauses(_median(lengths), math.inf)
 
     magnitudes = np.abs(values)
     idle_max = IDLE_SHARE * np.fmax.reduce(magnitudes)
-    is_idle = rests_at_zero and abs(value) <= idle_max
+    is_near_zero = rests_at_zero and abs(value) <= idle_max
+    is_idle = is_near_zero and not _sends_any_value(lengths, repeats, magnitudes <= idle_max, is_load=is_load)
     # A plug reports every few seconds while something runs. Only its idle times show whether it does so always.
     alike = magnitudes <= (idle_max if is_idle else math.inf)
     if _sends_at_rest(lengths[alike], repeats[alike]):
@@ -95,12 +115,53 @@ def read_pauses(
     return Pauses(_median(lengths), usual_ns, limit_ns)
 
 
-def _usual_and_limit(begins: Times, lengths: Floats, now: int) -> tuple[float, float]:
-    """Return the longest of these pauses that recurs, and the silence that is an outage beside it."""
-    recurring_ns = np.sort(np.append(lengths, np.zeros(RECURRENCES))).item(-RECURRENCES)
-    # A weekend comes only once in a week.
-    weekly_ns = lengths[begins < now - LEARNED_NS + DAY_NS].max(initial=0)
-    usual_ns = float(max(recurring_ns, weekly_ns))
+def _sends_any_value(lengths: Floats, repeats: Mask, is_near_zero: Mask, *, is_load: bool) -> bool:
+    """Return whether a value near 0 is like any other for a sender, and no sign that something was switched off."""
+    median_ns = _median(lengths)
+    if median_ns < STREAM_NS:
+        return True
+    # A heater may run for days before its plug first falls silent.
+    went_on = is_near_zero.sum() >= TIMER_INTERVALS and _are_near(lengths[is_near_zero], median_ns).all()
+    return bool(went_on or not is_load) and _sends_at_rest(lengths, repeats)
+
+
+def _long_pauses(readings: SeriesReader, last: int) -> tuple[Times, Floats]:
+    """Return begin and length of the pauses over OFF_NS in the month before a reading. It reads about 20 blocks."""
+    begins, lengths = [], []
+    time = last
+    while time > max(last - MONTH_NS, readings.view.first_time):
+        earlier = readings.first_from(max(time - OFF_NS, TIME_MIN), 1).times
+        if not len(earlier) or earlier.item() >= time:
+            if not len(earlier := readings.last_before(time, 1).times):
+                break
+            begins.append(earlier.item())
+            lengths.append(time - earlier.item())
+        time = earlier.item()
+    return np.array(begins, np.int64), np.array(lengths, np.float64)
+
+
+def _is_mostly_off(readings: SeriesReader, begins: Times, lengths: Floats, now: int) -> bool:
+    """Return whether recurring pauses over OFF_NS fill most of the series' month before `now`, as for a test rig."""
+    first = max(now - MONTH_NS, readings.view.first_time)
+    within = np.minimum(lengths, begins + lengths - first)[lengths > OFF_NS]
+    return len(within) >= RECURRENCES and bool(within.sum() > (now - first) / 2)
+
+
+def _longest_around(begins: Times, lengths: Floats, time: int) -> float:
+    """Return the longest of these pauses that began within half a day of a time, or 0."""
+    return float(lengths[np.abs(begins - float(time)) <= DAY_NS // 2].max(initial=0))
+
+
+def _recurring_ns(lengths: Floats) -> float:
+    return float(np.sort(np.append(lengths, np.zeros(RECURRENCES)))[-RECURRENCES])
+
+
+def _usual_and_limit(lengths: Floats, weekly_ns: float) -> tuple[float, float]:
+    """Return the longest of a week's pauses that recurs, and the silence that is an outage beside it.
+
+    weekly_ns: the pause that came at this time in both weeks before, as a weekend does. One may have been an outage.
+    """
+    usual_ns = max(_recurring_ns(lengths), weekly_ns)
     # Nights are alike. Pauses that come by chance are not, and the next may be far longer.
     is_scheduled = _are_near(np.array(_median(lengths[lengths > usual_ns / TIMER_INTERVALS])), usual_ns)
     return usual_ns, limit_after(usual_ns) if is_scheduled else TIMER_INTERVALS * usual_ns
@@ -138,14 +199,12 @@ def _are_near(lengths: Floats, length_ns: float) -> Mask:
     return np.abs(lengths - length_ns) <= length_ns / 4 + SECOND_NS
 
 
-def _sampled(readings: SeriesReader, last: int) -> tuple[Times, Floats, Floats, Mask]:
+def _sampled(readings: SeriesReader, first: int, last: int) -> tuple[Times, Floats, Floats, Mask]:
     """Return the intervals that cross the start of a minute: begin, length, value, and whether the next repeats it."""
     long_rows: list[tuple[Times, Floats]] = []
 
     def pieces() -> Iterator[Columns]:
-        for piece in readings.summarized(
-            last - LEARNED_NS, last, Use(lambda rows: rows.longest_ns <= TICK_NS)
-        ):
+        for piece in readings.summarized(first, last, Use(lambda rows: rows.longest_ns <= TICK_NS)):
             if rows := piece.rows:
                 rows = rows.part(rows.begin // TICK_NS < rows.end // TICK_NS)
                 long_rows.append((rows.begin, rows.lengths_ns / (rows.valid_count + rows.nan_count - 1)))
@@ -169,19 +228,23 @@ def _sampled(readings: SeriesReader, last: int) -> tuple[Times, Floats, Floats, 
 
 def read_absence(readings: SeriesReader, last: int, words: tuple[float, ...]) -> Absence:
     """Find the run of `words`, or without any that of NaN, which lasts until the reading at `last`."""
-    first = last - LEARNED_NS
+    first = last - MONTH_NS
     edges = absence_edges(readings, first, last, words)
     if np.array_equal(edges, readings.first_from(first, 1).times):
-        # It may be older than a week.
+        # It may be older than a month.
         edges = absence_edges(readings, readings.view.first_time, last, words)[-1:]
     if len(edges) % 2 == 0:
         return Absence(last, math.inf)
     begin, begins = edges.item(-1), edges[:-1:2]
     lengths = (edges[1::2] - begins).astype(np.float64)
+    if _is_mostly_off(readings, begins, lengths, begin):
+        return Absence(begin, math.inf)
     # An inverter is offline in turn at dusk, also at a cloudy day's early one, but not at noon.
     margin_ns = 3 * HOUR_NS
     is_in_turn = (begin - begins + margin_ns) % DAY_NS <= lengths + 2 * margin_ns
-    return Absence(begin, _usual_and_limit(begins[is_in_turn], lengths[is_in_turn], begin)[1])
+    begins, lengths = begins[is_in_turn], lengths[is_in_turn]
+    weekly_ns = min(_longest_around(begins, lengths, begin - weeks * WEEK_NS) for weeks in (1, 2))
+    return Absence(begin, _usual_and_limit(lengths[begins + lengths > begin - LEARNED_NS], weekly_ns)[1])
 
 
 def absence_edges(readings: SeriesReader, first: int, last: int, words: tuple[float, ...]) -> Times:
