@@ -26,8 +26,8 @@ from appliance.util.batched import batched
 ENDED_AFTER_NS: Final = 4 * DAY_NS
 """The silence after which a series is expected to grow no more. A machine may rest for a long weekend."""
 
-SPAN_NS_MIN: Final = HOUR_NS
-"""The least time from which a rate is derived. The first readings of a series say little about it."""
+FEW_BYTES: Final = 1_000
+"""The first readings of a series say little about its rate. So few count as a day's at least, and more as an hour's."""
 
 Column = NDArray[np.float64]
 
@@ -99,7 +99,8 @@ def survey_usage(retention: Retention, now_ns: int, drop_delay_ns: int = 0) -> S
         yield
     sizes_bytes, first_ages_ns, last_ages_ns, keeps_ns = np.asarray(figures).reshape(-1, 4).T
     is_live = last_ages_ns < ENDED_AFTER_NS
-    spans_ns = np.maximum(first_ages_ns, np.minimum(keeps_ns, SPAN_NS_MIN))
+    spans_ns_min = np.where(sizes_bytes < FEW_BYTES, DAY_NS, HOUR_NS)
+    spans_ns = np.maximum(first_ages_ns, np.minimum(keeps_ns, spans_ns_min))
     yield
     return Usage(
         keys,

@@ -77,3 +77,11 @@ def test_the_command_keeps_the_zone_of_roll_ups() -> None:
     assert policy_command("raftberry", policy).endswith(
         "'meter/*' --keep 1y --rollup 1mo --timezone Europe/Rome"
     )
+
+
+def test_the_first_reading_of_a_series_counts_as_that_of_a_day() -> None:
+    with cluster(size=1) as made:
+        leader = made.elect()
+        submit(made, leader, write([made.clock.wall_ns()], [1.0]))
+        usage = finish(survey_usage(leader.core.state.retention, made.clock.wall_ns()))
+        assert usage.peaks_bytes(9 * DAY_NS) == pytest.approx(10 * usage.sizes_bytes)

@@ -37,7 +37,7 @@ def backup(tour: Tour) -> None:
         restore = ("restore", str(download.value.path()), "--data", f"{folder}/data", "--name", "new")
         restored = tour.dev.rows(*restore)
         assert restored["readings"] == max(row["reading_count"] for row in tour.dev.rows("status"))
-        expect(part(page, "Keeping readings")).to_contain_text(re.compile(r"holds [\d,]+ readings"))
+        expect(part(page, "Keeping readings")).to_contain_text("What fills it")
 
 
 def keeping(tour: Tour) -> None:
