@@ -10,6 +10,7 @@ import random
 from collections import Counter
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final, Protocol
 
 from msgspec import Struct
@@ -24,6 +25,7 @@ from appliance.node.recovery.roll_call import RollCall, knowledge_of
 from appliance.state.membership import ReplaceMember
 from appliance.storage.directory import DEFAULT_OPTIONS, DataDirectory
 from appliance.storage.identity import Identity
+from appliance.storage.lmdb_files import CheckDepth
 from tests.simulation.failure import require
 from tests.simulation.lmdb_disk import open_disk
 from tests.simulation.members import MACHINES_MAX, Site
@@ -64,9 +66,8 @@ class Card(DataDirectory):
             known.version,
             reached=tuple(machine.reached.items()),
         )
-        super().__init__(
-            Path("/nonexistent"), lock=-1, identity=identity, options=DEFAULT_OPTIONS, was_closed=True
-        )
+        lock: Any = SimpleNamespace(due_depth=CheckDepth.USUAL)
+        super().__init__(Path("/nonexistent"), lock=lock, identity=identity, options=DEFAULT_OPTIONS)
         self._machine = machine
         parts: Any = open_disk(machine.disk)
         self._journal, self._store = parts
