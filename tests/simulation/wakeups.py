@@ -5,6 +5,9 @@ it, and in a real node the work would wait for some later, unrelated wake-up. Jo
 that no event announces their work.
 """
 
+from contextlib import AbstractContextManager, nullcontext
+from unittest.mock import patch
+
 from appliance.node.core import NodeCore
 from appliance.node.scheduler import NEVER, Event, Job
 from tests.simulation.failure import CheckFailed
@@ -71,20 +74,31 @@ class WakeupCheck:
             )
             if job.is_polling or is_late_by_design:
                 continue
-            self._run_out_of_turn(job)
+            with self._without_polled_promises():
+                self._run_out_of_turn(job)
             if (after := self._observe()) != before:
                 changed = {name: value for name, value in after.items() if value != before[name]}
                 raise CheckFailed(
                     "missed_wakeup", f"{core.me.name}: {job.step.__qualname__} changed {changed}"
                 )
 
+    def _without_polled_promises(self) -> AbstractContextManager[object]:
+        """Keep back the acks and votes that a full send queue has refused, if a tick retries them within a heartbeat.
+
+        No event announces room in the queue. Any other work of that tick is still a missed wake-up.
+        """
+        core = self._core
+        promises = core.engine._promises
+        if not promises.is_blocked:
+            return nullcontext()
+        due_in_ns = core._consensus_job.due_ns - core.scheduler.now_ns()
+        is_polled = due_in_ns <= core.consensus_options.heartbeat_ns + EARLY_NS
+        return patch.object(promises, "release", lambda: None) if is_polled else nullcontext()
+
     def _may_tick_late(self) -> bool:
         """Return whether consensus has work that it leaves for later by design."""
         core = self._core
         engine = core.engine
-        if engine._promises.is_blocked:
-            # No event announces room in a full send queue, so each heartbeat's tick polls for it.
-            return True
         if not engine.is_leader:
             # A follower writes new entries before it applies earlier ones.
             return core.pipeline.is_committing
