@@ -36,15 +36,17 @@ class Mishaps:
             "clock_drift": (6 * SECOND_NS, self._clock_drift),
             "split": (8 * SECOND_NS, self._split),
             "slow_links": (12 * SECOND_NS, self._slow_links),
+            "slow_link": (12 * SECOND_NS, self._slow_link),
+            "stall_store": (12 * SECOND_NS, self._stall_store),
             "absence": (15 * SECOND_NS, self._absence),
         }
 
     def end(self) -> None:
         self.maul_rate = self._scene.network.repeat_rate = 0.0
-        self._set_rate(None)
+        self._scene.network.uplinks.lift_limits()
         for machine in self._scene.machines:
             machine.disk.is_full = False
-            machine.speed.slow_until_ns = 0
+            machine.speed.slow_until_ns = machine.speed.store_stalled_until_ns = 0
             machine.clock.set_rate(0)
             self._grow(machine)
 
@@ -70,6 +72,16 @@ class Mishaps:
         speed.slow_factor = self._rng.choice((5, 20, 100))
         speed.slow_until_ns = self._scene.schedule.now_ns + self._rng.randint(500, 8_000) * MILLISECOND_NS
         return True
+
+    def _stall_store(self) -> bool:
+        """Let checkpoints hang while the journal goes on."""
+        duration_ns = self._rng.randint(1_000, 12_000) * MILLISECOND_NS
+        self._leader_or_any().speed.store_stalled_until_ns = self._scene.schedule.now_ns + duration_ns
+        return True
+
+    def _leader_or_any(self) -> Machine:
+        machine = self._scene.any_machine()
+        return self._rng.choice((machine, self._scene.leader() or machine))
 
     def _full_disk(self) -> bool:
         """Let every commit fail. The process ends, and ends again at each start, until there is space."""
@@ -124,6 +136,20 @@ class Mishaps:
         self._set_rate(self._rng.choice((50_000, 300_000, 2_000_000)))
         delay_ns = self._rng.randint(1_000, 10_000) * MILLISECOND_NS
         self._scene.schedule.after(delay_ns, partial(self._set_rate, None))
+        return True
+
+    def _slow_link(self) -> bool:
+        """Limit the rate at which one machine sends or receives."""
+        uplinks = self._scene.network.uplinks
+        rates = self._rng.choice((uplinks.sending_rates, uplinks.receiving_rates))
+        station = self._leader_or_any().station
+        rates[station] = self._rng.choice((20_000, 50_000, 300_000))
+
+        def mend() -> None:
+            if not self._scene.is_over:
+                rates.pop(station, None)
+
+        self._scene.schedule.after(self._rng.randint(1_000, 15_000) * MILLISECOND_NS, mend)
         return True
 
     def _set_rate(self, bits_per_second: int | None) -> None:

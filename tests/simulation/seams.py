@@ -16,7 +16,7 @@ from typing import cast
 import pysyncobj.syncobj as syncobj
 
 from appliance import limits
-from appliance.consensus import confirmations, deferral, flow, log, snapshot_chunks
+from appliance.consensus import confirmations, deferral, flow, link_trial, log, snapshot_chunks
 from appliance.mqtt.broker.commits import spooling
 from appliance.node.alarms import keeper, node_problems, notification_queue, notifications
 from appliance.node.clocks.exchange import ClockExchange
@@ -52,6 +52,8 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (cast(FunctionType, FrozenStats.copy_some), "__defaults__", ((1,), (4,), (GROUPS_PER_STEP,))),
     (cast(FunctionType, Capture.capture_some), "__defaults__", ((1,), (4,), (CAPTURED_PER_STEP,))),
     (batch_codec, "FEW_READINGS_MAX", (1, batch_codec.FEW_READINGS_MAX)),
+    # A probe and an echo must fit into a simulated lane together.
+    (link_trial, "PROBE_BYTES_MAX", (28_000,)),
 )
 _SHORT: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (log_sizes, "BUCKET_BYTES", (1,)),

@@ -88,6 +88,8 @@ EXPECTED = (
     "watch_history_gone",
     "watch_resumed",
     "watch_seen",
+    "weakened_leader_replaced",
+    "weakened_wait_told",
 )
 """Events that must happen somewhere in a swarm, as must every kind of fault. Without them it proves less than it
 claims."""

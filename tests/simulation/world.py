@@ -63,6 +63,7 @@ from tests.simulation.ring_disk import RingDisk
 from tests.simulation.scene import leader_among
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, MachineClock, Schedule
 from tests.simulation.upgrades import EitherStateMachine, Upgrades
+from tests.simulation.weakened import Weakness, run_weakened
 from tests.simulation.workload import Client
 from tests.storage.memory import MemoryDisk
 
@@ -111,6 +112,9 @@ YEARS = (
 
 YEARS_ALONE = (MOVE_ONLY_CARD, "change_addresses", "power_cut", "time_server", "clock_by_hand")
 """The same for a cluster of one, which stays alone."""
+
+WEAKENED_EVERY = 4
+"""One plain seed in this many ends with a lasting weakness of some voters."""
 
 LMDB_EVERY = 50
 """One seed in this many runs on real files."""
@@ -322,7 +326,19 @@ class World:
                 self.run_for(SECOND_NS)
             self.heal()
             self.check_end()
+            if may_go_on and self.plan.mode is Mode.PLAIN and self.plan.seed % WEAKENED_EVERY == 0:
+                self._weaken()
         return self.report()
+
+    def _weaken(self) -> None:
+        """Weaken the leader, a minority or all voters of the healed cluster, and check it again afterwards."""
+        rng = self._rng("weakened")
+        voters = [machine for machine in self._voters() if machine.member_id in self.membership().voters]
+        leaders = [machine for machine in voters if machine is self.leader()]
+        weak = rng.choice((leaders, leaders, rng.sample(voters, (len(voters) - 1) // 2), voters))
+        run_weakened(self, voters, weak, rng.choice(list(Weakness)), rng)
+        self._rest(HEAL_NS_MAX)
+        self.check_data()
 
     def opened(self) -> AbstractContextManager[None]:
         """Let PySyncObj read simulated clocks within the block. Scripts use this to drive a world themselves."""

@@ -30,6 +30,8 @@ FAULTS: dict[str, Callable[[Machine, Machine, list[Machine]], list[Obstacle]]] =
     "suspend": lambda victim, _peer, all_: [Obstacle(Kind.PAUSED, victim), *cuts([victim], all_)],
     "stall_writes": lambda victim, _peer, _all: [Obstacle(Kind.STALLED_WRITES, victim)],
     "stall_reads": lambda victim, _peer, _all: [Obstacle(Kind.STALLED_READS, victim)],
+    "stall_store": lambda victim, _peer, _all: [Obstacle(Kind.STALLED_STORE, victim)],
+    "slow_link": lambda victim, _peer, _all: [Obstacle(Kind.SLOW_LINK, victim)],
     "isolate": lambda victim, _peer, all_: cuts([victim], all_),
     "split": lambda victim, peer, all_: cuts([victim, peer], [m for m in all_ if m not in (victim, peer)]),
     "cut": lambda victim, peer, _all: cuts([victim], [peer]),

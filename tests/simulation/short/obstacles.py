@@ -16,12 +16,17 @@ from appliance.times.nanoseconds import TIME_MAX
 from tests.simulation.node import Machine
 from tests.simulation.world import World
 
+SLOW_BITS_PER_SECOND = 20_000
+"""The rate of a slow link. A leader's heartbeats take much of it."""
+
 
 class Kind(Enum):
     OFF = auto()
     PAUSED = auto()
     STALLED_WRITES = auto()
     STALLED_READS = auto()
+    STALLED_STORE = auto()
+    SLOW_LINK = auto()
     CUT = auto()
     """The link to the peer breaks, and is not made again."""
 
@@ -88,6 +93,12 @@ class Obstacles:
                 machine.process.resume()
             case Kind.STALLED_WRITES, _:
                 machine.speed.stalled_until_ns = TIME_MAX if is_on else 0
+            case Kind.STALLED_STORE, _:
+                machine.speed.store_stalled_until_ns = TIME_MAX if is_on else 0
+            case Kind.SLOW_LINK, True:
+                self._world.network.uplinks.sending_rates[machine.station] = SLOW_BITS_PER_SECOND
+            case Kind.SLOW_LINK, False:
+                del self._world.network.uplinks.sending_rates[machine.station]
             case Kind.STALLED_READS, _:
                 machine.speed.reads_stalled_until_ns = TIME_MAX if is_on else 0
 

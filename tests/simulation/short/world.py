@@ -38,7 +38,7 @@ RATES = (None, None, None, 200_000)
 BUSY_WAKE_US_MAX = 30_000
 """On a loop that is so busy, several frames and results of the disk arrive before the jobs that the first one woke."""
 
-ABSENCES = ("crash", "pause", "stall_writes", "deafen", "mute")
+ABSENCES = ("crash", "pause", "stall_writes", "stall_store", "slow_link", "deafen", "mute")
 """The faults of a minority that must not keep the others from serving."""
 
 
