@@ -42,7 +42,12 @@ def descriptor_set() -> bytes:
         excerpt(error_details_pb2, "ErrorInfo", "BadRequest", "LocalizedMessage"),
         excerpt(join_pb2, "GetAuthorityRequest", "GetAuthorityResponse"),
         excerpt(
-            cluster_pb2, "GetStatusRequest", "GetStatusResponse", fields=("applied_index", "earliest_index")
+            cluster_pb2,
+            "GetStatusRequest",
+            "GetStatusResponse",
+            "ListEndpointsRequest",
+            "ListEndpointsResponse",
+            fields=("applied_index", "earliest_index", "endpoints"),
         ),
     ]
     return FileDescriptorSet(file=files).SerializeToString(deterministic=True)

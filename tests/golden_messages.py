@@ -26,6 +26,7 @@ from raftberry.internal.v1 import (
     peer_pb2,
     settings_pb2,
     spool_pb2,
+    usage_pb2,
 )
 from raftberry.v1 import join_pb2
 
@@ -42,6 +43,7 @@ FILES: Final = (
     peer_pb2.DESCRIPTOR,
     backup_pb2.DESCRIPTOR,
     spool_pb2.DESCRIPTOR,
+    usage_pb2.DESCRIPTOR,
     join_pb2.DESCRIPTOR,
 )
 """The files whose messages must stay compatible. JoinResponse is stored on disk, and joins span versions."""

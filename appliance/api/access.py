@@ -18,7 +18,7 @@ from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.api.open_streams import OpenStreams
 from appliance.errors import RaftberryError, Unauthenticated
 from appliance.node.access.access import Access, Caller, Everyone, TokenCaller, token_of
-from appliance.rpc.methods import METHODS, Token
+from appliance.rpc.methods import LIST_ENDPOINTS, METHODS, Token
 from raftberry.internal.v1 import command_pb2
 
 AUTHORIZATION_KEY: Final = "authorization"
@@ -89,7 +89,11 @@ class GatedHandlers(grpc.GenericRpcHandler):
         if handler is None or token is Token.NONE:
             return handler
         try:
-            caller = self._access.authorize(_authorization(handler_call_details)) if self._access else _LOCAL
+            caller: Caller = _LOCAL
+            if self._access:
+                # The SDK asks for the endpoints by itself, which must not use up the rate that its program needs.
+                is_counted = method != LIST_ENDPOINTS.path
+                caller = self._access.authorize(_authorization(handler_call_details), is_counted=is_counted)
             if token is not Token.ANY:
                 caller.check_operator(method.removeprefix("/"))
         except RaftberryError as error:

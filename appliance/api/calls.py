@@ -225,7 +225,7 @@ def _guarded(
     behaviour: Callable[[Any, Context], Awaitable[Any]], request: type[Message]
 ) -> Callable[[bytes, Context], Awaitable[Any]]:
     """Wrap `behaviour` so that it takes the bytes of a `request`, and so that its errors become gRPC statuses."""
-    parse = _parser(request)
+    parse = parser(request)
 
     async def call(raw: bytes, context: Context) -> Any:
         try:
@@ -254,7 +254,7 @@ def serialize(response: Message) -> bytes:
     return response.SerializeToString()
 
 
-def _parser(request: type[Message]) -> Callable[[bytes], Message]:
+def parser(request: type[Message]) -> Callable[[bytes], Message]:
     """Return a function that checks the size of a request's bytes and parses them.
 
     It runs inside the handler, so that an invalid message gives INVALID_ARGUMENT and not INTERNAL.

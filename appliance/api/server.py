@@ -38,6 +38,7 @@ from appliance.api.services import (
     tokens,
     views,
 )
+from appliance.api.usage import note_call
 from appliance.api.warnings.service import WarningService
 from appliance.api.write.arrivals import note_end
 from appliance.errors import ConfigurationError
@@ -169,6 +170,7 @@ class ClientServer:
             await server.stop(None)
             raise
         self._server = server
+        self._node.usage.before_report.add(self._note_open_calls)
         await self._set_health(has_quorum=self._node.has_quorum())
         self._node.on_quorum_change.append(self._health_changes.put_nowait)
         self._health_task = asyncio.create_task(self._follow_quorum(), name="api-health")
@@ -184,6 +186,7 @@ class ClientServer:
             return
         server = self._server
         self._server = None
+        self._node.usage.before_report.discard(self._note_open_calls)
         self._node.on_quorum_change.remove(self._health_changes.put_nowait)
         if self._health_task is not None:
             self._health_task.cancel()
@@ -202,6 +205,7 @@ class ClientServer:
             if (name := short_names.get(call.method)) is not None:
                 # The enum's public `name` is a property, which costs two Python calls for each write.
                 self.tally[name, call.code()._name_] += 1
+                note_call(self._node, call)
             note_end(self._node.arrivals, call)
 
         server = Server((gate,), options=_OPTIONS, on_end=on_end)
@@ -209,6 +213,11 @@ class ClientServer:
         names = (*(one.descriptor.full_name for one in self._services), health.SERVICE_NAME)
         server.add_generic_rpc_handlers(reflection_handlers(names))
         return server
+
+    def _note_open_calls(self) -> None:
+        assert self._server is not None
+        for call in self._server.open_calls():
+            note_call(self._node, call)
 
     def _bind(self, server: Server) -> int:
         if self._address.startswith(UNIX_PREFIX):

@@ -11,6 +11,7 @@ from typing import Any, Final, cast
 import click
 from click.core import ParameterSource
 
+from appliance import __version__
 from appliance.cli.common import (
     Command,
     DurationType,
@@ -119,6 +120,7 @@ def with_connection(command: Command) -> Command:
             timeout_s=timeout / 1e9,
             credentials=credentials,
             waits_for_node=bool(given("--timeout")),
+            user_agent=f"raftberry-command/{__version__} (nodes={len(endpoints)})",
         )
         try:
             with connection:

@@ -35,6 +35,9 @@ def find_dashboard(
     own_host, port = split_address(config.web.address, what="web.address")
     is_local = is_loopback(own_host)
     own_address = next(iter(announced_addresses(config)), "")
+    # No announcement of the name leaves a bridge network.
+    has_name = config.node.shared_name and not (clash.is_taken or is_local or published_host())
+    shared_host = f"{config.node.shared_name}{MDNS_DOMAIN}" if has_name else ""
     url = "" if host else config.web.url
     if "://" in host:
         try:
@@ -50,14 +53,14 @@ def find_dashboard(
     elif node.serving.holder_name():
         host = node.serving.address
     elif published_host():
-        # No announcement of the name leaves a bridge network.
         host = published_host()
-    elif config.node.shared_name and not clash.is_taken:
-        host = f"{config.node.shared_name}{MDNS_DOMAIN}"
+    elif shared_host:
+        host = shared_host
     else:
         host = trust.keyring.advertised_host or own_address or "localhost"
     tls = trust.web_tls()
     return login_pb2.GetDashboardResponse(
+        shared_host=shared_host,
         url=url or _url_at(serving, host, port),
         certificate_sha256=tls.fingerprint(host) if tls and host else b"",
         is_public=bool(url),

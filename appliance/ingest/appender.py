@@ -39,6 +39,7 @@ from appliance.ingest.readings import NO_TIME, STRING, TYPE_MASK, Column, Readin
 from appliance.node.access.access import Caller
 from appliance.node.interfaces import WritableNode
 from appliance.node.status.arrivals import Arrivals
+from appliance.node.status.usage import Usage
 from appliance.node.writes.senders import Connection
 from appliance.node.yielding import maybe_yield, run_steps
 from appliance.state import StateMachine
@@ -67,6 +68,8 @@ class IngestNode(WritableNode, Protocol):
     def state(self) -> StateMachine: ...
     @property
     def arrivals(self) -> Arrivals: ...
+    @property
+    def usage(self) -> Usage: ...
 
 
 class Sequence(Struct, frozen=True):

@@ -37,12 +37,16 @@ class CoreLinks:
         """Callback for the frames that carry alarms to the MQTT broker."""
 
     def hello(self, to_member: MemberId) -> peer_pb2.Frame:
-        return self._core.hello(to_member)
+        frame = self._core.hello(to_member)
+        frame.hello.client_address = self._node.client_addresses.own()
+        return frame
 
     def check_hello(self, frame: peer_pb2.Frame) -> peer_pb2.Refusal | None:
         refusal = self._core.check_hello(frame)
         if refusal is not None:
             log.warning("refused peer=%s reason=%s", frame.hello.name, refusal.message)
+        else:
+            self._node.client_addresses.note(MemberId(frame.from_member), frame.hello.client_address)
         return refusal
 
     def on_frame(self, member_id: MemberId, frame: peer_pb2.Frame) -> None:

@@ -25,6 +25,7 @@ from appliance.node.alarms.silent_values import SilentValues
 from appliance.node.aligned_timers import aligned_delay_s
 from appliance.node.core import NodeCore
 from appliance.node.integrity.comparison import REPORT_AFTER_NS, Comparison, compare_states
+from appliance.node.membership.client_addresses import ClientAddresses
 from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.membership.transfer import transfer_leadership
 from appliance.node.reads.indexing import keep_index
@@ -54,6 +55,7 @@ from appliance.node.status.pace import Pace
 from appliance.node.status.report import own_problems, report
 from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.status.status import NodeStatus, Problem, SecurityStatus, with_problems
+from appliance.node.status.usage import Usage
 from appliance.node.workers import ThreadWorkers
 from appliance.node.writes.outcome import Done
 from appliance.node.writes.responses import Responses, settle
@@ -151,12 +153,15 @@ class Node:
 
         self.cluster_clock = core.cluster_clock
         self.arrivals = Arrivals(core.cluster_clock.wall_ns, lambda: core.log.last_index)
+        self.usage = Usage(lambda: core.state.access, core.cluster_clock)
+        self.client_addresses = ClientAddresses(core.me.member_id, lambda: ports().grpc)
         self.arrival_reports = ArrivalReports(
             core.me.name,
             self.arrivals,
             ports,
             lambda: {key: one.name for key, one in core.members.items() if key != core.me.member_id},
             core.send_frame,
+            usage=self.usage.report,
         )
         self.origin_problems = OriginProblems()
         self.series_problems = SeriesProblems()

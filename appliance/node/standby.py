@@ -25,6 +25,7 @@ from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.events import EventSubscription
 from appliance.node.status.metrics import NodeMetrics
 from appliance.node.status.status import NodeStatus, Problem, with_problems
+from appliance.node.status.usage import Usage
 from appliance.node.writes.outcome import Done
 from appliance.node.writes.senders import Connection
 from appliance.state import OperationResult, StateMachine
@@ -66,6 +67,7 @@ class StandbyNode:
         self.hints = hints
         self.cluster_clock = system_clock
         self.arrivals = Arrivals()
+        self.usage = Usage(lambda: self.state.access, system_clock)
         self.arrival_reports = ArrivalReports(status.name, self.arrivals)
         self.on_quorum_change: list[Callable[[bool], None]] = []
 

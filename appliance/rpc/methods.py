@@ -119,10 +119,10 @@ APPLY_DEVICE_CHANGE = Method(
 )
 UNDO_DEVICE_CHANGE = Method(change.UndoDeviceChangeRequest, change.UndoDeviceChangeResponse, page=Page.OWNER)
 
-PUT = Method(key_value.PutRequest, key_value.PutResponse, Token.ANY)
-GET = Method(key_value.GetRequest, key_value.GetResponse, Token.ANY)
-DELETE = Method(key_value.DeleteRequest, key_value.DeleteResponse, Token.ANY)
-LIST = Method(key_value.ListRequest, key_value.ListResponse, Token.ANY)
+PUT = Method(key_value.PutRequest, key_value.PutResponse, Token.ANY, page=Page.OWNER)
+GET = Method(key_value.GetRequest, key_value.GetResponse, Token.ANY, page=Page.OWNER)
+DELETE = Method(key_value.DeleteRequest, key_value.DeleteResponse, Token.ANY, page=Page.OWNER)
+LIST = Method(key_value.ListRequest, key_value.ListResponse, Token.ANY, page=Page.OWNER)
 WATCH_KEYS = Method(key_value.KeyValueServiceWatchRequest, key_value.KeyValueServiceWatchResponse, Token.ANY)
 
 SET_ALARM = Method(alarm.SetAlarmRequest, alarm.SetAlarmResponse, page=Page.OWNER)
@@ -190,6 +190,7 @@ DELETE_IGNORED_SERIES = Method(
 # Those that take any token show names and metrics of nodes, and no measured data.
 GET_STATUS = Method(cluster.GetStatusRequest, cluster.GetStatusResponse, Token.ANY, page=Page.READER)
 LIST_MEMBERS = Method(cluster.ListMembersRequest, cluster.ListMembersResponse, Token.ANY, page=Page.READER)
+LIST_ENDPOINTS = Method(cluster.ListEndpointsRequest, cluster.ListEndpointsResponse, Token.ANY)
 TRANSFER_LEADERSHIP = Method(cluster.TransferLeadershipRequest, cluster.TransferLeadershipResponse)
 ADD_MEMBER = Method(cluster.AddMemberRequest, cluster.AddMemberResponse)
 REMOVE_MEMBER = Method(cluster.RemoveMemberRequest, cluster.RemoveMemberResponse, page=Page.OWNER)

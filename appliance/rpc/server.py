@@ -79,6 +79,9 @@ class Server:
         self._held: deque[Any] | None = None
         """The calls that arrive just before a stop's GOAWAY, as the core's events."""
 
+    def open_calls(self) -> list[Call]:
+        return list(self._calls)
+
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         """Add services. Generated code and the grpc packages call this, as on grpc.aio.Server."""
         self._handlers.extend(handlers)

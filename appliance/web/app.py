@@ -38,6 +38,7 @@ from appliance.web.server.gate import Gate, error_response
 from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer
 from appliance.web.server.responses import JsonResponse
+from appliance.web.server.token_use import TokenUseRecorder
 from appliance.web.views.alarms import AlarmIndex, get_alarms, ringing_alarms
 from appliance.web.views.backup import get_backup
 from appliance.web.views.calls import post_call
@@ -170,7 +171,7 @@ def make_web_server(
     gate = Gate(app, allows=allows, public_url=public_url, is_any_host_allowed=is_any_host_allowed)
     posts = PlainPosts(plain_endpoints(writing, request_counts), is_any_host_allowed=is_any_host_allowed)
     return WebServer(
-        gate,
+        TokenUseRecorder(gate, node.usage, sessions),
         address,
         posts=posts,
         tls=tls,

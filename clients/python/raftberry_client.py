@@ -1977,7 +1977,8 @@ class Writer:
 
     def _start(self, spool: str | os.PathLike[str]) -> Outbox:
         reports = Reports(log)
-        transport = HttpTransport([_Node(name, self._token) for name in self._names], reports)
+        agent = user_agent(len(self._names))
+        transport = HttpTransport([_Node(name, self._token, agent) for name in self._names], reports)
         return Outbox(self, transport, Spool(spool) if spool else None, reports)
 
     def _restart(self) -> None:
@@ -2064,6 +2065,11 @@ def _check_lines(request: list[Column]) -> None:
         raise _Unsendable("only raftberry_grpc, which has spooled them, can send these", (unsendable, rest))
 
 
+def user_agent(node_count: int, *, keeps_members: bool = False) -> str:
+    """Tell a node this client's version for `token list`, and whether it knows other nodes for `members remove`."""
+    return f"raftberry-python/{__version__} (nodes={node_count}{'; keeps-members' if keeps_members else ''})"
+
+
 def first_reachable(addresses: Sequence[tuple[str, int]]) -> int:
     """Return the index of the address to begin with."""
     if len(addresses) < 2:
@@ -2112,7 +2118,7 @@ class _OutOfScope(Exception):
 class _Node:
     """One node's web port."""
 
-    def __init__(self, text: str, token: str) -> None:
+    def __init__(self, text: str, token: str, agent: str = "") -> None:
         # Loaded only here: with the package email, it would cost each sensor that uses gRPC 1.5 MB.
         importlib.import_module("http.client")
         self.name = text
@@ -2127,7 +2133,7 @@ class _Node:
             raise ValueError(
                 "an encrypted cluster wants a token: `sudo raftberry token create NAME --write 'SENSOR/*'`"
             )
-        self._headers = {"Content-Type": "text/plain; charset=utf-8"}
+        self._headers = {"Content-Type": "text/plain; charset=utf-8", "User-Agent": agent}
         if token:
             self._headers["Authorization"] = f"Bearer {token.strip()}"
         self._context: ssl.SSLContext | None = None

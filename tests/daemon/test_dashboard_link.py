@@ -40,7 +40,8 @@ def test_a_url_has_a_fingerprint_only_at_the_nodes_own_port(host: str, url: str,
     config = load(path=Path("/dev/null"), environment={}, flags=flags).listening("pi-1.local")
     tls = SimpleNamespace(is_optional=False, fingerprint=str.encode)
     serving: Any = SimpleNamespace(config=config, trust=SimpleNamespace(web_tls=lambda: tls))
-    found = find_dashboard(serving, None, None, host)
+    found = find_dashboard(serving, None, SimpleNamespace(is_taken=False), host)
+    assert found.shared_host == "raftberry-cluster.local"
     assert (found.url, found.certificate_sha256) == (url, fingerprint)
 
 

@@ -7,13 +7,13 @@ from appliance.rpc.methods import METHODS, Page, Token
 RIGHTS = {
     (Token.NONE, Page.NONE): "GetAuthority Join",
     (Token.ANY, Page.NONE): """
-        Write StreamWrite Query Watch GetProducer Put Get Delete List WatchEvents Set ListDatabases AddOrigins
+        Write StreamWrite Query Watch GetProducer Get ListEndpoints WatchEvents Set ListDatabases AddOrigins
     """,
     (Token.ANY, Page.READER): """
         GetLatest ListSeries ListDescriptions ListDevices ListAlarms ListCorrections ListViews ListPrices GetStatus
         ListMembers GetAddress
     """,
-    (Token.ANY, Page.OWNER): "SetSeries",
+    (Token.ANY, Page.OWNER): "SetSeries Put Get Delete List",
     (Token.OPERATOR, Page.NONE): """
         DeleteReadings PreviewDelete ListDeviceChanges AddTimeZone TransferLeadership AddMember UpdateMember Checkpoint
         Verify Backup StartJoin GetJoin CancelJoin ConfirmMove GetNewestStored StartBackups StopBackups CreateLogin

@@ -73,3 +73,13 @@ def test_a_device_gets_the_address_of_the_node_that_serves_it(
         const answer = () => to && `${{to.host}}:${{to.port}}`;
     """
     assert run_script(tmp_path, script) == wanted
+
+
+def test_the_sdk_also_gets_the_addresses_that_outlast_the_nodes(tmp_path: Path) -> None:
+    nodes = [{"node": "a", "ports": {"grpc": "10.0.0.1:7440"}}]
+    facts = as_script({"nodes": nodes, "shared": {"address": "10.0.0.50"}, "sharedHost": "house.local"})
+    script = f"""
+        import {{ destination }} from "./connect/addresses.js";
+        const answer = () => destination("grpc", {facts}).grpcNodes;
+    """
+    assert run_script(tmp_path, script) == ["10.0.0.1:7440", "10.0.0.50:7440", "house.local:7440"]

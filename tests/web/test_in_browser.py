@@ -16,6 +16,7 @@ import pytest
 from playwright.sync_api import expect
 
 from appliance.web.views.static_files import load_static
+from raftberry_grpc import Client
 from tests.process.support.forks import FORKS
 from tests.process.support.nodes import ROOT
 from tests.system.browser.alarms import card, receiving, submit
@@ -428,6 +429,57 @@ def test_chart_leads_from_its_maximum_to_the_readings_in_a_file(tour):
         expect(page.get_by_text("Loading …")).to_be_hidden()
         expect(span).not_to_have_text(whole)
         assert rows()[1:] == ["3.1"] * 350 + ["8.45"] + ["3.1"] * 349
+
+
+def test_keys_changes_only_the_revision_that_it_has_shown(tour):
+    with Client(tour.dev.endpoints, timeout_s=120) as client:
+        client.put("pump/limit", "<b>4</b>", ttl_s=86_400)
+        client.put("pump/table", b"\xff\0")
+        for number in range(5):
+            client.put(f"well/{number}", bytes(256 << 10))
+        with tour.owner_page("#/keys", "phone", troubles_allowed=True) as page:
+            expect(page.locator(".items li")).to_have_count(7)
+            page.get_by_label("Keys that begin with").fill("pump/")
+            expect(page.locator(".items li")).to_contain_text(["<b>4</b>", "Binary, 2 bytes"])
+            press(page, "Change pump/table")
+            press(page, "Done")
+            press(page, "Change pump/limit")
+            field(page, "Value").fill("3")
+            client.put("pump/limit", "5", ttl_s=86_400)
+            press(page, "Save")
+            expect(page.get_by_role("dialog")).to_contain_text("changed or deleted meanwhile")
+            press(page, "Cancel")
+            expect(page.locator(".key-value")).to_have_text("5")
+            press(page, "Change pump/limit")
+            field(page, "Value").fill("3,5 °")
+            press(page, "Save")
+            expect(page.locator(".key-value")).to_have_text("3,5 °")
+        found = [(one.value, one.ttl_s) for one in client.entries("pump/")]
+        assert found == [("3,5 °".encode(), 86_400), (b"\xff\0", 0)]
+
+
+@pytest.mark.long
+def test_keys_are_added_and_deleted_and_a_token_is_granted_them(tour):
+    with tour.owner_page("#/keys", "phone") as page:
+        press(page, "Add a key")
+        field(page, "Key").fill("valve/target")
+        field(page, "Value").fill("40")
+        press(page, "Save")
+        expect(page.locator(".items")).to_contain_text("valve/target")
+        tour.inspect(page, "keys")
+        press(page, "Delete valve/target")
+        press(page, "Delete")
+        expect(page.locator(".keys")).not_to_contain_text("valve/target")
+        page.evaluate("location.hash = '#/settings'")
+        press(page, "Add a token")
+        field(page, "Name").fill("valve")
+        field(page, "Keys").select_option("read keys")
+        field(page, "Of these keys").fill("valve/*")
+        press(page, "Make the token")
+        press(page, "Done")
+        expect(part(page, "Tokens")).to_contain_text(
+            re.compile(r"reads keys valve/\*.*No use seen since it was made")
+        )
 
 
 def test_settings_adds_an_mqtt_user(tour):

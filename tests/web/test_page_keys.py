@@ -102,7 +102,7 @@ async def test_the_live_stream_ends_with_its_login_on_a_node_without_tokens(node
     login, link = await logins.create_link("owner", is_read_only=False)
     async with client(node) as http:
         await http.post("/api/v1/session", json={"link": link})
-        state = http._transport.app._app.state
+        state = http._transport.app._app._app.state
         with patch.object(state.observing, "observe", wraps=state.observing.observe) as observe:
             stream = asyncio.ensure_future(http.get("/api/v1/live"))
             await until(lambda: observe.called)

@@ -47,7 +47,7 @@ def client(node: AnyNode, *, base_url: str = "http://127.0.0.1:7442", **options:
 
 
 def routes_of(node: MemoryNode) -> list[Any]:
-    return web_server(node).app._app.routes
+    return web_server(node).app._app._app.routes
 
 
 async def get(http: httpx.AsyncClient, view: str, **parameters: Any) -> Any:

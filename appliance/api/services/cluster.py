@@ -22,7 +22,9 @@ from appliance.api.calls import (
     Service,
     answer_by_ns,
     deadline_ns,
+    immediate,
     live_stream,
+    parser,
 )
 from appliance.api.visible_status import hide_unreadable
 from appliance.errors import ConditionFailed, InvalidArgument, NoLeader
@@ -48,6 +50,9 @@ EVENTS_PER_MESSAGE_MAX: Final = 512
 
 PEERS_WAIT_S_MAX: Final = 1.0
 """The longest wait for the peers' replies. A status must come quickly, above all when a peer hangs."""
+
+ENDPOINTS_KEPT_S: Final = 1.0
+"""How long one list of endpoints serves all sensors, while the members stay the same."""
 
 AskPeers = Callable[[Collection[str], float], Awaitable[Mapping[str, Mapping[str, Any]]]]
 """Takes names of peers and a timeout in seconds. Returns the statuses that came, as the dashboard gets them."""
@@ -76,7 +81,7 @@ def _peer_status(fields: Mapping[str, Any] | None) -> cluster_pb2.GetStatusRespo
     return message
 
 
-def _peers_wait_s(context: Context) -> float:
+def peers_wait_s(context: Context) -> float:
     return min(PEERS_WAIT_S_MAX, (deadline_ns(context) - time.monotonic_ns()) / 2e9)
 
 
@@ -89,11 +94,36 @@ class ClusterService(Service):
         """ask_peers is None for a node that has no connections to peers."""
         self._node = node
         self._ask_peers = ask_peers
+        self._endpoints = cluster_pb2.ListEndpointsResponse()
+        self._endpoints_version = 0
+        self._endpoints_until_s = 0.0
 
     def handler(self, method: MethodDescriptor) -> Handler:
         if method.name == "WatchEvents":
             return live_stream(self.WatchEvents, cluster_pb2.WatchEventsRequest)
+        if method.name == "ListEndpoints":
+            # Each sensor asks every few seconds.
+            parse = parser(cluster_pb2.ListEndpointsRequest)
+            return immediate(
+                lambda raw, _context, done: done(self.ListEndpoints(parse(raw))), lambda response: response
+            )
         return super().handler(method)
+
+    def ListEndpoints(self, _request: object) -> cluster_pb2.ListEndpointsResponse:
+        node = self._node
+        if isinstance(node, StandbyNode):
+            node.refuse()
+        # A node that catches up applies the configurations of long ago.
+        configuration = node.state.configuration
+        if not node.has_quorum() or configuration.version != node.configuration.version:
+            raise NoLeader("this node is not sure of the members now; ask another one, or retry later")
+        if configuration.version != self._endpoints_version or time.monotonic() >= self._endpoints_until_s:
+            self._endpoints = cluster_pb2.ListEndpointsResponse(
+                endpoints=node.client_addresses.of(configuration.members)
+            )
+            self._endpoints_version = configuration.version
+            self._endpoints_until_s = time.monotonic() + ENDPOINTS_KEPT_S
+        return self._endpoints
 
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: Context
@@ -102,7 +132,7 @@ class ClusterService(Service):
             return _own_status(self._node.status())
         name = self._node.name
         connected = [peer.name for peer in self._node.status().peers if peer.connected and peer.name != name]
-        responses = await self._ask_peers(connected, _peers_wait_s(context))
+        responses = await self._ask_peers(connected, peers_wait_s(context))
         response = _own_status(self._node.status())
         for peer in response.peers:
             if (status := _peer_status(responses.get(peer.name))) is not None:
@@ -114,7 +144,7 @@ class ClusterService(Service):
     async def ListArrivals(
         self, request: cluster_pb2.ListArrivalsRequest, context: Context
     ) -> cluster_pb2.ListArrivalsResponse:
-        return await self._node.arrival_reports.gather(_peers_wait_s(context))
+        return await self._node.arrival_reports.gather(peers_wait_s(context))
 
     async def ListMembers(
         self, request: cluster_pb2.ListMembersRequest, context: Context

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 
+from msgspec.structs import replace
+
 from appliance.api import convert, validate
 from appliance.api.access import present_caller, with_token
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
@@ -17,6 +19,7 @@ from appliance.errors import NotFound
 from appliance.node.reads.scan import capture
 from appliance.node.reads.watches import AppliedEffects
 from appliance.node.standby import AnyNode
+from appliance.state.results import KeyRecord
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
 
@@ -94,7 +97,8 @@ class KeyValueService(Service):
         keys = self._node.state.begin_keys(prefix, request.limit, is_visible)
         await capture(keys)
         is_empty = True
-        for group in grouped(map(convert.key_value_message, keys.results()), ITEMS_PER_MESSAGE):
+        listed = (_listed(record, request.value_bytes_max) for record in keys.results())
+        for group in grouped(listed, ITEMS_PER_MESSAGE):
             is_empty = False
             yield key_value_pb2.ListResponse(key_values=group, index=position.index, term=position.term)
         if is_empty:
@@ -111,6 +115,14 @@ class KeyValueService(Service):
         await run_watch(
             self._node, context, after_index=after_index, responses=responses, progress=_watch_progress
         )
+
+
+def _listed(record: KeyRecord, value_bytes_max: int) -> key_value_pb2.KeyValue:
+    if not value_bytes_max or len(record.value) <= value_bytes_max:
+        return convert.key_value_message(record)
+    message = convert.key_value_message(replace(record, value=b""))
+    message.omitted_value_bytes = len(record.value)
+    return message
 
 
 def key_filter(request: key_value_pb2.KeyValueServiceWatchRequest) -> KeyFilter:

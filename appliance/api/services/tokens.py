@@ -7,13 +7,14 @@ only its hash. Loop thread.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from appliance import features, limits
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.repeatable import commit_if_changed
+from appliance.api.services.cluster import peers_wait_s
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.access.expiry import UNSYNCHRONIZED, expired_text
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token, parse_token
@@ -21,9 +22,11 @@ from appliance.node.clocks.cluster_clock import ClusterClock
 from appliance.node.membership.feature_levels import check_level
 from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.standby import AnyNode
+from appliance.node.yielding import maybe_yield
 from appliance.times.iso import TIME_UNIX_NANO_MAX
 from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.command_pb2 import CreateToken
+from raftberry.internal.v1.usage_pb2 import NodeUsage
 from raftberry.v1 import access_pb2
 
 INVITE_TTL_S: Final = 3_600
@@ -138,9 +141,18 @@ class AccessService(Service):
         self, request: access_pb2.ListTokensRequest, context: Context
     ) -> access_pb2.ListTokensResponse:
         await read_barrier(self._node, context)
+        usage = (
+            await self._node.arrival_reports.gather_usage(peers_wait_s(context)) if request.with_use else {}
+        )
+        reports = [report for report in usage.values() if report is not None]
+        uses = await _last_uses(reports)
         state = self._node.state
         return access_pb2.ListTokensResponse(
-            tokens=[_token(record) for _, record in sorted(state.access.tokens.items())],
+            tokens=[
+                _token(record, uses.get(record.hash)) for _, record in sorted(state.access.tokens.items())
+            ],
+            use_known_since_unix_nano=max((report.since_unix_nano for report in reports), default=0),
+            silent_peers=[name for name, report in usage.items() if report is None],
             index=state.position.index,
             term=state.position.term,
         )
@@ -187,8 +199,23 @@ def scopes(field: str, globs: Sequence[str]) -> tuple[str, ...]:
     return tuple(validate.scope(f"{field}[{index}]", glob) for index, glob in enumerate(globs))
 
 
-def _token(record: CreateToken) -> access_pb2.Token:
+async def _last_uses(reports: Iterable[NodeUsage]) -> dict[bytes, access_pb2.TokenUse]:
+    """Return each token's last use and last refusal on any node, by its hash."""
+    uses: dict[bytes, access_pb2.TokenUse] = {}
+    for report in reports:
+        for seen in report.tokens:
+            use = uses.setdefault(seen.hash, access_pb2.TokenUse())
+            if seen.last_unix_nano > use.last_unix_nano:
+                use.last_unix_nano, use.address, use.client = seen.last_unix_nano, seen.address, seen.client
+            if seen.refusal_unix_nano > use.refusal_unix_nano:
+                use.refusal_unix_nano, use.refusal = seen.refusal_unix_nano, seen.refusal
+        await maybe_yield()
+    return uses
+
+
+def _token(record: CreateToken, use: access_pb2.TokenUse | None = None) -> access_pb2.Token:
     return access_pb2.Token(
+        use=use,
         name=record.name,
         rights=access_pb2.TokenRights(
             write=record.write,

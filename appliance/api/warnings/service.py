@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 from appliance.api import validate
 from appliance.api.calls import Context, Service, answer_by_ns, read_barrier
 from appliance.api.delete_preview import find_only_copies, spelled_deletes
+from appliance.api.services.cluster import peers_wait_s
 from appliance.api.services.ignored_series import deletable, key_slices
 from appliance.api.services.mqtt import valid_filters
 from appliance.api.services.mqtt_ignore import rule_of
@@ -41,7 +42,10 @@ class WarningService(Service):
     async def ListWarnings(self, request: ListWarningsRequest, context: Context) -> ListWarningsResponse:
         # Members are removed in times of trouble, when a read barrier would only use up the caller's time.
         if request.remove_voter:
-            return ListWarningsResponse(warnings=self._of_voter(request.remove_voter))
+            found = list(self._of_voter(request.remove_voter))
+            if request.is_removal and len(self._node.configuration.members) > 1:
+                found += await self._of_sensors(request.remove_voter, peers_wait_s(context))
+            return ListWarningsResponse(warnings=found)
         await read_barrier(self._node, context)
         try:
             async with asyncio.timeout((answer_by_ns(context) - time.monotonic_ns()) / SECOND_NS):
@@ -93,6 +97,22 @@ class WarningService(Service):
                     code="one_voter",
                     text="one voter remains, so a reading counts as stored when it is on one disk",
                 )
+
+    async def _of_sensors(self, member: str, timeout_s: float) -> list[ChangeWarning]:
+        name = find_member(self._node.configuration, member).name
+        usage = (await self._node.arrival_reports.gather_usage(timeout_s)).get(name)
+        if usage is None:
+            text = (
+                f"{name} does not say which sensors use it: give another node to those that know only {name}"
+            )
+            return [ChangeWarning(code="sensors_unknown", text=text)]
+        if not usage.bound_sensor_count:
+            return []
+        named = ", ".join(usage.bound_sensors)
+        if more := usage.bound_sensor_count - len(usage.bound_sensors):
+            named += f" and {more} more"
+        text = f"these sensors may know only {name}, and then need the address of another node: {named}"
+        return [ChangeWarning(code="sensors_stranded", text=text)]
 
     def _of_settings(self, request: ListWarningsRequest) -> Iterator[ChangeWarning]:
         state = self._node.state

@@ -71,7 +71,11 @@ def note_end(arrivals: Arrivals, call: Context) -> None:
 
 @lru_cache(maxsize=1_024)
 def _sender(name: str, peer: str) -> Sender:
-    """Return the Sender for a token's name and gRPC's `peer`: ipv4:HOST:PORT, ipv6:%5BHOST%5D:PORT or unix:PATH."""
+    return Sender(Way.GRPC, name, address=host_of(peer))
+
+
+@lru_cache(maxsize=2_048)
+def host_of(peer: str) -> str:
+    """Return the IP address in gRPC's `peer`: ipv4:HOST:PORT or ipv6:%5BHOST%5D:PORT. Empty for unix:PATH."""
     family, _, address = peer.partition(":")
-    host = unquote(address).rpartition(":")[0].strip("[]") if family.startswith("ipv") else ""
-    return Sender(Way.GRPC, name, address=host)
+    return unquote(address).rpartition(":")[0].strip("[]") if family.startswith("ipv") else ""

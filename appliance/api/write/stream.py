@@ -21,6 +21,7 @@ from appliance import limits
 from appliance.api import failures
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, log
+from appliance.api.usage import REFUSALS
 from appliance.api.write.arrivals import note_refusal, note_write, sender_of
 from appliance.api.write.conversions import Conversions
 from appliance.api.write.elements import sequence_of
@@ -166,7 +167,10 @@ class StreamWriter:
             self._fail(error)
             return
         if isinstance(refusal := request.outcome, NotApplied):
-            note_refusal(self._node.arrivals, self._sender, failures.code_of(refusal), refusal.message)
+            code = failures.code_of(refusal)
+            note_refusal(self._node.arrivals, self._sender, code, refusal.message)
+            if code in REFUSALS:
+                self._node.usage.note_refusal(self._sender.name, refusal.message)
         self._is_sending = True
         self._call.send(response.SerializeToString(), self._sent)
         self._read_on()

@@ -106,7 +106,7 @@ def remove_member(connection: Connection, member: str, force: bool, output: str)
     \b
     Example: raftberry members remove pi-3
     """
-    warn_of(connection, remove_voter=member)
+    warn_of(connection, remove_voter=member, is_removal=True)
     request = cluster_pb2.RemoveMemberRequest(member=member, force=force)
     response = connection.call(REMOVE_MEMBER, request, is_repeatable=False)
     emit_one({"removed": member, "configuration_version": response.configuration_version}, output)

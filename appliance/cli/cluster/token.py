@@ -13,11 +13,13 @@ from appliance.cli.common import DurationType, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, changed_field, emit, emit_change, emit_one
 from appliance.cli.series_globs import matching, split_globs
+from appliance.cli.tables import readable
 from appliance.errors import InvalidArgument, RaftberryError
 from appliance.names.globs import matcher
 from appliance.node.access.tokens import parse_token, read_word
 from appliance.rpc.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN, SET_TOKEN
 from appliance.times.iso import TIME_UNIX_NANO_MAX
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import Instant
 from appliance.util.shell import shell_word
 from appliance.util.units import Duration
@@ -25,6 +27,7 @@ from raftberry.v1 import access_pb2, join_pb2
 from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("name", "write", "read", "key_write", "key_read", "operator", "rate", "expires")
+USE_COLUMNS: Final = ("last_used", "address", "client", "last_refused", "refusal")
 
 _RATE: Final = re.compile(r"([1-9][0-9]{0,8})/s", re.ASCII)
 
@@ -142,13 +145,23 @@ def create(
 @pass_connection
 @output_option
 def list_tokens(connection: Connection, output: str) -> None:
-    """List the tokens and their rights. The secret text of a token is not stored, so it is not shown.
+    """List the tokens, their rights, and their last use and refusal on any node.
+
+    The nodes keep the uses in memory, until they restart. The secret text of a token is not stored, so it is not shown.
 
     \b
     Example: raftberry token list
     """
-    response = connection.call(LIST_TOKENS, access_pb2.ListTokensRequest())
-    emit([_row(one) for one in response.tokens], COLUMNS, output)
+    response = connection.call(LIST_TOKENS, access_pb2.ListTokensRequest(with_use=True))
+    emit([{**_row(one), **_use_row(one.use)} for one in response.tokens], (*COLUMNS, *USE_COLUMNS), output)
+    if not response.tokens:
+        return
+    if since := _second(response.use_known_since_unix_nano):
+        note(f"uses before {readable('since', since)}, when a node last started, may be missing")
+    else:
+        note("warning: the node is of an earlier version, and does not know which tokens are used")
+    if silent := ", ".join(response.silent_peers):
+        note(f"warning: the uses at {silent} are missing: down, or of an earlier version")
 
 
 @token.command()
@@ -217,3 +230,17 @@ def _row(one: access_pb2.Token) -> Row:
         "rate": f"{rights.requests_per_second}/s" if rights.requests_per_second else "",
         "expires": Instant(rights.expires_unix_nano) if rights.expires_unix_nano else "",
     }
+
+
+def _use_row(use: access_pb2.TokenUse) -> Row:
+    return {
+        "last_used": _second(use.last_unix_nano),
+        "address": use.address,
+        "client": use.client,
+        "last_refused": _second(use.refusal_unix_nano),
+        "refusal": use.refusal,
+    }
+
+
+def _second(time_ns: int) -> Instant | str:
+    return Instant(time_ns - time_ns % SECOND_NS) if time_ns else ""

@@ -146,8 +146,12 @@ class WriteEndpoints:
     ) -> Response:
         address, port = client
         sender = caller = None
+        usage = self._node.usage
+        authorization, agent = authorization_of(request), request.headers.get("user-agent", "")
+        token = usage.note_token(authorization, address, agent)
         try:
-            caller = self._access.authorize(authorization_of(request))
+            caller = self._access.authorize(authorization)
+            usage.note_sensor(token, address, agent)
             sender = Sender(Way.HTTP, token_of(caller), "", address)
             check_may_write(caller)
             return await self._write(sender, port, caller, read_options(request, caller), reading)
@@ -163,6 +167,8 @@ class WriteEndpoints:
             self._node.arrivals.note_refusal(
                 sender or Sender(Way.HTTP, address=address), reason, error.message
             )
+            if reason is not Reason.UNAVAILABLE:
+                usage.note_refusal(token, error.message)
             return response
 
     async def _write(
@@ -194,6 +200,7 @@ class WriteEndpoints:
             await self._new_cluster.wait_for_level(self._node)
             if not options.accepts_partial and (fault := await self._fault_of(body, options, caller)):
                 arrivals.note_refusal(sender, Reason.UNREADABLE, _without_line(fault))
+                self._node.usage.note_refusal(sender.name, _without_line(fault))
                 return json_response(400, f"{fault}; nothing was written")
 
             async def take(readings: Readings, known: KnownFields) -> None:
@@ -211,6 +218,7 @@ class WriteEndpoints:
                 is_forbidden = not complaint and FORBIDDEN in appender.losses.counts
                 detail = _without_line(complaint) or appender.losses.examples[REFUSED]
                 arrivals.note_refusal(sender, Reason.RIGHTS if is_forbidden else Reason.UNREADABLE, detail)
+                self._node.usage.note_refusal(sender.name, detail)
             elif not appender.has_written:
                 arrivals.note_contact(sender)
             return response

@@ -213,7 +213,7 @@ class Access:
         self._is_token_required = is_token_required
         self._callers: dict[bytes, TokenCaller] = {}
 
-    def authorize(self, authorization: str | None) -> Caller:
+    def authorize(self, authorization: str | None, *, is_counted: bool = True) -> Caller:
         """Return the caller for an Authorization header, `Bearer TOKEN`, and count a request against its rate.
 
         Return EVERYONE where no token is required. Raises Unauthenticated, RateLimited, NoLeader.
@@ -229,7 +229,10 @@ class Access:
             raise NoLeader(
                 "this node is new or stands by, and does not know the tokens; see `sudo raftberry status` on it"
             ) from None
-        caller.check()
+        if is_counted:
+            caller.check()
+        else:
+            caller.check_valid()
         return caller
 
     def _caller_of(self, authorization: str | None) -> TokenCaller:

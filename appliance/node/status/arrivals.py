@@ -89,9 +89,9 @@ class Sender(NamedTuple):
 
     def describe(self) -> str:
         """Return words for a person, like "'cam' at 192.168.1.9 by MQTT". A stranger's text is quoted."""
-        shown = _message(self)
-        names = " ".join(ascii(name) for name in (shown.name, shown.client) if name) or "a program"
-        return f"{names}{f' at {shown.address}' if shown.address else ''} by {_WAY_NAMES[self.way]}"
+        message = _message(self)
+        names = " ".join(ascii(name) for name in (message.name, message.client) if name) or "a program"
+        return f"{names}{f' at {message.address}' if message.address else ''} by {_WAY_NAMES[self.way]}"
 
 
 class ArrivalEntry(Struct):
@@ -195,7 +195,7 @@ class Arrivals:
         """Count a refusal. `detail` is for a person, and must quote no password and no payload."""
         entry = self._entry(self._refusals, (sender, reason))
         entry.count += 1
-        entry.detail = _shown(detail, DETAIL_CHARACTERS_MAX)
+        entry.detail = shown(detail, DETAIL_CHARACTERS_MAX)
 
     def forget_refusal(self, sender: Sender, reason: Reason) -> None:
         self._refusals.pop((sender, reason), None)
@@ -213,7 +213,7 @@ class Arrivals:
                 count=entry.count,
             )
             for sensor, metric in entry.series:
-                arrival.series.add(sensor=_shown(sensor), metric=_shown(metric))
+                arrival.series.add(sensor=shown(sensor), metric=shown(metric))
         for (sender, reason), entry in _latest(self._refusals, LISTED_MAX):
             report.refusals.add(
                 sender=_message(sender),
@@ -240,7 +240,7 @@ class Arrivals:
 
 def mqtt_sender(user: str, client_id: str, address: str) -> Sender:
     """Return the Sender for a client of the built-in broker, with its client id shortened and free of tokens."""
-    return Sender(Way.BROKER, user, _shown(client_id), address)
+    return Sender(Way.BROKER, user, shown(client_id), address)
 
 
 def _latest(entries: dict[Key, ArrivalEntry], count: int) -> list[tuple[Key, ArrivalEntry]]:
@@ -251,12 +251,12 @@ def _message(sender: Sender) -> cluster_pb2.Sender:
     return cluster_pb2.Sender(
         way=sender.way,
         name=sender.name,
-        client=_shown(sender.client),
+        client=shown(sender.client),
         address=sender.address.removeprefix("::ffff:"),
     )
 
 
-def _shown(text: str, characters_max: int = NAME_CHARACTERS_MAX) -> str:
+def shown(text: str, characters_max: int = NAME_CHARACTERS_MAX) -> str:
     """Return a text truncated, as valid Unicode, and without a token that was typed into the wrong field."""
     short = f"{text[:characters_max]}…" if len(text) > characters_max else text
     return without_tokens(short).encode(errors="replace").decode()

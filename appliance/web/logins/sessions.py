@@ -115,7 +115,7 @@ class Sessions:
 
         Return None if there is no token that may read. Its session is then closed.
         """
-        token = self._token(request)
+        token = self.token(request)
         if not token:
             return None
         try:
@@ -131,7 +131,7 @@ class Sessions:
         """
         if login := self.login(request):
             return Everyone(label_of(login)) if self.is_owner(request) else VIEWER
-        token = self._token(request)
+        token = self.token(request)
         if self.is_required and not token:
             raise Unauthenticated(TOKEN_NEEDED)
         return self._access.authorize(f"Bearer {token}")
@@ -140,7 +140,7 @@ class Sessions:
         """Return the Caller as `caller` does, but let an anonymous browser on a node without tokens only read."""
         return self.caller(request) if self.is_required or self.login(request) else VIEWER
 
-    def _token(self, request: Request) -> str:
+    def token(self, request: Request) -> str:
         """Return the token of a request. Empty if it has none."""
         if token := _bearer(request):
             return token.strip()
@@ -160,7 +160,7 @@ class Sessions:
 
     def still_allows(self, request: Request) -> bool:
         """Return whether an open stream's request may still read. This does not count towards the token's rate."""
-        return self._needs_no_token(request) or self._access.is_reader(self._token(request))
+        return self._needs_no_token(request) or self._access.is_reader(self.token(request))
 
     def is_operator(self, request: Request) -> bool:
         """Return whether the request has an operator's rights, as muting an alarm needs, and its page key.
@@ -171,7 +171,7 @@ class Sessions:
             return False
         if login := self.login(request):
             return not login.read_only
-        return not self.is_required or self._access.is_operator(self._token(request))
+        return not self.is_required or self._access.is_operator(self.token(request))
 
     def _needs_no_token(self, request: Request) -> bool:
         return self.login(request) is not None or not self.is_required

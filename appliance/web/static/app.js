@@ -27,6 +27,7 @@ const PAGES = {
   alarms: ["Alarms", () => import("./alarms/alarms.js")],
   connect: ["Connect", () => import("./connect/connect.js")],
   settings: ["Settings", () => import("./settings/settings.js")],
+  keys: ["Keys", () => import("./settings/keys.js")],
   cluster: ["Cluster", () => import("./cluster/cluster.js")],
   raft: ["Raft", () => import("./raft/raft.js")],
   login: ["Log in", async () => ({ default: LoginPage })],

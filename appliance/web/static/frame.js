@@ -77,6 +77,7 @@ export function Header({ current, onRepeat }) {
       <${Menu} id="menu">
         <nav aria-label="More pages">
           <a ...${to("connect")}>Connect</a>
+          <a ...${to("keys")}>Keys</a>
           <a ...${to("sensors")}>Sensors</a>
           <a ...${to("cluster")}>Cluster</a>
           <a ...${to("raft")}>Raft</a>

@@ -22,11 +22,13 @@ from raftberry_grpc import endpoints, errors, forks, messages
 from raftberry_grpc.checks import checked_series, checked_time, columns_of, duration_ns, typed
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.credentials import ClientCredentials
+from raftberry_grpc.discovery import DiscoveringTransport
 from raftberry_grpc.failures import NotServed, without_command_advice
+from raftberry_grpc.members import Members
 from raftberry_grpc.queries import Query, readings_of
 from raftberry_grpc.records import EPOCH, Change, Entry, Reading, Undelivered
 from raftberry_grpc.sending import Flushes, GrpcTransport, reports_to, trouble_of
-from raftberry_grpc.spool_directory import open_spool
+from raftberry_grpc.spool_directory import members_path, open_spool
 from raftberry_grpc.watches import KeyFeed, ReadingFeed, Watch
 
 Value = Union[SupportsFloat, str, None]
@@ -61,6 +63,7 @@ class Client:
     flush_interval_s: the time between two requests with readings. Each request is a write to the nodes' disks.
     timeout_s: how long a read or a change of a key keeps trying.
     ca: the cluster's CA as a file or as PEM. Needed only for an encrypted cluster without a token that names it.
+    discover: learn the members of an encrypted cluster, keep them with the spool, and try them if `nodes` fail.
     """
 
     def __init__(
@@ -74,6 +77,7 @@ class Client:
         timeout_s: float = 10.0,
         spool_bytes: int = base.SPOOL_BYTES_MAX,
         ca: str | os.PathLike[str] | bytes | None = None,
+        discover: bool = True,
     ) -> None:
         if not (0 <= flush_interval_s < math.inf and 0 < timeout_s < math.inf and spool_bytes > 0):
             raise ValueError(
@@ -85,19 +89,33 @@ class Client:
         base.fingerprint_of(token)  # raises for a token that was cut short
         ca = os.environ.get("RAFTBERRY_CA") or b"" if ca is None else ca
         credentials = ClientCredentials(token, ca if isinstance(ca, bytes) else Path(ca).read_bytes())
+        given = _endpoints_of(nodes)
+        opened = open_spool(spool, spool_bytes) if spool else None
+        self._members = None
+        if discover and all(map(credentials.is_encrypted, given)):
+            self._members = Members(
+                given, credentials.authority_id(), members_path(opened) if opened else None
+            )
+        agent = base.user_agent(len(given), keeps_members=bool(self._members and opened))
         self._template = Connection(
-            _endpoints_of(nodes), timeout_s=timeout_s, credentials=credentials, is_unattended=True
+            given, timeout_s=timeout_s, credentials=credentials, is_unattended=True, user_agent=agent
         )
+        # A short timeout is meant for reads. With it, a large batch might never get through.
+        sending = self._template.clone(
+            timeout_s=max(timeout_s, base.RESPONSE_TIMEOUT_S), members=self._members
+        )
+        self._discovery = DiscoveringTransport(sending, self._members) if self._members else None
         self._lock = threading.Lock()
-        self._idle: list[Connection] = []
+        self._idle: dict[bool, list[Connection]] = {False: [], True: []}
+        """By whether they are for local reads, which stay with the given nodes."""
+
         self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._producer_id = f"python-{secrets.token_hex(8)}"
         self._sequences = itertools.count(1)
         self._outbox = base.Outbox(
             self,
-            # A short timeout is meant for reads. With it, a large batch might never get through.
-            GrpcTransport(self._template.clone(timeout_s=max(timeout_s, base.RESPONSE_TIMEOUT_S))),
-            open_spool(spool, spool_bytes) if spool else None,
+            self._discovery or GrpcTransport(sending),
+            opened,
             reports_to(on_error),
             interval_s=flush_interval_s,
         )
@@ -205,7 +223,7 @@ class Client:
         request = messages.GET_LATEST.request(
             sensor=sensor, metric=metric, include_text=text, raw=raw, consistency=_CONSISTENCY[local]
         )
-        with self._borrowed() as connection:
+        with self._borrowed(local=local) as connection:
             responses = connection.collect(messages.GET_LATEST, request)
         return [reading for response in responses for reading in readings_of(response.readings)]
 
@@ -265,7 +283,7 @@ class Client:
         )
 
         def run() -> Generator[Any, None, None]:
-            with self._borrowed() as connection:
+            with self._borrowed(local=local) as connection:
                 for response in connection.stream(messages.QUERY, request):
                     if step and response.readings and not response.calendar:
                         raise NotServed("the node is of an earlier version, which ignores step: upgrade it")
@@ -305,13 +323,13 @@ class Client:
     def get(self, key: str, *, local: bool = False) -> Entry:
         """Return a key with its value. Raises NotFound."""
         request = messages.GET_KEY.request(key=key, consistency=_CONSISTENCY[local])
-        with self._borrowed() as connection:
+        with self._borrowed(local=local) as connection:
             return _entry_of(connection.call(messages.GET_KEY, request).key_value)
 
     def entries(self, prefix: str = "", *, local: bool = False) -> list[Entry]:
         """Return the keys that begin with `prefix`, in order."""
         request = messages.LIST_KEYS.request(prefix=prefix, consistency=_CONSISTENCY[local])
-        with self._borrowed() as connection:
+        with self._borrowed(local=local) as connection:
             responses = connection.collect(messages.LIST_KEYS, request)
         return [_entry_of(one) for response in responses for one in response.key_values]
 
@@ -328,23 +346,27 @@ class Client:
         with self._borrowed() as connection:
             return connection.call(method, request)
 
-    def _connect(self, *, may_reuse: bool = False) -> Connection:
+    def _connect(self, *, may_reuse: bool = False, local: bool = False) -> Connection:
         with self._lock:
             self._outbox.check_open()
-            connection = self._idle.pop() if may_reuse and self._idle else self._template.clone()
+            if may_reuse and self._idle[local]:
+                return self._idle[local].pop()
+            connection = self._template.clone(members=None if local else self._members)
             self._connections.add(connection)
             return connection
 
     @contextmanager
-    def _borrowed(self) -> Iterator[Connection]:
+    def _borrowed(self, *, local: bool = False) -> Iterator[Connection]:
         """Lend a connection to one call. A failover closes channels, which would break the calls of other threads."""
-        connection = self._connect(may_reuse=True)
+        connection = self._connect(may_reuse=True, local=local)
         try:
             yield connection
+            if self._discovery and not local:
+                self._discovery.ask_once(connection)
         except errors.RaftberryError as error:
             raise without_command_advice(error) from None
         finally:
-            self._idle.append(connection)
+            self._idle[local].append(connection)
 
 
 def _endpoints_of(nodes: str | Sequence[str] | None) -> list[str]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import grpc
 from google.protobuf.message import Message
@@ -26,6 +26,9 @@ from raftberry_grpc.forks import call_in_progress, note_closed, note_opened
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, reason_of
 from raftberry_grpc.refusals import Refusals
 from raftberry_grpc.rounds import Rounds
+
+if TYPE_CHECKING:
+    from raftberry_grpc.members import Members
 
 Result = TypeVar("Result")
 Request = TypeVar("Request", bound=Message)
@@ -82,12 +85,14 @@ class Connection:
         credentials: ClientCredentials = NO_CREDENTIALS,
         waits_for_node: bool = False,
         is_unattended: bool = False,
+        user_agent: str = "",
+        members: Members | None = None,
     ) -> None:
         """Store the settings, without connecting.
 
         With `waits_for_node`, calls retry for all of `timeout_s` even if nothing listens. Otherwise they fail at once.
         If it `is_unattended`, no node can keep a call from the others. A silent one gets half of `timeout_s`, and one
-        of another cluster is passed over.
+        of another cluster is passed over. The `members` are tried after the `endpoints` have failed.
         """
         assert endpoints
         self.metadata = credentials.metadata()
@@ -98,6 +103,8 @@ class Connection:
         self.timeout_s = timeout_s
         self.waits_for_node = waits_for_node
         self.is_unattended = is_unattended
+        self._user_agent = user_agent
+        self._members = members
         self.is_aborted = False
         self.preferred = endpoints[0]
         """The node that has answered last, as a message names it."""
@@ -118,7 +125,9 @@ class Connection:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def clone(self, endpoints: Sequence[str] = (), *, timeout_s: float | None = None) -> Connection:
+    def clone(
+        self, endpoints: Sequence[str] = (), *, timeout_s: float | None = None, members: Members | None = None
+    ) -> Connection:
         """Return a separate connection with the same settings, except those given. Each thread needs its own."""
         return Connection(
             endpoints or self.endpoints,
@@ -126,6 +135,8 @@ class Connection:
             credentials=self.credentials,
             waits_for_node=self.waits_for_node,
             is_unattended=self.is_unattended,
+            user_agent=self._user_agent,
+            members=members or self._members,
         )
 
     def close(self) -> None:
@@ -212,9 +223,17 @@ class Connection:
         """Yield each node's address once, for `call_at` or `stream_at`. The caller adds its errors to `refusals`."""
         # A stream has no deadline, so a node that has fallen silent would hold it until a keepalive fails.
         must_probe = is_stream and self.is_unattended
+        if self._members:
+            self._members.is_wanted = True
+            self._rounds.learn(self._members.endpoints)
+            for address, endpoint in list(self._names.items()):
+                if endpoint not in (*self.endpoints, *self._rounds.learned):
+                    del self._names[address]
+                    self.forget(address)
         offers = self._rounds.offers(
             is_ready=lambda address: address in self._channels and not must_probe,
             is_patient=lambda: refusals.is_patient,
+            is_denied=lambda: refusals.is_denied,
         )
         for endpoint, address, failure in offers:
             self._names[address] = endpoint
@@ -243,19 +262,23 @@ class Connection:
         try:
             channel = self._channels.get(address) or self.credentials.channel(
                 chosen_now(address),
-                (*_OPTIONS, connect_timeout(connect_s)),
+                (*_OPTIONS, connect_timeout(connect_s), ("grpc.primary_user_agent", self._user_agent)),
             )
         except errors.RaftberryError as error:
             error.args = (str(error).replace(address, name, 1),)
             # One machine that was set up anew must not keep a sensor from the others.
             if isinstance(error, WrongAuthority) and self.is_unattended:
                 raise failures.Unreachable(str(error)) from error
+            # Nor must whatever has a member's address by now.
+            if endpoint in self._rounds.learned and not isinstance(error, failures.Unreachable):
+                raise failures.Unreachable(str(error)) from error
             raise
         note_opened(channel)
         self._channels[address] = channel
         self._check_not_aborted()
         # With only one endpoint, a busy node gets the whole timeout.
-        details = _probe(channel, connect_s if len(self.endpoints) > 1 else max(connect_s, self.timeout_s))
+        is_only = len(self.endpoints) == 1 and endpoint not in self._rounds.learned
+        details = _probe(channel, max(connect_s, self.timeout_s) if is_only else connect_s)
         if details is not None:
             self.forget(address)
             self._check_not_aborted()
@@ -282,9 +305,16 @@ class Connection:
         else:
             self._rounds.prefer(endpoint)
 
+    def settle_at(self, address: str) -> None:
+        """End a round whose call this address has served."""
+        self.prefer(address)
+        # A probe that lingers at a dead node would count as a call in progress at a fork.
+        for other in self._rounds.connecting():
+            self.forget(other)
+
     def pass_over(self) -> None:
         """Try another node first from now on than the one that has answered last."""
-        self._rounds.pass_over(self._rounds.endpoints[0])
+        self._rounds.pass_over()
 
     def _unreachable(self, endpoint: str, details: str) -> failures.Unreachable:
         reason = reason_of(details, is_encrypted=self.credentials.is_encrypted(endpoint))
@@ -337,7 +367,7 @@ class Connection:
             refusals, began_s = Refusals(), time.monotonic()
             for address in self.round(refusals, is_stream=is_stream):
                 try:
-                    result = attempt(address, self._attempt_s(deadline))
+                    result = attempt(address, self._attempt_s(address, deadline))
                 except errors.RaftberryError as error:
                     if not refusals.add(error, is_repeatable=is_repeatable):
                         # The node raises this before deduplication, so it says nothing about the earlier attempt.
@@ -348,10 +378,7 @@ class Connection:
                         ambiguous = error
                 else:
                     self._backoff.reset()
-                    self.prefer(address)
-                    # A probe that lingers at a dead node would count as a call in progress at a fork.
-                    for other in self._rounds.connecting():
-                        self.forget(other)
+                    self.settle_at(address)
                     return result
             left_s = deadline - min(ROUND_S_MIN, self.timeout_s / 2) - time.monotonic()
             is_late = left_s <= ROUND_PAUSE_S
@@ -364,8 +391,9 @@ class Connection:
             )
             time.sleep(min(pause_s, left_s) if self.is_unattended else ROUND_PAUSE_S)
 
-    def _attempt_s(self, deadline: float) -> float:
-        if self.is_unattended and self._rounds.has_choice:
+    def _attempt_s(self, address: str, deadline: float) -> float:
+        # Learned nodes may be out of reach, so a single given one keeps all its time.
+        if self.is_unattended and (self._rounds.has_choice or self._names[address] in self._rounds.learned):
             return self.timeout_s / 2
         # Past the deadline, the remaining endpoints of the round still get a brief chance.
         return max(0.05, deadline - time.monotonic())

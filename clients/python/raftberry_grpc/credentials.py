@@ -8,6 +8,7 @@ that all nodes share, because addresses change and the CA does not.
 from __future__ import annotations
 
 import base64
+import hashlib
 from collections.abc import Sequence
 from typing import Final
 
@@ -40,6 +41,14 @@ class ClientCredentials:
     def is_encrypted(self, endpoint: str) -> bool:
         """Return whether TLS is used for an endpoint: over TCP, with a CA or a token that has its fingerprint."""
         return not endpoint.startswith(UNIX_PREFIX) and (bool(self.authority_pem) or any(self._fingerprint()))
+
+    def authority_id(self) -> str:
+        """Return a text that changes with the CA, and not with the token. Call it before the CA is fetched."""
+        return (
+            hashlib.sha256(self.authority_pem).hexdigest()
+            if self.authority_pem
+            else self._fingerprint().hex()
+        )
 
     def _channel_arguments(
         self, endpoint: str, options: Sequence[Option]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
@@ -21,6 +22,7 @@ from raftberry_grpc import upstream
 from raftberry_grpc.records import log
 
 _FORK_SAFE_VERSION: Final = (1, 80)
+_FORK_DELAY_S_MAX: Final = 0.5
 _ADVICE: Final = 'Start it by multiprocessing.get_context("spawn"), or fork before the parent makes a client'
 
 
@@ -29,17 +31,25 @@ class _Calls:
 
     def __init__(self) -> None:
         self.running: set[object] = set()
+        self.unasked: dict[object, float] = {}
+        """The calls that the program cannot know of, each with the time until which a fork waits for it."""
+
         self.is_inherited = False
         self.has_connected = self.has_ancestor_connected = False
 
+    def wait_for_unasked(self) -> None:
+        while time.monotonic() < max(self.unasked.copy().values(), default=0.0):
+            time.sleep(0.001)
+
     def note_fork(self) -> None:
+        self.unasked = {}
         self.is_inherited |= bool(self.running)
         self.has_ancestor_connected = self.has_connected
 
 
 _calls: Final = _Calls()
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_calls.note_fork)
+    os.register_at_fork(before=_calls.wait_for_unasked, after_in_child=_calls.note_fork)
 
 
 _open_channels: Final[WeakSet[grpc.Channel]] = WeakSet()
@@ -91,6 +101,17 @@ def call_in_progress() -> Iterator[None]:
         yield
     finally:
         _calls.running.discard(mark)
+
+
+@contextmanager
+def delaying_forks() -> Iterator[None]:
+    """Let a fork wait briefly for this block. A program that forks between its own calls must get a sound child."""
+    mark = object()
+    _calls.unasked[mark] = time.monotonic() + _FORK_DELAY_S_MAX
+    try:
+        yield
+    finally:
+        _calls.unasked.pop(mark, None)
 
 
 def check_process() -> None:

@@ -49,7 +49,7 @@ class Refusals:
     @property
     def may_pass(self) -> bool:
         """Whether a node has answered with trouble that may be over in the next round, such as an election."""
-        return self._has_passing_trouble and not self._is_denied
+        return self._has_passing_trouble and not self.is_denied
 
     @property
     def is_overloaded(self) -> bool:
@@ -60,10 +60,10 @@ class Refusals:
     @property
     def is_patient(self) -> bool:
         """Whether to wait for a node that has not answered within its head start."""
-        return not self._has_passing_trouble and not self._is_denied
+        return not self._has_passing_trouble and not self.is_denied
 
     @property
-    def _is_denied(self) -> bool:
+    def is_denied(self) -> bool:
         # A forbidden series is refused in each request, and the others must not wait each time for a node that is out.
         return any(isinstance(one, errors.PermissionDenied) for one in self._errors.values())
 

@@ -2,6 +2,9 @@
 
 Invariant: a node that does not answer delays the next one by a head start at most. Lookups and connections overlap, as
 in Happy Eyeballs (RFC 8305). They run in threads, because a lookup has no timeout, and takes 5 s for a Pi that is off.
+
+The *learned* endpoints come after the given ones, and all at once. They may all be out of reach, as behind a tunnel, so
+the given ones are tried again while a round waits for them.
 """
 
 from __future__ import annotations
@@ -19,6 +22,9 @@ from raftberry_grpc.failures import NodeAbsent
 
 HEAD_START_S: Final = 0.5
 """It is twice that of RFC 8305, because it includes TLS and a first call."""
+
+SILENT_S: Final = 2.0
+"""When a silent given node counts as failed. The 5 s at a program's end must suffice for a learned one."""
 
 
 class Offer(NamedTuple):
@@ -50,6 +56,7 @@ class Rounds:
         self.endpoints = deque(names)
         """In the order in which they are tried."""
 
+        self.learned: tuple[str, ...] = ()
         self._connect = connect
         self._timeout_s = timeout_s
         self._preferred: _Step | None = None
@@ -62,7 +69,13 @@ class Rounds:
 
     @property
     def has_choice(self) -> bool:
-        return len(self.endpoints) > 1 or any(len(found) > 1 for found in list(self._addresses.values()))
+        return len(self.endpoints) > 1 or len(self._addresses.get(self.endpoints[0], ())) > 1
+
+    def learn(self, names: Sequence[str]) -> None:
+        """Replace the learned endpoints."""
+        self.learned = tuple(name for name in names if name not in self.endpoints)
+        if self._preferred and self._preferred.endpoint not in (*self.endpoints, *self.learned):
+            self._preferred = None
 
     def connecting(self) -> list[str]:
         """Return the addresses whose attempts are unfinished."""
@@ -70,34 +83,43 @@ class Rounds:
 
     def prefer(self, endpoint: str, address: str = "") -> None:
         """Begin the next rounds here. An address is not looked up again until it fails."""
-        self.endpoints.rotate(-self.endpoints.index(endpoint))
+        if endpoint not in self.learned:
+            self.endpoints.rotate(-self.endpoints.index(endpoint))
         self._preferred = _Step(endpoint, address) if address else None
 
-    def pass_over(self, endpoint: str) -> None:
-        """Begin the next rounds after this endpoint, and at its next address when it is its turn again."""
-        self.prefer(endpoint)
+    def pass_over(self) -> None:
+        """Begin the next rounds after the preferred endpoint, and at its next address when it is its turn again."""
+        self._preferred = None
+        self._turns[self.endpoints[0]] += 1
         self.endpoints.rotate(-1)
-        self._turns[endpoint] += 1
 
     def abort(self) -> None:
         with suppress(futures.InvalidStateError):
             self._aborted.set_result(None)
 
-    def offers(self, is_ready: Callable[[str], bool], is_patient: Callable[[], bool]) -> Iterator[Offer]:
+    def offers(
+        self, is_ready: Callable[[str], bool], is_patient: Callable[[], bool], is_denied: Callable[[], bool]
+    ) -> Iterator[Offer]:
         """Yield each address as soon as it is connected or has failed. One that `is_ready` needs no attempt.
 
         Unless the caller `is_patient`, the round ends after the last head start. The next one takes up its attempts.
+        If its request `is_denied`, the node has not failed, and no learned one is added.
         """
         self._tasks = {step: task for step, task in self._tasks.items() if not task.future.done()}
         steps = deque(filter(None, [self._preferred, *map(_Step, self.endpoints)]))
+        learned = list(map(_Step, self.learned))
         running: list[_Task] = []
         seen: set[str] = set()
-        while (steps or running) and not self._aborted.done():
-            head_start_s = self._head_start_left_s(running)
+        failed: list[_Step] = []
+        while (steps or running or learned) and not self._aborted.done():
+            head_start_s = self._head_start_left_s(running, HEAD_START_S)
             if task := next((one for one in running if self._is_over(one)), None):
                 running.remove(task)
-                yield from self._finish(task, steps)
-            elif steps and head_start_s <= 0:
+                for offer in self._finish(task, steps):
+                    if offer.failure and task.step.address and offer.endpoint not in self.learned:
+                        failed.append(task.step)
+                    yield offer
+            elif steps and (head_start_s <= 0 or steps[0].endpoint in self.learned):
                 step = steps.popleft()
                 if step.address in seen:
                     continue
@@ -106,15 +128,27 @@ class Rounds:
                     yield Offer(*step)
                 else:
                     running.append(self._start(step))
-            elif head_start_s > 0 or is_patient():
+            elif head_start_s > 0:
                 self._wait(running, head_start_s)
-            else:
+            elif learned and is_patient() and (silent_s := self._head_start_left_s(running, SILENT_S)) > 0:
+                self._wait(running, silent_s)
+            elif learned:
+                steps.extend([] if is_denied() else learned)
+                learned = []
+            elif not is_patient():
                 return
+            elif failed and any(one.step.endpoint in self.learned for one in running):
+                self._wait(running, HEAD_START_S)
+                if not any(map(self._is_over, running)):
+                    running += map(self._start, failed)
+                    failed = []
+            else:
+                self._wait(running, 0)
 
-    def _head_start_left_s(self, running: list[_Task]) -> float:
+    def _head_start_left_s(self, running: list[_Task], head_start_s: float) -> float:
         if not running:
             return 0.0
-        return running[-1].began_s + min(HEAD_START_S, self._timeout_s / 4) - time.monotonic()
+        return running[-1].began_s + min(head_start_s, self._timeout_s / 4) - time.monotonic()
 
     def _is_over(self, task: _Task) -> bool:
         is_late = not task.step.address and time.monotonic() >= task.began_s + self._timeout_s
@@ -171,5 +205,5 @@ class Rounds:
             yield Offer(endpoint, address or endpoint, failure)
             return
         found = deque(self._addresses[endpoint])
-        found.rotate(-self._turns[endpoint])
+        found.rotate(-self._turns.get(endpoint, 0))
         steps.extendleft(_Step(endpoint, one) for one in reversed(found))

@@ -13,6 +13,7 @@ import sqlite3
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from raftberry_client import Column, SizeOf, Spool, SpoolFailed, SpoolInUse, SpoolState, count_unused
@@ -37,6 +38,13 @@ def open_spool(path: str | os.PathLike[str], bytes_max: int) -> Spool:
             if count_unused(file, with_refused=False) is not None:
                 return DirectorySpool(file, bytes_max)
     return DirectorySpool(os.path.join(whole, f"spool-{secrets.token_hex(6)}.db"), bytes_max)
+
+
+def members_path(spool: Spool) -> Path:
+    """Return the file for the addresses of the cluster's members. The clients of a directory share it."""
+    if isinstance(spool, DirectorySpool):
+        return Path(spool.path).with_name("spool.members")
+    return Path(f"{spool.path}.members")
 
 
 class DirectorySpool(Spool):

@@ -23,7 +23,7 @@ async function replace(name) {
 
 /** @param {string} member */
 async function remove(member) {
-  const warnings = await warningsOf({ remove_voter: member });
+  const warnings = await warningsOf({ remove_voter: member, is_removal: true });
   const text =
     "It can come back only as a new member, without its data. If a new SD card takes its place, use Replace instead.";
   const onConfirm = () => call("ClusterService/RemoveMember", { member });

@@ -1,4 +1,4 @@
-// Chooses the address that a device gets. It is never a name in .local, which many devices cannot find.
+// Chooses the address that a device gets. Only the SDK gets a name in .local, which many devices cannot find.
 
 /** @import { Proto } from "#api" */
 
@@ -14,9 +14,10 @@ export const isLoopback = (host) => /^(127\.|localhost$|\[?::1\]?$)/.test(host);
 /**
  * Return where a program sends, or null while the node that serves it is not heard.
  * @param {string} way
- * @param {{ nodes: Proto.NodeArrivals[], shared: Proto.GetAddressResponse, brokerNode?: string }} cluster
+ * @param {{ nodes: Proto.NodeArrivals[], shared: Proto.GetAddressResponse, brokerNode?: string,
+ *   sharedHost?: string }} cluster
  */
-export function destination(way, { nodes, shared, brokerNode }) {
+export function destination(way, { nodes, shared, brokerNode, sharedHost }) {
   const wanted = shared.holder || (way === "broker" ? brokerNode : nodes[0].node);
   const report = nodes.find((each) => each.node === wanted);
   if (!report?.ports) return null;
@@ -26,12 +27,15 @@ export function destination(way, { nodes, shared, brokerNode }) {
     address && shared.holder && !isLoopback(splitAddress(address).host)
       ? `${shared.address}:${splitAddress(address).port}`
       : address;
+  const grpc = splitAddress(ports.grpc ?? "");
+  // These outlast each node, also if no node holds the address now.
+  const lasting = isLoopback(grpc.host) ? [] : [shared.address, sharedHost].filter(Boolean);
   return {
     ...splitAddress(reached({ broker: ports.broker, grpc: ports.grpc }[way] ?? ports.web)),
     url: `${ports.web_encrypted ? "https" : "http"}://${reached(ports.web)}`,
     plainUrl: ports.devices && `http://${reached(ports.devices)}`,
     grpc: reached(ports.grpc),
-    grpcNodes: nodes.flatMap((each) => each.ports?.grpc || []),
+    grpcNodes: [...nodes.flatMap((each) => each.ports?.grpc || []), ...lasting.map((host) => `${host}:${grpc.port}`)],
     isEncrypted: ports.web_encrypted,
     node: report.node,
   };

@@ -110,12 +110,18 @@ function LoginForm({ id, program, names, onMade }) {
 
 /** @param {string} way @param {{ current: string }} certificate is fetched once, when a program needs it */
 async function askCluster(way, certificate) {
-  const [arrivals, shared, broker] = await Promise.all([
+  const [arrivals, shared, broker, dashboard] = await Promise.all([
     call("ClusterService/ListArrivals"),
     call("AddressService/GetAddress"),
     way === "broker" ? call("MqttService/GetBroker") : null,
+    way === "grpc" ? call("LoginService/GetDashboard") : null,
   ]);
-  const to = destination(way, { nodes: arrivals.nodes, shared, brokerNode: broker?.node });
+  const to = destination(way, {
+    nodes: arrivals.nodes,
+    shared,
+    brokerNode: broker?.node,
+    sharedHost: dashboard?.shared_host,
+  });
   if (way === "http" && to?.isEncrypted && !certificate.current) {
     const answer = await fetch("ca.pem");
     if (!answer.ok) throw new Error(await answer.text());

@@ -31,6 +31,38 @@ const DATABASE = "raftberry";
 
 /** @type {Record<string, Program>} */
 export const PROGRAMS = {
+  python: {
+    title: "Python, by gRPC",
+    about: "The SDK: fast sensors, and a spool for outages",
+    icon: "gauge",
+    way: "grpc",
+    rights: WRITE_ALL,
+    steps: ({ secret, grpcNodes }) => [
+      value(
+        "Install the SDK",
+        "pip install './clients/python[grpc]'",
+        "In a clone of Raftberry, and a virtual environment. Or install the Debian package python3-raftberry.",
+      ),
+      "Save this program, and run “python3 pump.py”. It sends ten readings a second until you stop it.",
+      value(
+        "pump.py",
+        [
+          "import random, time",
+          "from raftberry_grpc import Client",
+          "",
+          `NODES = [${grpcNodes.map(quoted).join(", ")}]`,
+          `TOKEN = ${quoted(secret)}`,
+          "",
+          'with Client(NODES, token=TOKEN, spool="spool/") as client:',
+          "    while True:",
+          "        bar = round(random.uniform(3.0, 3.2), 2)  # read your sensor here",
+          '        client.write("pump", {"bar": bar})',
+          "        time.sleep(0.1)",
+        ].join("\n"),
+        "With encryption, it learns of new nodes by itself. During an outage, readings wait in the directory spool.",
+      ),
+    ],
+  },
   zigbee2mqtt: {
     title: "Zigbee2MQTT",
     about: "Zigbee sensors, plugs and thermostats",
@@ -261,38 +293,6 @@ export const PROGRAMS = {
     way: "source",
   },
   wired: { title: "A wired probe", about: "DS18B20, BME280 and others, on a Pi", icon: "temperature" },
-  python: {
-    title: "Python, by gRPC",
-    about: "The SDK: fast sensors, and a spool for outages",
-    icon: "gauge",
-    way: "grpc",
-    rights: WRITE_ALL,
-    steps: ({ secret, grpcNodes }) => [
-      value(
-        "Install the SDK",
-        "pip install './clients/python[grpc]'",
-        "In a clone of Raftberry, and a virtual environment. Or install the Debian package python3-raftberry.",
-      ),
-      "Save this program, and run “python3 pump.py”. It sends ten readings a second until you stop it.",
-      value(
-        "pump.py",
-        [
-          "import random, time",
-          "from raftberry_grpc import Client",
-          "",
-          `NODES = [${grpcNodes.map(quoted).join(", ")}]`,
-          `TOKEN = ${quoted(secret)}`,
-          "",
-          'with Client(NODES, token=TOKEN, spool="spool.db") as client:',
-          "    while True:",
-          "        bar = round(random.uniform(3.0, 3.2), 2)  # read your sensor here",
-          '        client.write("pump", {"bar": bar})',
-          "        time.sleep(0.1)",
-        ].join("\n"),
-        "It names the nodes that answer now: reserve their addresses in your router. During an outage, readings wait in spool.db.",
-      ),
-    ],
-  },
   program: {
     title: "My own program",
     about: "By HTTP, from a script",

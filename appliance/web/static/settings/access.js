@@ -1,11 +1,12 @@
 // Who may use the cluster: the logins of browsers, and the tokens of programs.
 
-import { call, millisecondsOf } from "../call.js";
+import { CallError, call, millisecondsOf } from "../call.js";
 import { addToken } from "../connect/credentials.js";
+import * as format from "../format.js";
 import { loginCommand, refreshSession, session } from "../session.js";
 import { FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
-import { Field, Select, sentence } from "../ui/forms.js";
-import { Copyable } from "../ui/parts.js";
+import { Field, FieldError, Select, sentence, useForm } from "../ui/forms.js";
+import { Copyable, Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { addDisplay } from "./display.js";
 import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
@@ -16,6 +17,12 @@ const RIGHTS = [
   ["write", "write readings"],
   ["read", "read readings"],
   ["write read", "write and read readings"],
+  ["", "use no readings"],
+];
+const KEY_RIGHTS = [
+  ["", "use no keys"],
+  ["key_read", "read keys"],
+  ["key_read key_write", "read and change keys"],
 ];
 
 /** @param {string} [nano] */
@@ -37,17 +44,49 @@ function describeToken({ rights, created_unix_nano }) {
   return `${sentence(all.filter(Boolean).join("; ") || "has no rights")} Made ${day(created_unix_nano)}.${end}`;
 }
 
-async function askForToken() {
-  const values = { name: "", may: "write", rights: "*" };
-  /** @param {typeof values} typed */
-  const make = ({ name, may, rights }) =>
-    addToken(name.trim(), Object.fromEntries(may.split(" ").map((each) => [each, [rights.trim()]])));
-  const token =
-    await openDialog(html`<${FormDialog} title="Add a token" submit="Make the token" values=${values} onSubmit=${make}>
+/** @param {Proto.Token} token @param {string} knownSince */
+function describeUse({ use, created_unix_nano }, knownSince) {
+  if (!use) {
+    const isNewer = Number(created_unix_nano) >= Number(knownSince);
+    const since = isNewer ? "it was made" : format.since(millisecondsOf(knownSince));
+    return html`<span class="use unused">No use seen since ${since}.</span>`;
+  }
+  const when = (/** @type {string} */ nano) => format.since(millisecondsOf(nano));
+  return html`<span class="use">
+      Last used ${when(use.last_unix_nano)} from ${use.address}${use.client && `, by ${use.client}`}.
+    </span>
+    ${use.refusal ? html`<span class="use">Last refused ${when(use.refusal_unix_nano)}: ${use.refusal}</span>` : null}`;
+}
+
+function TokenDialog() {
+  const form = useForm({ name: "", may: "write", series: "*", mayKeys: "", keys: "*" });
+  const { name, may, series, mayKeys, keys } = form.values;
+  /** @param {string} kinds @param {string} glob */
+  const granted = (kinds, glob) => (kinds ? kinds.split(" ").map((kind) => [kind, [glob.trim()]]) : []);
+  async function make() {
+    if (!may && !mayKeys) throw new FieldError("may", "Allow it readings or keys.");
+    try {
+      return await addToken(name.trim(), Object.fromEntries([...granted(may, series), ...granted(mayKeys, keys)]));
+    } catch (failure) {
+      if (!(failure instanceof CallError && failure.field.startsWith("rights."))) throw failure;
+      throw new FieldError(failure.field.startsWith("rights.key_") ? "keys" : "series", sentence(failure.description));
+    }
+  }
+  const seriesField = html`<${Field} name="series" label="Of these series" required
+    hint="* is all of them. balcony/* is one sensor." />`;
+  const keysField = html`<${Field} name="keys" label="Of these keys" required
+    hint="* is all of them. pump/* is those that begin with pump/." />`;
+  return html`<${FormDialog} title="Add a token" submit="Make the token" form=${form} onSubmit=${make}>
     <${Field} name="name" label="Name" required />
     <${Select} name="may" label="It may" choices=${RIGHTS} />
-    <${Field} name="rights" label="Of these series" required hint="* is all of them. balcony/* is one sensor." />
-  <//>`);
+    ${may ? seriesField : null}
+    <${Select} name="mayKeys" label="Keys" choices=${KEY_RIGHTS} />
+    ${mayKeys ? keysField : null}
+  <//>`;
+}
+
+async function askForToken() {
+  const token = await openDialog(html`<${TokenDialog} />`);
   if (token)
     showOnce(
       "The new token",
@@ -56,9 +95,9 @@ async function askForToken() {
   return token;
 }
 
-/** @param {Proto.Token} token */
-const tokenRow = (token) =>
-  html`<${Item} key=${token.name} name=${token.name} about=${describeToken(token)}>
+/** @param {Proto.Token} token @param {string} knownSince */
+const tokenRow = (token, knownSince) =>
+  html`<${Item} key=${token.name} name=${token.name} about=${[describeToken(token), describeUse(token, knownSince)]}>
     <${DeleteButton} verb="Revoke" what=${token.name}
       text="Programs with this token are refused at once. Their readings stay."
       onConfirm=${() => call("AccessService/RevokeToken", { name: token.name })} />
@@ -66,11 +105,19 @@ const tokenRow = (token) =>
 
 export const TokensSection = section(
   "Tokens",
-  () => call("AccessService/ListTokens"),
-  ({ tokens }) =>
-    html`<${Items} rows=${tokens.map(tokenRow)}
-      empty="No token yet. Programs need one to write or read by HTTP and gRPC." />
-      <div class="actions"><${ChangeButton} onPress=${askForToken}>Add a token<//></div>`,
+  () => call("AccessService/ListTokens", { with_use: true }),
+  ({ tokens, use_known_since_unix_nano: since, silent_peers }) => {
+    const unused = tokens.filter((token) => !token.use);
+    const rows = [...unused, ...tokens.filter((token) => token.use)].map((token) => tokenRow(token, since));
+    const missing = `The uses at ${format.list(silent_peers)} are missing: down, or of an earlier version.`;
+    const caveats = html`<p class="hint">
+        Unused ones come first. The nodes know all uses since ${format.since(millisecondsOf(since))}, when one last started.
+      </p>
+      ${silent_peers.length > 0 && html`<${Warning}><p>${missing}</p><//>`}`;
+    return html`${rows.length > 0 && caveats}
+      <${Items} rows=${rows} empty="No token yet. Programs need one to write or read by HTTP and gRPC." />
+      <div class="actions"><${ChangeButton} onPress=${askForToken}>Add a token<//></div>`;
+  },
 );
 
 /** @param {Proto.Login} login @param {string} use */

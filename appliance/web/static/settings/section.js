@@ -37,7 +37,7 @@ export const section = (title, ask, show) =>
 export const Items = ({ rows, empty }) =>
   rows.length ? html`<ul class="items">${rows}</ul>` : html`<p class="hint">${empty}</p>`;
 
-/** @param {{ name: string, about: string, children: Children }} props `children` are its buttons */
+/** @param {{ name: string, about: Children, children: Children }} props `children` are its buttons */
 export const Item = ({ name, about, children }) =>
   html`<li><div><strong>${breakable(name)}</strong><p class="hint">${about}</p></div>${children}</li>`;
 

@@ -1,4 +1,4 @@
-// Settings: what an owner sets once, and the ways to Connect, Cluster and Raft.
+// Settings: what an owner sets once, and the ways to Connect, Keys, Cluster and Raft.
 
 import { isOwner } from "../session.js";
 import { Card, OwnerNotice } from "../ui/parts.js";
@@ -29,6 +29,7 @@ const ConnectCard = () =>
   html`<${Card} title="Devices and programs">
     <ul class="items">
       <li><a href="#/connect"><strong>Connect</strong><span class="hint">Add one, and see what arrives</span></a></li>
+      <li><a href="#/keys"><strong>Keys</strong><span class="hint">The settings that your programs follow</span></a></li>
     </ul>
   <//>`;
 

@@ -1,0 +1,45 @@
+"""Records gRPC calls in the node's usage: after their end, so that no answer waits for it. Loop thread."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from grpc import StatusCode
+
+from appliance.api.access import AUTHORIZATION_KEY
+from appliance.api.calls import Context
+from appliance.api.write.arrivals import host_of
+from appliance.node.standby import AnyNode
+from appliance.rpc.methods import LIST_ENDPOINTS, METHODS, Token
+
+_OF_SENSORS: Final = frozenset(
+    one.path
+    for one in METHODS
+    if one.token is Token.ANY and one.name.startswith(("ReadingService", "KeyValueService"))
+)
+REFUSALS: Final = (
+    StatusCode.UNAUTHENTICATED,
+    StatusCode.PERMISSION_DENIED,
+    StatusCode.RESOURCE_EXHAUSTED,
+    StatusCode.INVALID_ARGUMENT,
+    StatusCode.FAILED_PRECONDITION,
+)
+"""An election or a missing key says nothing about a program or its token."""
+
+
+def note_call(node: AnyNode, call: Context) -> None:
+    """Record a call that has ended, or is still open."""
+    address = host_of(call.peer())
+    if not address:
+        # The local socket asks for no token.
+        return
+    metadata = dict(call.invocation_metadata())
+    agent = str(metadata.get("user-agent", ""))
+    token = node.usage.note_token(str(metadata.get(AUTHORIZATION_KEY, "")), address, agent)
+    code = call.code()
+    if code in REFUSALS:
+        node.usage.note_refusal(token, call.details())
+    elif call.method in _OF_SENSORS:
+        node.usage.note_sensor(token, address, agent)
+    elif call.method == LIST_ENDPOINTS.path and code is StatusCode.OK:
+        node.usage.note_sensor(token, address, agent, members_told=len(node.state.configuration.members))

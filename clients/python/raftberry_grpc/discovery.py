@@ -1,0 +1,88 @@
+"""Keeps a client's list of members up to date.
+
+It polls, on the connection that sends the readings. A stream would always be a call in progress, during which an old
+gRPC cannot fork. A connection of its own would halve the number of sensors that a node takes.
+"""
+
+from __future__ import annotations
+
+import random
+import threading
+from typing import Final
+
+from raftberry_client import Column
+from raftberry_grpc import errors, failures, forks
+from raftberry_grpc.connection import SLOW_CONNECT_TIMEOUT_S, Connection
+from raftberry_grpc.members import Members
+from raftberry_grpc.messages import LIST_ENDPOINTS
+from raftberry_grpc.refusals import Refusals
+from raftberry_grpc.sending import GrpcTransport
+
+POLL_S: Final = 5.0
+REFUSED_POLL_S: Final = 60.0
+"""The interval while the token is revoked, or the node is of 0.6.0."""
+
+
+class DiscoveringTransport(GrpcTransport):
+    """Sends readings, and asks for the members between them."""
+
+    def __init__(self, connection: Connection, members: Members) -> None:
+        super().__init__(connection)
+        self._members = members
+        self._using_connection = threading.Lock()
+        self._asking = threading.Lock()
+        self._closed = threading.Event()
+        self._has_asked = False
+        self._poll_s = POLL_S
+        threading.Thread(target=self._poll, name="raftberry-members", daemon=True).start()
+
+    def send(self, request: list[Column]) -> None:
+        with self._using_connection:
+            super().send(request)
+            self.ask_once(self._connection)
+
+    def close(self) -> None:
+        self._closed.set()
+        super().close()
+
+    def ask_once(self, connection: Connection) -> None:
+        """Get the first list, on a connection that has just worked. A cron job ends before the first poll."""
+        if not self._has_asked:
+            self._has_asked = True
+            self._ask(connection)
+
+    def _poll(self) -> None:
+        # After a power cut, all sensors start together.
+        while not self._closed.wait(self._poll_s * random.uniform(0.8, 1.0)):
+            if self._members.is_wanted:
+                with self._using_connection, forks.delaying_forks():
+                    self._ask(self._connection)
+
+    def _ask(self, connection: Connection) -> None:
+        if not self._asking.acquire(blocking=False):
+            return
+        try:
+            self._members.replace(_fetch(connection))
+            self._poll_s = POLL_S
+        except errors.RaftberryError as error:
+            # The program's own calls report what is wrong.
+            self._poll_s = REFUSED_POLL_S if isinstance(error, failures.NotServed) else POLL_S
+        finally:
+            self._asking.release()
+
+
+def _fetch(connection: Connection) -> list[str]:
+    """Return the list of the first node that has one. It takes a single round, because readings may be waiting."""
+    refusals = Refusals()
+    for address in connection.round(refusals):
+        try:
+            response = connection.call_at(
+                address, LIST_ENDPOINTS, LIST_ENDPOINTS.request(), timeout_s=SLOW_CONNECT_TIMEOUT_S
+            )
+        except errors.RaftberryError as error:
+            if not refusals.add(error) or refusals.is_final:
+                raise
+        else:
+            connection.settle_at(address)
+            return list(response.endpoints)
+    raise refusals.most_informative()
