@@ -7,6 +7,8 @@ import re
 import shlex
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -70,14 +72,21 @@ def disk_returns_after_the_node_has_stopped(pi: Machine) -> None:
     pi.plug("data")
 
 
-def disk_returns_while_the_node_stops(pi: Machine) -> None:
+@contextmanager
+def held_in(pi: Machine, step: str) -> Iterator[None]:
+    """Keep the service from passing a step of its start or stop while the body runs."""
     held = "/run/systemd/system/raftberry.service.d/held.conf"
-    setting = f"[Service]\nExecStopPost=+sh -c 'while [ -e {held} ]; do sleep 1; done'"
+    setting = f"[Service]\n{step}=+sh -c 'while [ -e {held} ]; do sleep 1; done'"
     pi.sh(f"mkdir -p $(dirname {held}); echo {shlex.quote(setting)} > {held}; systemctl daemon-reload")
-    pi.unplug("data")
-    pi.plug("data")
-    assert pi.sh("systemctl is-active raftberry", status=3) == "deactivating"
+    yield
     pi.sh(f"rm {held}")
+
+
+def disk_returns_while_the_node_stops(pi: Machine) -> None:
+    with held_in(pi, "ExecStopPost"):
+        pi.unplug("data")
+        pi.plug("data")
+        assert pi.sh("systemctl is-active raftberry", status=3) == "deactivating"
 
 
 def disk_returns_while_a_shell_holds_its_old_mount(pi: Machine) -> None:
@@ -96,6 +105,11 @@ def cable_is_loose(pi: Machine) -> None:
 
 def owner_keeps_the_node_stopped(pi: Machine) -> None:
     pi.sh("systemctl stop raftberry; udevadm trigger --subsystem-match=block; systemctl daemon-reload")
+    check_stays_off(pi)
+    with held_in(pi, "ExecStartPre"):
+        pi.sh("systemctl --no-block start raftberry")
+        pi.wait_until('[ "$(systemctl is-active raftberry)" = activating ]')
+        pi.sh("systemctl stop raftberry")
     check_stays_off(pi)
     pi.sh("systemctl disable --now raftberry")
     pi.unplug("data")
