@@ -42,7 +42,8 @@ _KEY_EVENT_KINDS: Final = {
     KeyEventKind.EXPIRE: key_value_pb2.KeyValueEvent.KIND_EXPIRE,
 }
 
-_ROLES: Final = {role: f"ROLE_{role.name}" for role in Role}
+_ROLES: Final = {role: f"ROLE_{role.name}" for role in Role} | {Role.STARTING: "ROLE_JOINING"}
+"""Released commands fail on a role that they do not know. Its problem tells a starting node from a joining one."""
 
 _STATUS_SCALARS: Final = tuple(
     descriptor.name

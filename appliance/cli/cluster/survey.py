@@ -47,7 +47,6 @@ NON_PARTICIPATING_ROLES: Final = (
     cluster_pb2.ROLE_FOUNDING,
     cluster_pb2.ROLE_JOINING,
     cluster_pb2.ROLE_REMOVED,
-    cluster_pb2.ROLE_STARTING,
     cluster_pb2.ROLE_QUARANTINED,
 )
 
@@ -268,9 +267,11 @@ def copy_line(peers: Sequence[cluster_pb2.Peer]) -> str:
     )
 
 
-def role_name(role: cluster_pb2.Role) -> str:
-    """Return the name of a role, such as `leader`."""
-    return cluster_pb2.Role.Name(role).removeprefix("ROLE_").lower()
+def role_name(status: cluster_pb2.GetStatusResponse) -> str:
+    """Return the name of a node's role, such as `leader`."""
+    if any(problem.code == "starting" for problem in status.problems):
+        return "starting"
+    return cluster_pb2.Role.Name(status.role).removeprefix("ROLE_").lower()
 
 
 def room_until(status: cluster_pb2.GetStatusResponse, now_s: float) -> str:
@@ -285,7 +286,7 @@ def room_until(status: cluster_pb2.GetStatusResponse, now_s: float) -> str:
 def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, last_index: int) -> Row:
     return {
         "name": status.name,
-        "role": role_name(status.role),
+        "role": role_name(status),
         "term": status.term,
         "leader": status.leader,
         "applied_index": status.applied_index,
