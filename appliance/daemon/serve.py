@@ -37,7 +37,7 @@ from appliance.daemon.card_wear import counting_wear
 from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
 from appliance.daemon.dashboard_link import own_url
 from appliance.daemon.data_files.maps import map_sizes, needs_larger_maps, remapping_listener
-from appliance.daemon.data_files.start_check import check_files, is_check_long
+from appliance.daemon.data_files.start_check import check_files, is_check_long, scrub_older_data
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
 from appliance.daemon.founding.preparing import check_configuration_read, give_up_if_expendable, take_secret
@@ -328,8 +328,8 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
             raise DataDirectoryRefused(serving.directory.quarantine_reason)
         if not await _join_cluster(lifecycle, serving):
             return
-        follows_crash = is_check_long(serving.directory)
-        if follows_crash and not await check_files(lifecycle, serving):
+        has_long_check = is_check_long(serving.directory)
+        if has_long_check and not await check_files(lifecycle, serving):
             return
         with more_time(lifecycle.notifier, "recovering journal and store"):
             if lifecycle.check_old_log(serving.directory):
@@ -358,8 +358,8 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
         status = standby_status(lifecycle, Role.QUARANTINED, reason)
         await stand_by(lifecycle, serving.config, status)
         return
-    if follows_crash:
-        parts.core.scrub.follow_crash()
+    if has_long_check:
+        scrub_older_data(parts.core, serving.directory)
     await _serve_node(lifecycle, serving, parts)
 
 

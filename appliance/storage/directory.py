@@ -221,6 +221,11 @@ class DataDirectory:
         if self._journal is not None and self._store is not None and not self._is_as_found:
             lock.note_checked()
 
+    def note_scrubbed(self) -> None:
+        """Record that a scrub has ended, so no bad sector has caused the earlier crashes. Committer's thread."""
+        assert self._lock is not None, "the data directory is closed"
+        self._lock.forget_crashes()
+
     def has_large_file(self) -> bool:
         """Return whether journal or store is too large to be read whole at each start."""
         return any(is_large(file.stat().st_size) for file in self._path.glob(f"*/{DATA_FILE}"))

@@ -136,12 +136,17 @@ def check_data_file(directory: Path, check: FileCheck | None = None, *, is_store
         if not (is_suspect or is_short or reads_all):
             return
         recent = RecentRecords(meta.transaction) if is_store and is_suspect else None
+        skipped_count = 0
+        if not (is_store or is_short or reads_all):
+            # A long log of small entries is nearly all leaves, and only its last ones were written lately.
+            skipped_count = max(meta.main.leaf_pages - RECENT_BYTES // meta.page_bytes, 0)
         check.total_bytes += _bytes_to_read(meta, reads_all=reads_all, reads_recent=recent is not None)
+        check.total_bytes -= skipped_count * meta.page_bytes
         walk = TreeWalk(file.fileno(), meta, where=where, count_read=check.count_read)
         walk.check_free_list()
-        _check_records(walk, recent, reads_all=reads_all)
+        _check_records(walk, recent, reads_all=reads_all, skipped_count=skipped_count)
         # Both trees are complete, so such pages cost space and no record.
-        if leaked_count := walk.leaked_page_count():
+        if not skipped_count and (leaked_count := walk.leaked_page_count()):
             log.warning("%s has pages that are neither used nor free count=%d", where, leaked_count)
 
 
@@ -153,7 +158,9 @@ def _bytes_to_read(meta: MetaPage, *, reads_all: bool, reads_recent: bool) -> in
     return (tree_pages + meta.free.overflow_pages) * meta.page_bytes + values_bytes
 
 
-def _check_records(walk: TreeWalk, recent: RecentRecords | None, *, reads_all: bool) -> None:
+def _check_records(
+    walk: TreeWalk, recent: RecentRecords | None, *, reads_all: bool, skipped_count: int
+) -> None:
     """Walk the tree of records, and read all large values or the recent ones. `recent` verifies each that is read."""
     batch: list[LargeValue] = []
 
@@ -163,7 +170,7 @@ def _check_records(walk: TreeWalk, recent: RecentRecords | None, *, reads_all: b
                 recent.verify(key, record)
         batch.clear()
 
-    for leaf in walk.leaves():
+    for leaf in walk.leaves(skipped_count=skipped_count):
         if recent is not None:
             _verify_leaf(walk, leaf, recent)
         if reads_all:

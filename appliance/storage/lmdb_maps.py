@@ -30,7 +30,7 @@ def map_size_bytes(*, wanted_bytes: int, file_bytes: int) -> int:
     return size_bytes - size_bytes % _ALIGNMENT_BYTES
 
 
-def is_nearly_full(*, map_bytes: int, file_bytes: int) -> bool:
+def is_map_nearly_full(*, map_bytes: int, file_bytes: int) -> bool:
     """Return whether less than half of the headroom is left, so that the file should be opened anew."""
     return map_bytes - file_bytes < file_bytes // (2 * HEADROOM_PART)
 

@@ -38,7 +38,7 @@ from appliance.storage.lmdb_environment import (
     write_transaction,
 )
 from appliance.storage.lmdb_files import DATA_FILE, CheckDepth, FileCheck, check_data_file
-from appliance.storage.lmdb_maps import is_nearly_full
+from appliance.storage.lmdb_maps import is_map_nearly_full
 from appliance.storage.lmdb_prefetch import Prefetcher
 from appliance.storage.recent_commits import Manifest
 from appliance.storage.records import REBUILD_HINT, decode_record, sound_payload
@@ -182,7 +182,7 @@ class LmdbStore:
 
     def is_map_nearly_full(self) -> bool:
         """Return whether the store should be opened anew, with a larger map. Any thread."""
-        return is_nearly_full(map_bytes=self._map_bytes, file_bytes=self.pages().file_bytes)
+        return is_map_nearly_full(map_bytes=self._map_bytes, file_bytes=self.pages().file_bytes)
 
     def close(self) -> None:
         """Drop the reference to the environment. It closes when all open readers are closed too."""
@@ -351,7 +351,7 @@ class LmdbInstaller:
         environment = self._opened()
         # Pages may be half empty, and a transaction's last record may be as large as all before it.
         next_bytes = allocated_bytes(environment) + 4 * INSTALL_TRANSACTION_BYTES
-        if is_nearly_full(map_bytes=map_bytes_of(environment), file_bytes=next_bytes):
+        if is_map_nearly_full(map_bytes=map_bytes_of(environment), file_bytes=next_bytes):
             self._environment = reopen_environment(environment, map_bytes=2 * next_bytes)
         return self._opened()
 

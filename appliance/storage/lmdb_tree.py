@@ -71,6 +71,7 @@ class TreeWalk:
         self._page_bytes = meta.page_bytes
         self._where = where
         self._count_read = count_read
+        self._leaves_to_skip = 0
         self._file_pages = os.fstat(descriptor).st_size // meta.page_bytes
         if not 1 <= meta.last_page < self._file_pages + UNWRITTEN_PAGES_MAX:
             raise self._damage(f"its last page is {meta.last_page}, and it holds {self._file_pages}")
@@ -93,20 +94,24 @@ class TreeWalk:
                 self._claim_free(value.key, numbers)
         self._compare_counts(self._meta.free, found)
 
-    def leaves(self) -> Iterator[Leaf]:
+    def leaves(self, *, skipped_count: int = 0) -> Iterator[Leaf]:
         """Check the tree of records, and yield its leaves in key order. It reads no large value.
 
         Such a value must have just the pages that it needs. So a writer that puts a key twice in one transaction
         deletes it in between.
+
+        skipped_count: about so many of the first leaves are not read. The tree's counts cannot be compared then.
         """
         found: Counter[str] = Counter()
+        self._leaves_to_skip = skipped_count
         for leaf in self._leaves_of(self._meta.main, found):
             for value in leaf.large:
                 page_count = value_page_count(value.size_bytes, self._page_bytes)
                 self._claim_used(value.page, page_count)
                 found["overflow_pages"] += page_count
             yield leaf
-        self._compare_counts(self._meta.main, found)
+        if not skipped_count:
+            self._compare_counts(self._meta.main, found)
 
     def read_values(self, values: Sequence[LargeValue]) -> Iterator[tuple[bytes, bytes]]:
         """Yield key and content of large values from `leaves`, in the order of the file."""
@@ -131,6 +136,10 @@ class TreeWalk:
         """Yield the leaves below sibling pages. The keys of numbers[i] lie in [bounds[i], bounds[i + 1])."""
         for number in numbers:
             self._claim_used(number, 1)
+        if height == 1:
+            self._leaves_to_skip -= len(numbers)
+            if self._leaves_to_skip >= 0:
+                return
         ascending = sorted(numbers)
         pages = dict(zip(ascending, self._read_extents([(number, 1) for number in ascending]), strict=True))
         for number, (low, high) in zip(numbers, pairwise(bounds), strict=True):

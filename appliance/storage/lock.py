@@ -71,6 +71,10 @@ class DirectoryLock:
             self.begin_use()
         self.clear()
 
+    def forget_crashes(self) -> None:
+        """Let the next crash count as the first. The files are in use, and were checked."""
+        self._write(_Marker(CheckDepth.RECENT, 1))
+
     def clear(self) -> None:
         """Let `release` leave the sign of a clean end."""
         self._marker = _CLEAN

@@ -11,7 +11,7 @@ import pytest
 from appliance.storage.store import TABLE_BYTES
 from raftberry.v1 import cluster_pb2
 from tests.process.support.client import key_of, put, write
-from tests.process.support.nodes import READY_TIMEOUT_S, Node, Program
+from tests.process.support.nodes import READY_TIMEOUT_S, Node, Program, wait_for
 
 
 @pytest.fixture
@@ -42,7 +42,8 @@ def test_status_and_systemd_show_the_check_which_a_stop_ends_and_the_next_start_
         while not ("EXTEND_TIMEOUT_USEC" in notice and "store.1/data.mdb is" in notice):
             notice = systemd.recv(4_096).decode()
             assert "READY=1" not in notice
-    killed.wait_role(cluster_pb2.ROLE_STARTING)
+    killed.wait_role(cluster_pb2.ROLE_JOINING)
+    assert [row["role"] for row in killed.rows("status", status=None)] == ["starting"]
     said = killed.command("status", status=None)
     assert said.returncode != 0
     assert "% done" in said.stdout + said.stderr
@@ -66,3 +67,12 @@ def test_a_repeated_crash_checks_the_older_records_too(killed):
     killed.wait_role(cluster_pb2.ROLE_QUARANTINED)
     assert "checking all its data" in killed.log
     assert "checksum" in killed.problems()
+
+
+def test_a_crash_after_the_scrub_is_no_repeated_one(killed):
+    killed.settings["RAFTBERRY_STORAGE__SCRUB_INTERVAL"] = "7d"
+    killed.serve()
+    wait_for("the scrub", lambda: "crashes=1" in (killed.data / "LOCK").read_text())
+    killed.kill()
+    killed.serve()
+    assert "checking all its data" not in killed.log

@@ -13,9 +13,11 @@ from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.limits import KIB, PAGE_BYTES
 from appliance.model import Position
 from appliance.storage import lmdb_files, lock, recent_commits
+from appliance.storage.batch import Append
 from appliance.storage.directory import DataDirectory, kept_from_others
 from appliance.storage.lmdb_environment import create_environment
 from appliance.storage.lmdb_files import CheckCancelled, CheckDepth, FileCheck, check_data_file
+from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_layout import value_page_count
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.lmdb_tree import TreeWalk
@@ -235,6 +237,21 @@ def test_a_file_with_a_changed_byte_is_refused_or_reads_as_before(tmp_path, file
         overwrite(file, offset, sound[offset : offset + 1])
 
 
+@pytest.mark.usefixtures("large")
+def test_a_long_log_of_small_entries_is_checked_only_at_its_end(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(lmdb_files, "RECENT_BYTES", 100 * KIB)
+    with closing(LmdbJournal.create(tmp_path / "journal")) as journal:
+        journal.commit([Append(tuple((b"%0900d" % index, index, 1) for index in range(2, 4_000)))])
+    file = tmp_path / "journal/data.mdb"
+    check_data_file(file.parent, progress := FileCheck(RECENT))
+    assert (progress.read_bytes < file.stat().st_size / 3, caplog.text) == (True, "")
+    for index, depth in ((100, FULL), (3_950, RECENT)):
+        overwrite(file, file.read_bytes().index(b"%0900d" % index) // PAGE_BYTES * PAGE_BYTES, bytes(16))
+        check_data_file(file.parent, FileCheck(CheckDepth(depth - 1)))
+        with pytest.raises(CorruptData, match="wrong header"):
+            check_data_file(file.parent, FileCheck(depth))
+
+
 def open_directory(data):
     return DataDirectory.open(data, name="a", machine_id="m", founders=["a"], draw_member_id=lambda: 1)
 
@@ -251,6 +268,8 @@ def open_directory(data):
         ("crash crash boot", RECENT),
         ("crash run crash", RECENT),
         ("crash stop-in-check stop-in-check", RECENT),
+        ("crash crash-after-scrub", RECENT),
+        ("crash-after-scrub crash", FULL),
         ("crash crash", FULL),
         ("crash command crash", FULL),
         ("crash crash crash", FULL),
@@ -285,6 +304,8 @@ def test_only_a_repeated_crash_or_one_of_an_earlier_release_needs_the_full_check
                 directory.check.is_cancelled = event.endswith("in-check")
                 with suppress(CheckCancelled):
                     assert directory.store
+                if event.endswith("after-scrub"):
+                    directory.note_scrubbed()
                 while_running = file.read_bytes()
             if event.startswith("crash"):
                 file.write_bytes(while_running)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from appliance.consensus import ConsensusEvent
 from appliance.daemon.assembly import Serving
 from appliance.daemon.background import background_task
 from appliance.daemon.lifecycle import Lifecycle
@@ -20,8 +21,10 @@ from appliance.host.notify import Notifier
 from appliance.host.start_timeout import EXTENSION_US
 from appliance.limits import MIB
 from appliance.model import Role
+from appliance.node.core import NodeCore
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import CheckCancelled, CheckDepth, FileCheck
+from appliance.storage.wear import WRITTEN
 
 log = logging.getLogger(__name__)
 
@@ -59,6 +62,17 @@ async def check_files(lifecycle: Lifecycle, serving: Serving) -> bool:
     return bool(is_checked)
 
 
+def scrub_older_data(core: NodeCore, directory: DataDirectory) -> None:
+    """Have the scrub verify what the check has left out. After that, another crash is no repeated one."""
+
+    def on_event(event: ConsensusEvent) -> None:
+        if event.kind == "scrubbed":
+            core.workers.write("identity", directory.note_scrubbed, lambda _: None)
+
+    core.events.listeners.append(on_event)
+    core.scrub.follow_crash()
+
+
 async def _open_files(directory: DataDirectory) -> bool:
     opening = asyncio.create_task(asyncio.to_thread(lambda: (directory.journal, directory.store)))
     try:
@@ -74,12 +88,17 @@ async def _open_files(directory: DataDirectory) -> bool:
 
 async def _report(notifier: Notifier, reason: str, check: FileCheck) -> None:
     """Report the progress. Only progress extends systemd's timeout, so that it ends a check whose disk hangs."""
-    reported = (check.file, check.read_bytes)
+
+    def work_done() -> tuple[str, int, int]:
+        # Opening the journal may also copy it, to shrink its file.
+        return check.file, check.read_bytes, WRITTEN.total_bytes
+
+    reported = work_done()
     logged_s = time.monotonic()
     while True:
         await asyncio.sleep(REPORT_PERIOD_S)
-        if (check.file, check.read_bytes) != reported:
-            reported = (check.file, check.read_bytes)
+        if work_done() != reported:
+            reported = work_done()
             notifier.extend(EXTENSION_US, f"{reason}; {_progress_text(check)}")
         if time.monotonic() - logged_s >= LOG_PERIOD_S:
             logged_s = time.monotonic()

@@ -9,12 +9,14 @@ import os
 import time
 
 from appliance.__main__ import main as run_command
+from appliance.node.integrity import scrub
 from appliance.storage import lmdb_files, recent_commits
 
 
 def main() -> None:
     lmdb_files.WALK_BYTES_MAX = 0
     recent_commits.RECENT_BYTES = 0
+    scrub.AFTER_CRASH_DELAY_NS = 0
     count_read = lmdb_files.FileCheck.count_read
 
     def count_slowly(check: lmdb_files.FileCheck, size_bytes: int) -> None:
