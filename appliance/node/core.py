@@ -50,13 +50,13 @@ from appliance.node.pipeline import CommitPipeline
 from appliance.node.reads.barriers import BarrierDone, Barriers
 from appliance.node.retention.keeper import RetentionKeeper
 from appliance.node.retention.key_expiry import KeyExpiry
-from appliance.node.retention.relief import Relief
+from appliance.node.retention.reclaim import EagerReclaim
 from appliance.node.scheduler import Event, Priority, Scheduler
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.snapshots.receiver import SnapshotReceiver
 from appliance.node.snapshots.responses import SnapshotResponses
 from appliance.node.snapshots.sender import SnapshotSender
-from appliance.node.space.outlook import Outlook
+from appliance.node.space.forecast import SpaceForecast
 from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.node.workers import Workers
 from appliance.node.writes.group_commit import GroupCommit
@@ -193,9 +193,9 @@ class NodeCore:
         )
         self.scrub: Scrub = Scrub(self, me.member_id, journal, self.housekeeping.checkpoints.backfill.rebuild)
         self.key_expiry = KeyExpiry(self, self.housekeeping.checkpoints)
-        relief = Relief(self, self.housekeeping)
-        self.retention: RetentionKeeper = RetentionKeeper(self, self.housekeeping.space, relief)
-        self.outlook = Outlook(self, self.housekeeping.space, self.housekeeping.growth, relief)
+        reclaim = EagerReclaim(self, self.housekeeping)
+        self.retention: RetentionKeeper = RetentionKeeper(self, self.housekeeping.space, reclaim)
+        self.space_forecast = SpaceForecast(self, self.housekeeping.space, self.housekeeping.growth, reclaim)
         self.handover = Handover(self, self.housekeeping)
         self.levels = Levels(self, state_options.feature_level_max)
         self.changes = Changes(self, self.handover.begin, self.levels, first_number=first_request_number)

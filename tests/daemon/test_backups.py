@@ -19,7 +19,7 @@ import pytest
 from appliance.daemon.backups import folder as backup_folder
 from appliance.daemon.backups.folder import BackupFile, BackupFolder, folder_trouble
 from appliance.daemon.backups.runner import Backups
-from appliance.daemon.backups.size import is_near
+from appliance.daemon.backups.size import will_exceed_soon
 from appliance.host.filesystem import FAT_ADVICE, file_bytes_max
 from appliance.host.whole_file import whole_file
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
@@ -546,7 +546,7 @@ async def test_a_share_that_refuses_the_size_is_tried_daily_or_when_the_store_ha
 )
 def test_the_largest_file_is_near_at_three_quarters_or_two_weeks_ahead(store_bytes, daily_sizes, is_warned):
     files = [BackupFile(Path(), size, 0, 1, NOW_NS - age * DAY_NS, 0) for age, size in enumerate(daily_sizes)]
-    assert is_near(4_000, store_bytes, files) is is_warned
+    assert will_exceed_soon(4_000, store_bytes, files) is is_warned
 
 
 async def test_a_large_backup_is_synced_in_parts(home, monkeypatch):

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from appliance.daemon.backups.folder import STALL_S_MAX, BackupFolder
-from appliance.daemon.backups.size import TooLarge, is_near
+from appliance.daemon.backups.size import TooLarge, will_exceed_soon
 from appliance.errors import NoLeader, RaftberryError
 from appliance.host.filesystem import FAT_ADVICE
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
@@ -133,7 +133,7 @@ class Backups:
             await self._mark_lost_history()
             self._newest_ns = await self.folder.newest_ns(self._clock.wall_ns())
             limit_bytes = self.folder.disk.file_bytes_max
-            self._is_near_file_limit = limit_bytes is not None and is_near(
+            self._is_near_file_limit = limit_bytes is not None and will_exceed_soon(
                 limit_bytes, self._store_bytes(), self.folder.past(self._clock.wall_ns())
             )
             if not self._is_fresh(self._newest_ns) and not await self._take_if_it_fits():

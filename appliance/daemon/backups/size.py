@@ -29,7 +29,7 @@ class TooLarge(NamedTuple):
         return disk == self.disk and not has_shrunk and 0 <= now_unix_nano - self.time_unix_nano < DAY_NS
 
 
-def is_near(limit_bytes: int, store_bytes: int, backups: Sequence[BackupFile]) -> bool:
+def will_exceed_soon(limit_bytes: int, store_bytes: int, backups: Sequence[BackupFile]) -> bool:
     """Return whether backups will soon pass a limit, by the store's size or by their growth. backups: newest first."""
     if store_bytes >= limit_bytes * WARN_AT_SHARE:
         return True

@@ -24,7 +24,7 @@ from appliance.node.parts import NodeParts
 from appliance.node.retention.eviction import Eviction
 from appliance.node.retention.increases import has_increases
 from appliance.node.retention.lag import retention_now_ns
-from appliance.node.retention.relief import Relief
+from appliance.node.retention.reclaim import EagerReclaim
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.node.retention.roll_ups import (
     Comparison,
@@ -39,7 +39,7 @@ from appliance.node.retention.zone_rules import amended
 from appliance.node.scheduler import SLACK_NS, Event
 from appliance.node.space.quota import Space
 from appliance.state import Applied
-from appliance.state.retention.policies import STEPS, Policy, drop_readings, mark_roll_ups
+from appliance.state.retention.policies import DROP_STEPS, Policy, drop_readings, mark_roll_ups
 from appliance.state.retention.zones import set_zone
 from appliance.times.text import format_time
 from appliance.tsdb.compaction.oldest_readings import Drop
@@ -71,9 +71,9 @@ class RetentionKeeper:
     Their space is freed after the next checkpoint (tsdb/compaction/reclaim.py).
     """
 
-    def __init__(self, node: NodeParts, space: Space, relief: Relief) -> None:
+    def __init__(self, node: NodeParts, space: Space, reclaim: EagerReclaim) -> None:
         self._node = node
-        self._relief = relief
+        self._reclaim = reclaim
         self._next_search_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
         self._search_keys: Iterator[SeriesKey] | None = None
         """The series that the running search has yet to examine. None between searches."""
@@ -246,7 +246,7 @@ class RetentionKeeper:
     def _queue_drop(self, series: Series, policy: Policy, keep_ns: int, now: int) -> None:
         """Queue the drop of a series' readings that are too old, as far as roll-ups and alarms allow it."""
         state = self._node.state
-        step_ns = max(keep_ns // STEPS, 1)
+        step_ns = max(keep_ns // DROP_STEPS, 1)
         before = (now - keep_ns) // step_ns * step_ns
         if not keep_ns or series.first_time >= before:
             return
@@ -297,8 +297,8 @@ class RetentionKeeper:
         return before != rules
 
     def applied(self, applied: Applied) -> None:
-        """Search at once if the entry begins a relief. If it is this leader's proposal, record refused roll-ups."""
-        if self._relief.applied(applied):
+        """Search at once if an eager reclaim begins. If the entry is this leader's proposal, record refused roll-ups."""
+        if self._reclaim.applied(applied):
             self._next_search_ns = self._node.clock.monotonic_ns()
             self._job.wake()
         if applied.index != self._proposed_at or self._roll_up is None or applied.command is None:
@@ -334,7 +334,7 @@ class RetentionKeeper:
             self._roll_up = None
             self._eviction.paused_until_ns = 0  # readings that were rolled up may be dropped
             self._release(job, job.drops)
-            if self._relief.is_active:
+            if self._reclaim.is_active:
                 self._drop_rolled_up(job)
             self._to_roll_up += job.again
             if job.again or self._postponed:

@@ -161,8 +161,8 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     if len(core.members) > 1 and not core.receiver.obstacle:
         yield Problem("snapshot_room_low", snapshot_room_problem(house.space))
     yield Problem("no_space", house.space_problem())
-    if core.outlook.problem and not core.quarantine_reason:
-        yield core.outlook.problem
+    if core.space_forecast.problem and not core.quarantine_reason:
+        yield core.space_forecast.problem
     yield Problem("disk_low", house.space.low_disk_problem())
     if core.me.member_id in core.state.configuration.voters:
         yield Problem("quota_reached", house.space.quota_problem())

@@ -70,7 +70,7 @@ RETENTION_KINDS: Final = (
     "set_zone",
 )
 
-STEPS: Final = 64
+DROP_STEPS: Final = 64
 """Steps in which readings are dropped, per retention time. Each step writes a tombstone for each series."""
 
 UNCACHED_STEPS_MAX: Final = 16

@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from appliance.state.retention.policies import STEPS, Policy, Retention
+from appliance.state.retention.policies import DROP_STEPS, Policy, Retention
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.tsdb.compaction.oldest_readings import BYTES_PER_READING
@@ -108,7 +108,7 @@ def survey_usage(retention: Retention, now_ns: int, drop_delay_ns: int = 0) -> S
         sizes_bytes,
         first_ages_ns,
         last_ages_ns,
-        stays_ns=keeps_ns + keeps_ns / STEPS + drop_delay_ns,
+        stays_ns=keeps_ns + keeps_ns / DROP_STEPS + drop_delay_ns,
         is_limited=np.isfinite(keeps_ns) & (is_live | (first_ages_ns >= keeps_ns)),
         bytes_per_ns=np.where(is_live, sizes_bytes / spans_ns, 0),
     )

@@ -17,7 +17,7 @@ import { Space } from "./space.js";
 const SECOND_NANO = 1_000_000_000n;
 const HOUR_NANO = 3600n * SECOND_NANO;
 const DAY_NANO = 24n * HOUR_NANO;
-// As STEPS of state/retention/policies.py.
+// As DROP_STEPS of state/retention/policies.py.
 const DROP_STEPS = 64;
 const CHOICES = [0, 7, 30, 90, 365, 730, 1825, 3650, 36500].map((days) => String(BigInt(days) * DAY_NANO));
 const NO_RULE = { sensor: "*", metric: "*", keep_nano: "0", roll_ups: [], time_zone: "" };

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from appliance.limits import KIB, MIB
 from appliance.node.parts import NodeParts
 from appliance.node.retention.lag import retention_now_ns
-from appliance.node.retention.relief import Relief
+from appliance.node.retention.reclaim import EagerReclaim
 from appliance.node.scheduler import Event
 from appliance.node.space.growth import StoreGrowth
 from appliance.node.space.quota import Space
@@ -55,14 +55,14 @@ POLL_EVERY_NS: Final = 60 * SECOND_NS
 """No event announces the disk's free space, or a new hour of growth."""
 
 
-class Outlook:
+class SpaceForecast:
     """Surveys the series every hour, and with each percent by which a store that runs out of space changes."""
 
-    def __init__(self, node: NodeParts, space: Space, growth: StoreGrowth, relief: Relief) -> None:
+    def __init__(self, node: NodeParts, space: Space, growth: StoreGrowth, reclaim: EagerReclaim) -> None:
         self._node = node
         self._space = space
         self._growth = growth
-        self._relief = relief
+        self._reclaim = reclaim
         self._final_growth = StoreGrowth(node.clock, node.me.member_id, None)
         """The growth of the size that the store will have when all policies drop. It shows a sensor that has become
         faster, whose mean rate follows only slowly."""
@@ -90,7 +90,7 @@ class Outlook:
             self._next_survey_ns = 0
         elif self._survey is None:
             self._begin_survey_if_due()
-        elif self._relief.is_freeing or self._policies != self._node.state.retention.policies.policies:
+        elif self._reclaim.is_freeing or self._policies != self._node.state.retention.policies.policies:
             self._survey = None
             self._next_survey_ns = 0
         else:
@@ -105,7 +105,7 @@ class Outlook:
         space = self._space
         bytes_max = store_bytes_max(space)
         # If other files leave no space at all, `no_space` says so.
-        if bytes_max <= 0 or self._relief.is_freeing:
+        if bytes_max <= 0 or self._reclaim.is_freeing:
             return
         policies = self._node.state.retention.policies.policies
         if policies != self._policies:

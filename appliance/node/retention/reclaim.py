@@ -19,13 +19,13 @@ POLICY_CHANGES: Final = frozenset({"set_policy", "delete_policy", "confirm_time"
 """The operations after which more readings may be too old."""
 
 ACTIVE_INTERVALS: Final = 6
-"""The length of a relief in intervals of retention: an hour, since a large store is rolled up before it is dropped."""
+"""How long it lasts, in intervals of retention: an hour, since a large store is rolled up before it is dropped."""
 
 DROPS_END_NS: Final = SECOND_NS
 """The pause that ends a run of drops. Those of 10,000 series take 300 entries, which should share one checkpoint."""
 
 
-class Relief:
+class EagerReclaim:
     def __init__(self, node: NodeParts, housekeeping: Housekeeping) -> None:
         self._node = node
         self._housekeeping = housekeeping
@@ -45,7 +45,7 @@ class Relief:
         return checkpoints.holds_deleted_readings and checkpoints.deleted_readings_index == self._drop_index
 
     def applied(self, applied: Applied) -> bool:
-        """Note an entry's changes of policies and its drops. Return whether it begins a relief."""
+        """Note an entry's changes of policies and its drops. Return whether it begins an eager reclaim."""
         if applied.has_only_writes or applied.command is None:
             return False
         now_ns = self._node.clock.monotonic_ns()
