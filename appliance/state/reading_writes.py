@@ -235,7 +235,7 @@ class ReadingWrites:
 
     def _store_one(self, row: int, time: int, bits: int, now: Now) -> None:
         tables = self.tables
-        before = tables.series.present.time_of(row) if tables.alarms.rules else None
+        before = tables.series.present.stored_of(row) if tables.alarms.rules else None
         present_if_late = tables.late_arrivals.before_one(row, time, now.unix_ns)
         tables.series.write_one(row, time, bits)
         if present_if_late is not None:

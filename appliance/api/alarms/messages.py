@@ -35,6 +35,10 @@ def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
     condition = _CONDITIONS[kind]
     if condition is Condition.SILENT and (alarm.for_nano or alarm.HasField("until")):
         raise InvalidArgument("alarm.for_nano", "set beside silent_nano, which is a time already")
+    if condition is Condition.SILENT and alarm.no_silence_notice:
+        raise InvalidArgument(
+            "alarm.no_silence_notice", "set beside silent_nano; it belongs to alarms on values"
+        )
     if condition in (Condition.IS, Condition.IS_NOT) and alarm.HasField("until"):
         raise InvalidArgument("alarm.until", f"set beside {kind}; it belongs to above and below")
     if alarm.within_nano and condition is not Condition.COUNTS_ABOVE:
@@ -53,6 +57,7 @@ def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
         repeat_ns=alarm.repeat_nano,
         within_ns=alarm.within_nano,
         quiet=_quiet_from(alarm.quiet) if alarm.HasField("quiet") else None,
+        no_silence_notice=alarm.no_silence_notice,
     )
 
 
@@ -81,4 +86,5 @@ def alarm_message(rule: Rule) -> alarm_pb2.Alarm:
     if not rule.is_on_text:
         message.until = rule.until
     message.for_nano = rule.for_ns
+    message.no_silence_notice = rule.no_silence_notice
     return message

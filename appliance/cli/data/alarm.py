@@ -114,6 +114,11 @@ alarm.add_command(test)
     help="Send nothing in these hours. If the alarm is still firing at their end, notify then.",
 )
 @zone_option("The time zone of --quiet.  [default: that of this machine]")
+@click.option(
+    "--no-silence-notice",
+    is_flag=True,
+    help="Send nothing when a watched sensor falls silent, as a machine that is off does.",
+)
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Only list the series that it would watch.")
 @pass_connection
 @output_option
@@ -134,6 +139,7 @@ def set_alarm(
     repeat: Duration | None,
     quiet: str | None,
     zone: ZoneInfo | None,
+    no_silence_notice: bool,
     is_dry_run: bool,
     output: str,
 ) -> None:
@@ -158,11 +164,20 @@ def set_alarm(
         )
     if silent is not None and (until is not None or duration is not None):
         raise click.UsageError("--until and --for belong to alarms on values; --silent is a time already.")
+    if silent is not None and no_silence_notice:
+        raise click.UsageError(
+            "--no-silence-notice belongs to alarms on values; --silent asks for that notice."
+        )
     is_on_text = is_text is not None or is_not_text is not None
     if is_on_text and until is not None:
         raise click.UsageError("--until belongs to --above, --below and --counts-above.")
     wanted = alarm_pb2.Alarm(
-        name=name, to=to, for_nano=duration or 0, repeat_nano=repeat or 0, quiet=quiet_hours(quiet, zone)
+        name=name,
+        to=to,
+        for_nano=duration or 0,
+        repeat_nano=repeat or 0,
+        quiet=quiet_hours(quiet, zone),
+        no_silence_notice=no_silence_notice,
     )
     if above is not None:
         wanted.above = above
@@ -187,7 +202,7 @@ def set_alarm(
     wanted.sensor = sensor
     wanted.metric = metric
     earlier = _state_of(read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest()), name)
-    if is_dry_run or repeat or quiet or within:
+    if is_dry_run or repeat or quiet or within or no_silence_notice:
         # A node that knows no preview would also drop --repeat without a word.
         preview = _preview(connection, wanted)
         if is_dry_run:
@@ -331,6 +346,7 @@ def _options(one: alarm_pb2.Alarm) -> Options:
         "--repeat": duration_option(one.repeat_nano),
         "--quiet": f"{one.quiet.start}-{one.quiet.end}" if one.HasField("quiet") else "",
         "--timezone": "" if one.quiet.time_zone == own_zone_name() else one.quiet.time_zone,
+        "--no-silence-notice": one.no_silence_notice,
     }
 
 
@@ -350,6 +366,10 @@ def _preview(connection: Connection, wanted: alarm_pb2.Alarm) -> alarm_pb2.Previ
         raise
     if wanted.HasField("quiet") and not preview.alarm.HasField("quiet"):
         raise too_old
+    if wanted.no_silence_notice and not preview.alarm.no_silence_notice:
+        raise NotServed(
+            "the node is of a version without --no-silence-notice: nothing was changed; upgrade every node"
+        )
     return preview
 
 
@@ -504,4 +524,6 @@ def _format_condition(one: alarm_pb2.Alarm, displayed: str = "") -> str:
         text += f" for {format_duration(one.for_nano)}"
     if one.repeat_nano:
         text += f" repeat {format_duration(one.repeat_nano)}"
+    if one.no_silence_notice:
+        text += " no silence notice"
     return f"{text} quiet {quiet_text(one)}" if one.HasField("quiet") else text

@@ -51,7 +51,10 @@ LISTED_SERIES_MAX: Final = 20
 OUTAGE_NS: Final = 90 * SECOND_NS
 """The time without a step in service that counts as an outage of the cluster. An election is none."""
 
-HINT: Final = "To choose the time yourself, add an alarm with --silent."
+HINT: Final = (
+    "To choose the time yourself, add an alarm with --silent. "
+    "To get no such message, set this one with --no-silence-notice."
+)
 _WORDS: Final = {"offline": "been offline", "invalid": "sent no valid reading", "overdue": "been silent"}
 
 
@@ -112,7 +115,7 @@ class SilentValues:
                 await self._pause()
             renamed = {one.old_device for one in shown_changes(self._core.state, with_done=False)}
             async for instance in yielding(step):
-                silence = await self._blinding_now(instance)
+                silence = None if instance.rule.no_silence_notice else await self._blinding_now(instance)
                 if silence and self._is_news(instance, silence, renamed):
                     found.setdefault(instance.key[0], {})[instance.key] = silence
                     self._note_silent(instance)
@@ -195,7 +198,9 @@ class SilentValues:
         )
         muted_until_ns = max(alarms.rules[name].muted_until_ns, instance.muted_until_ns)
         is_muted = self._core.state.elapsed_ns + self._core.writes.idle_ns() < muted_until_ns
-        return instance.rule.notifies(target.name) and not (is_covered or is_muted)
+        return instance.rule.notifies(target.name) and not (
+            is_covered or is_muted or instance.rule.no_silence_notice
+        )
 
     async def _is_due(self, instance: AlarmInstance, target: Target, *, is_silent: bool) -> bool:
         if self._core.state.alarms.is_quiet(instance.rule.quiet, self._served_ns):

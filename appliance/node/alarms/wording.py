@@ -6,6 +6,7 @@ follows a change of name. Loop thread only.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final
@@ -16,7 +17,7 @@ from appliance.node.alarms.interfaces import LINES_MAX
 from appliance.state import StateMachine
 from appliance.state.alarms.events import key_of_event
 from appliance.state.alarms.instances import AlarmInstance
-from appliance.state.alarms.texts import Wording
+from appliance.state.alarms.texts import LATE_FROM_NS, Newest, Wording, is_past
 from raftberry.internal.v1 import command_pb2
 
 DESCRIBED_MAX: Final = 5 * LINES_MAX
@@ -56,11 +57,30 @@ class Wordings:
             return Wording(event.sensor)
         if event.rule.condition != command_pb2.AlarmRule.SILENT:
             wording = self.of_series(event.sensor, event.metric)
-            return wording._replace(unit=wording.unit or event.unit)
+            return wording._replace(unit=wording.unit or event.unit, newest=self._newest(event))
         if (instance := self._alarms.instances.get(key_of_event(event))) is not None:
             return self.of_instance(instance)
         metric = "" if is_pattern(event.rule.metric) else event.rule.metric
         return self.of_series(event.sensor, metric, is_silence=True)
+
+    def _newest(self, event: command_pb2.AlarmEvent) -> Newest | None:
+        """Return the newest value for a past event whose alarm still fires. More of its backlog may have come since."""
+        alarms = self._alarms
+        instance = alarms.instances.get(key_of_event(event))
+        if not (instance and instance.is_firing and is_past(event) and alarms.events.is_latest(event)):
+            return None
+        value = alarms.value_of(instance, event.elapsed_nano)
+        present = alarms.present_of(alarms.series_of(instance))
+        if value is None or present is None or math.isnan(present.value):
+            return None
+        goes_on = instance.is_bad and instance.changed_time == event.changed_time
+        age_ns = event.time_unix_nano - present.time
+        is_same = (
+            goes_on
+            and age_ns < LATE_FROM_NS
+            and value == getattr(event, event.WhichOneof("newest") or "value")
+        )
+        return Newest(value, age_ns, is_same)
 
     def of_message(self, events: Iterable[command_pb2.AlarmEvent]) -> dict[int, Wording]:
         """Return the wordings by event id, for as many events as the text of one message can name."""

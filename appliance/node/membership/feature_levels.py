@@ -56,6 +56,9 @@ _LATER_OPTIONS: Final[Mapping[str, tuple[_Option, ...]]] = {
         _Option(features.V0_2, "set_alarm_target", lambda op: op.set_alarm_target.target.no_node_problems),
     ),
     "set_alarm": (
+        _Option(
+            features.V0_7, "an alarm without a silence notice", lambda op: op.set_alarm.rule.no_silence_notice
+        ),
         _Option(features.V0_3, "an alarm with quiet hours", lambda op: op.set_alarm.rule.HasField("quiet")),
         _Option(
             features.V0_3,

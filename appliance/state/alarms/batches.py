@@ -1,7 +1,7 @@
 """Evaluates alarm rules on a batch of readings with vectorised operations, before the batch is appended.
 
 Invariant: instances and events are the same as if each reading had been written alone, in the order of arrival. Only
-the count of a meter is evaluated once, after all its readings.
+the counts of a meter are computed after all its readings, which show what was an outlier.
 
 The minimum and maximum of each series show which instances may change. Only their readings are sorted. Python then
 runs once for each instance that changes or is pending, however many readings it has. Loop thread only.
@@ -11,13 +11,16 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.state.alarms.changes import (
+    Before,
     Changes,
+    Floats,
     Intervals,
     Mask,
     Values,
@@ -27,13 +30,13 @@ from appliance.state.alarms.changes import (
     intervals_of,
     values_of,
 )
-from appliance.state.alarms.firing import AlarmFiring
+from appliance.state.alarms.firing import AlarmFiring, Cause
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, Now
 from appliance.state.alarms.late_readings import LateReadings
 from appliance.state.alarms.links import NO_ROW, AlarmLinks
 from appliance.state.alarms.rules import Rule
-from appliance.state.alarms.series import Value
+from appliance.state.alarms.series import Value, present_value
 from appliance.tsdb.encoding.columns import Times, find
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of, text_key
@@ -95,6 +98,9 @@ class _Changed(NamedTuple):
     slots: Rows
     instances: list[AlarmInstance]
     changes: Changes
+    firsts: Rows
+    """The index of each instance's first reading."""
+
     positions: Rows
     values: Values
     times: Times
@@ -193,8 +199,12 @@ class AlarmBatches:
         if not sets.any():
             return
         row_indexes, slots = self._links.members(sets)
+        if self._instances.follows_backlogs and (has_delay := self._bounds.has_delay[slots]).any():
+            is_alive = np.zeros(len(watched.rows), np.bool_)
+            is_alive[_alive_row_indexes(watched)] = True
+            self._instances.note_arrivals(slots[has_delay & is_alive[row_indexes]], now)
         if (is_on_count := self._bounds.is_on_count[slots]).any():
-            self._count(watched, row_indexes[is_on_count], slots[is_on_count], now)
+            self._count(watched, row_indexes[is_on_count], slots[is_on_count], now, is_import=is_import)
             row_indexes, slots = row_indexes[~is_on_count], slots[~is_on_count]
         is_on_text = self._bounds.is_on_text[slots]
         found: list[_Candidates | None] = []
@@ -211,7 +221,7 @@ class AlarmBatches:
         if changes:
             self._apply(changes, texts, now)
 
-    def _count(self, watched: _Watched, row_indexes: Rows, slots: Rows, now: Now) -> None:
+    def _count(self, watched: _Watched, row_indexes: Rows, slots: Rows, now: Now, *, is_import: bool) -> None:
         """Add a batch's readings to the meter instances in these slots, and fire those that exceed their limit.
 
         Instances are taken in the order of their keys, so that all nodes number the events alike.
@@ -222,8 +232,46 @@ class AlarmBatches:
         pairs = zip(self._bounds.instances_at(slots), row_indexes.tolist(), strict=True)
         for instance, row_index in sorted(pairs, key=lambda pair: pair[0].key):
             own = order[groups.searchsorted(row_index) : groups.searchsorted(row_index, side="right")]
-            if self._instances.count(instance, watched.times[own], watched.values.floats[own], now):
+            times, values = watched.times[own], watched.values.floats[own]
+            if self._instances.follows_backlogs and not is_import:
+                if candidates := self._for_meter(instance, times, values, now):
+                    self._apply(list(self._changes(candidates)), (), now)
+                self._instances.schedule.changed(instance)
+            elif self._instances.count(instance, times, values, now):
                 self._firing.fire_if_due(instance, now)
+
+    def _for_meter(
+        self, instance: AlarmInstance, times: Times, values: Floats, now: Now
+    ) -> _Candidates | None:
+        """Add readings to a meter, and return the counts to evaluate, or None if they cannot change its instance.
+
+        Those are the count after the write, and for a backlog the count at each reading.
+        """
+        rule, meter = instance.rule, instance.meter
+        assert meter is not None
+        before = meter.newest_time(self._present.horizon)
+        backlog = self._instances.add_to_meter(instance, times, values, now, looks_back=True)
+        times = backlog.times if backlog else np.array([meter.newest_time(self._present.horizon)])
+        counts = backlog.counts_at(times) if backlog else np.zeros(1)
+        counts[-1] = meter.count(now.elapsed_ns) or 0.0
+        stays_good = not instance.is_bad and counts.max() <= rule.limit
+        if stays_good or (instance.is_bad and instance.is_firing and counts.min() > rule.until):
+            return None
+        intervals = intervals_of(np.zeros(len(times), np.intp), times, np.array([before]))
+        # A count falls between readings too. So the interval before a good one counts only if the excess lasted in it.
+        has_lasted = counts > rule.until
+        if backlog and rule.for_ns:
+            lengths = np.minimum(intervals[1:] - 1, rule.for_ns).astype(np.int64)
+            has_lasted[1:] |= backlog.counts_at(times[:-1] + lengths) > rule.until
+        return _Candidates(
+            positions=np.arange(len(times)),
+            values=values_of(np.full(len(times), FLOAT_KIND), counts.view(np.int64)),
+            times=times,
+            intervals=intervals * has_lasted,
+            slots=np.array([instance.slot]),
+            begins=np.array([0]),
+            ends=np.array([len(times)]),
+        )
 
     def _are_summing(self, slots: Rows) -> Mask:
         """Return which instances are pending, so that a reading adds to their time even if it changes nothing else."""
@@ -335,23 +383,28 @@ class AlarmBatches:
             rule = instances[0].rule
             indexes = ranges(candidates.begins[own], counts[own])
             values = candidates.values.at(indexes)
-            bad_for_ns = np.array([one.bad_for_ns for one in instances])
-            changes = changes_of(
-                rule, values, candidates.intervals[indexes], counts[own], bounds.is_bad[slots], bad_for_ns
+            times = candidates.times[indexes]
+            before = Before(
+                bounds.is_bad[slots],
+                bounds.is_firing[slots],
+                np.array([one.bad_for_ns for one in instances]),
+                bounds.credits_ns(slots),
+                np.array([one.changed_time for one in instances]),
             )
+            delays = self._firing.delays(rule)
+            changes = changes_of(
+                rule, delays, values, times, candidates.intervals[indexes], counts[own], before
+            )
+            firsts = counts[own].cumsum() - counts[own]
             yield _Changed(
-                rule,
-                slots,
-                instances,
-                changes,
-                candidates.positions[indexes],
-                values,
-                candidates.times[indexes],
+                rule, slots, instances, changes, firsts, candidates.positions[indexes], values, times
             )
 
     def _apply(self, changed: list[_Changed], texts: Sequence[bytes], now: Now) -> None:
         self._fire(changed, texts, now)
         for one in changed:
+            if self._instances.follows_backlogs:
+                self._keep_backlog(one)
             is_changed, is_bad = one.changes.last_change >= 0, one.changes.is_bad
             self._instances.set_all_bad(one.rule, one.slots[is_changed & is_bad], True, now)
             self._instances.set_all_bad(one.rule, one.slots[is_changed & ~is_bad], False, now)
@@ -360,8 +413,9 @@ class AlarmBatches:
 
     def _fire(self, changed: list[_Changed], texts: Sequence[bytes], now: Now) -> None:
         """Fire the alarms whose delay has passed with a reading, in the order of those readings and then by name."""
-        causes = []
-        for rule, slots, instances, changes, positions, values, times in changed:
+        causes: list[tuple[int, str, Cause]] = []
+        by_id: dict[int, bytes] = {}
+        for rule, slots, instances, changes, firsts, positions, values, times in changed:
             if not (rule.for_ns or self._firing.fires_at_once(rule)):
                 continue
             for index in np.flatnonzero((changes.cause >= 0) & ~self._bounds.is_firing[slots]).tolist():
@@ -369,20 +423,29 @@ class AlarmBatches:
                 if change >= 0 and self._firing.uses_own_times:
                     self._instances.change(instance)
                     instance.changed_time = times.item(change)
-                causes.append(
-                    (
-                        positions.item(cause),
-                        rule.name,
-                        instance,
-                        values.kinds.item(cause),
-                        values.bits.item(cause),
-                    )
-                )
-        has_text = any(kind == TEXT_KIND for *_, kind, _ in causes)
-        by_id = {text_id(text): text for text in texts} if has_text else {}
-        self._firing.fire_all(
-            [(instance, _value(kind, bits, by_id)) for _, _, instance, kind, bits in sorted(causes)], now
-        )
+                is_past = changes.is_past.item(index)
+                last_bad = cause - 1 if is_past else cause
+                if is_past and rule.is_on_text:
+                    # Memory may not have the text before, so no way of writing names it.
+                    value = None
+                elif last_bad < firsts[index]:
+                    value = present_value(self._series, instance, now.elapsed_ns)
+                else:
+                    if rule.is_on_text and not by_id:
+                        by_id = {text_id(text): text for text in texts}
+                    value = _value(values.kinds.item(last_bad), values.bits.item(last_bad), by_id)
+                causes.append((positions.item(cause), rule.name, Cause(instance, value, is_past)))
+        self._firing.fire_all([cause for _, _, cause in sorted(causes, key=itemgetter(0, 1))], now)
+
+    def _keep_backlog(self, changed: _Changed) -> None:
+        """Give the instances that do not fire the rest of their credit, and the others the end of a past cause."""
+        changes = changed.changes
+        is_waiting = ~self._bounds.is_firing[changed.slots]
+        self._bounds.set_credits(changed.slots[is_waiting], changes.credit_ns[is_waiting])
+        for index in np.flatnonzero(changes.ended_time).tolist():
+            instance = changed.instances[index]
+            self._instances.change(instance)
+            instance.ended_time = instance.ended_time or changes.ended_time.item(index)
 
     def _keep_own_times(self, changed: _Changed) -> None:
         """Give the instances the time of their last change, and the pending ones their sum of intervals."""

@@ -16,15 +16,25 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.state.alarms.changes import EXACT_MAX, Floats, Mask
-from appliance.state.alarms.instances import AlarmInstance, Now
+from appliance.state.alarms.instances import (
+    ARRIVED,
+    CREDIT,
+    NO_ARRIVAL,
+    SINCE,
+    SINCE_UNIX,
+    TIME_FIELDS,
+    AlarmInstance,
+    Now,
+)
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.tsdb.head import Bits, Rows
 
 _SLOTS_MIN: Final = 64
 """The first size of the columns, which double when they are full."""
+_WIDTH: Final = len(TIME_FIELDS)
 _COLUMNS: Final = (
     "_low", "_high", "_text_ids", "_holds_text", "is_bad", "is_on_text", "is_on_count", "rule_ids", "is_renewable",
-    "is_firing",
+    "is_firing", "has_delay",
 )  # fmt: skip
 
 
@@ -41,21 +51,22 @@ class AlarmBounds:
         self._holds_text: Mask = np.zeros(_SLOTS_MIN, bool)
         """Whether the text of its rule is the one value that leaves an instance unchanged. Otherwise all others do."""
 
-        self._since = array("q", [0, 0] * _SLOTS_MIN)
-        """The two times of each slot. It grows in place, because the instances refer to it."""
+        self._since = array("q", [0] * _WIDTH * _SLOTS_MIN)
+        """The TIME_FIELDS of each slot. It grows in place, because the instances refer to it."""
 
         self.is_bad: Mask = np.zeros(_SLOTS_MIN, bool)
         """Whether each instance of a rule on values is bad."""
 
         self.is_firing: Mask = np.zeros(_SLOTS_MIN, bool)
+        self.has_delay: Mask = np.zeros(_SLOTS_MIN, bool)
         self.is_on_text: Mask = np.zeros(_SLOTS_MIN, bool)
         self.is_on_count: Mask = np.zeros(_SLOTS_MIN, bool)
         self.rule_ids: NDArray[np.uint64] = np.zeros(_SLOTS_MIN, np.uint64)
         """A number that the instances of one rule share. It differs between nodes."""
 
         self.is_renewable: Mask = np.zeros(_SLOTS_MIN, bool)
-        """Whether each instance is a silence for which a reading only renews the time. Such an instance is not firing,
-        and the next checkpoint will write it anyway.
+        """Whether a reading may renew the times of each instance in the column alone. The next checkpoint will write
+        such an instance anyway, and it is no silence that fires.
         """
 
         self._instances: list[AlarmInstance] = []
@@ -73,12 +84,15 @@ class AlarmBounds:
             else:
                 instance.slot = len(self._instances)
                 self._instances.append(instance)
-            at = instance.since_at = 2 * instance.slot
-            since[at], since[at + 1] = instance.since
+            at = instance.since_at = _WIDTH * instance.slot
+            since[at + SINCE], since[at + SINCE_UNIX], since[at + ARRIVED], since[at + CREDIT] = (
+                instance.since
+            )
             instance.since = since
         slots = slots_of(instances)
         self.is_renewable[slots] = False
         self.is_firing[slots] = [instance.is_firing for instance in instances]
+        self.has_delay[slots] = rule.has_delay
         self.is_on_text[slots] = rule.is_on_text
         self.is_on_count[slots] = rule.is_on_count
         self.rule_ids[slots] = id(rule)
@@ -94,7 +108,7 @@ class AlarmBounds:
 
     def _since_by_slot(self) -> NDArray[np.int64]:
         """Return a view of the times. The column cannot grow while the view exists."""
-        return np.frombuffer(self._since, np.int64).reshape(-1, 2)
+        return np.frombuffer(self._since, np.int64).reshape(-1, _WIDTH)
 
     def changed(self, instance: AlarmInstance) -> None:
         """Update the bounds of an instance whose is_bad changed."""
@@ -112,12 +126,12 @@ class AlarmBounds:
             self._high[slots] = math.nextafter(high, -math.inf) if abs(high) >= EXACT_MAX else high
 
     def set_since(self, slots: Rows, now: Now) -> None:
-        self._since_by_slot()[slots] = now
+        self._since_by_slot()[slots, SINCE : SINCE_UNIX + 1] = now
 
     def remove(self, instance: AlarmInstance) -> None:
         """Free an instance's slot. Callers that remember the slot must forget it."""
         self._free.append(instance.slot)
-        instance.since = self._since[instance.since_at : instance.since_at + 2]
+        instance.since = self._since[instance.since_at : instance.since_at + _WIDTH]
         instance.since_at = 0
 
     def instances_at(self, slots: Rows) -> list[AlarmInstance]:
@@ -126,12 +140,26 @@ class AlarmBounds:
     def renew_silences(self, slots: Rows, now: Now) -> Rows:
         """Reset the last-seen time of the renewable silences among these slots, and return the other slots."""
         is_renewable = self.is_renewable[slots]
-        elapsed_ns, unix_ns = self._since_by_slot().T
+        elapsed_ns, unix_ns, _, _ = self._since_by_slot().T
         renewed = slots[is_renewable]
         renewed = renewed[elapsed_ns[renewed] != now.elapsed_ns]
         elapsed_ns[renewed] = now.elapsed_ns
         unix_ns[renewed] = now.unix_ns
         return slots[~is_renewable]
+
+    def note_arrivals(self, slots: Rows, now: Now) -> None:
+        """Do for these slots what `InstanceTable.note_arrival` does."""
+        _, _, arrived_ns, credit_ns = self._since_by_slot().T
+        slots = slots[arrived_ns[slots] != now.elapsed_ns]
+        before_ns = arrived_ns[slots]
+        credit_ns[slots] = np.where(before_ns == NO_ARRIVAL, 0, now.elapsed_ns - before_ns)
+        arrived_ns[slots] = now.elapsed_ns
+
+    def credits_ns(self, slots: Rows) -> NDArray[np.int64]:
+        return self._since_by_slot()[:, CREDIT][slots]
+
+    def set_credits(self, slots: Rows, credits_ns: NDArray[np.int64]) -> None:
+        self._since_by_slot()[slots, CREDIT] = credits_ns
 
     def are_exceeded(self, slots: Rows, least: Floats, greatest: Floats) -> Mask:
         """Return for each threshold instance whether values from `least` to `greatest` leave its range, and may change

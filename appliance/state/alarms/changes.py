@@ -40,6 +40,23 @@ class Values(NamedTuple):
         return Values(self.kinds[indexes], self.bits[indexes], self.floats[indexes])
 
 
+class Before(NamedTuple):
+    """The state of instances before their readings: see AlarmInstance."""
+
+    is_bad: Mask
+    is_firing: Mask
+    bad_for_ns: Times
+    credit_ns: Times
+    changed_time: Times
+
+
+class Delays(NamedTuple):
+    """interval_ns_max: the most that an interval adds without credit. end_after_ns: the good time that ends a cause."""
+
+    interval_ns_max: int
+    end_after_ns: int
+
+
 class Changes(NamedTuple):
     """The effect of readings on instances. An index is that of a reading, or -1 if there is none."""
 
@@ -51,6 +68,13 @@ class Changes(NamedTuple):
 
     cause_change: Rows
     """The reading that began the bad run of `cause`."""
+
+    is_past: Mask
+    """Whether `cause` is the good reading that ended that run."""
+
+    credit_ns: Times
+    ended_time: Times
+    """When the cause of a firing alarm ended, if another followed it. Otherwise 0."""
 
 
 def values_of(kinds: NDArray[np.int64], bits: Bits) -> Values:
@@ -104,12 +128,16 @@ def _running_newest(groups: Rows, times: Times) -> Times:
 
 
 def changes_of(
-    rule: Rule, values: Values, intervals: Intervals, counts: Rows, was_bad: Mask, bad_for_ns: Times
+    rule: Rule,
+    delays: Delays,
+    values: Values,
+    times: Times,
+    intervals: Intervals,
+    counts: Rows,
+    before: Before,
 ) -> Changes:
-    """Evaluate a rule for many instances, each on its next `count` values, which are at least one.
-
-    was_bad, bad_for_ns: the state of each instance before them.
-    """
+    """Evaluate a rule for many instances, each on its next `count` values, which are at least one."""
+    was_bad = before.is_bad
     lasts = counts.cumsum() - 1
     firsts = lasts - counts + 1
     makes_bad, makes_good = verdicts(rule, values)
@@ -119,20 +147,54 @@ def changes_of(
     follows_bad[firsts] = was_bad
     is_change = is_bad != follows_bad
     run_begins = _latest(is_change, firsts)
-
-    stays_bad = is_bad & follows_bad
-    added = np.minimum(intervals, rule.interval_ns_max).astype(np.int64)
-    added[firsts] += bad_for_ns
-    added[~stays_bad] = 0
-    totals = added.cumsum()
-    sums = totals - (totals - added)[run_begins]
-
-    is_cause = sums >= rule.for_ns if rule.for_ns else is_bad & is_change
-    causes = np.append(np.flatnonzero(is_cause), len(is_cause))
-    cause = causes[causes.searchsorted(firsts)]
-    cause[cause > lasts] = -1
     changes = np.where(is_change[run_begins], run_begins, -1)
-    return Changes(is_bad[lasts], changes[lasts], sums[lasts], cause, changes[cause])
+
+    covered, credit_ns = _covered(intervals * follows_bad, before.credit_ns, firsts, counts)
+    capped = np.minimum(intervals, delays.interval_ns_max).astype(np.int64) * (is_bad & follows_bad)
+    added = np.maximum(capped, np.minimum(covered, rule.for_ns))
+    added[firsts] += before.bad_for_ns * was_bad
+    totals = added.cumsum()
+    turns_bad = is_change & is_bad
+    bad_begins = _latest(turns_bad, firsts)
+    sums = totals - (totals - added)[bad_begins]
+    cause = _first(np.flatnonzero(sums >= rule.for_ns if rule.for_ns else turns_bad), firsts, lasts)
+
+    returns = np.flatnonzero(turns_bad)
+    owners = lasts.searchsorted(returns)
+    turned_good = np.where(returns == firsts[owners], -1, changes[returns - 1])
+    good_from = np.where(turned_good < 0, before.changed_time[owners], times[turned_good])
+    has_fired = before.is_firing[owners] | ((cause[owners] >= 0) & (cause[owners] < returns))
+    good_for_ns = np.where(times[returns] > good_from, times[returns] - good_from, 0).view(np.uint64)
+    ends = np.flatnonzero(has_fired & (good_from != 0) & (good_for_ns >= delays.end_after_ns))[::-1]
+    ended_time = np.zeros(len(counts), np.int64)
+    # Of several values for one index, numpy assigns the last.
+    ended_time[owners[ends]] = good_from[ends]
+    return Changes(
+        is_bad=is_bad[lasts],
+        last_change=changes[lasts],
+        bad_for_ns=sums[lasts] * is_bad[lasts],
+        cause=cause,
+        cause_change=np.where(turns_bad[bad_begins[cause]], bad_begins[cause], -1),
+        is_past=~is_bad[cause],
+        credit_ns=credit_ns,
+        ended_time=ended_time,
+    )
+
+
+def _covered(intervals: Intervals, credit_ns: Times, firsts: Rows, counts: Rows) -> tuple[Times, Times]:
+    """Return how much of each interval the credit of its instance covers, and the credit that each has left."""
+    # The sum of all may wrap around. That of one instance fits, because it is a difference of two times.
+    used = intervals.cumsum() - intervals
+    used -= used[firsts].repeat(counts)
+    granted = credit_ns.astype(np.uint64).repeat(counts)
+    covered = np.minimum(intervals, granted - np.minimum(used, granted)).astype(np.int64)
+    return covered, credit_ns - np.add.reduceat(covered, firsts)
+
+
+def _first(indexes: Rows, firsts: Rows, lasts: Rows) -> Rows:
+    """Return for each range the first of these ascending indexes that lies in it, or -1."""
+    found = np.append(indexes, -1)[indexes.searchsorted(firsts)]
+    return np.where(found > lasts, -1, found)
 
 
 def _latest(mask: Mask, firsts: Rows) -> Rows:
@@ -147,7 +209,7 @@ def verdicts(rule: Rule, values: Values) -> tuple[Mask, Mask]:
     if rule.is_on_text:
         is_equal = (values.bits == rule.text_id) & (values.kinds == TEXT_KIND)
         return (is_equal, ~is_equal) if rule.condition is Condition.IS else (~is_equal, is_equal)
-    if rule.condition is Condition.ABOVE:
+    if rule.condition is not Condition.BELOW:
         return _compare(operator.gt, values, rule.limit), _compare(operator.le, values, rule.until)
     return _compare(operator.lt, values, rule.limit), _compare(operator.ge, values, rule.until)
 

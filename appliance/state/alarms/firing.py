@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from appliance import features, limits
 from appliance.errors import (
@@ -10,14 +11,23 @@ from appliance.errors import (
     InvalidArgument,
     NotFound,
 )
+from appliance.state.alarms.changes import Delays
 from appliance.state.alarms.events import AlarmEvents
 from appliance.state.alarms.instance_table import InstanceTable
-from appliance.state.alarms.instances import UNTIL_OVER, AlarmInstance, Now
+from appliance.state.alarms.instances import UNTIL_OVER, AlarmInstance, Now, end_after_ns
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.series import Value, present_value
 from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
+
+
+class Cause(NamedTuple):
+    """The bad value with which an alarm fires. is_past: it took the good reading after it to show that it lasted."""
+
+    instance: AlarmInstance
+    value: Value | None
+    is_past: bool
 
 
 class AlarmFiring:
@@ -94,8 +104,21 @@ class AlarmFiring:
                 is_early = instance.meter is not None and instance.due_at_ns > now.elapsed_ns
                 if (instance.is_bad or instance.rule.is_silence) and not is_early:
                     self.fire(instance, now, taker=turns.taker)
-            elif instance.is_bad and instance.due_at_ns <= now.elapsed_ns:
-                self._remind(instance, now, turns.taker)
+            elif instance.is_bad:
+                self._notify_again(instance, now, turns.taker)
+
+    def _notify_again(self, instance: AlarmInstance, now: Now, taker: int) -> None:
+        """Fire a firing alarm for its new cause, or remind of it, if either is due."""
+        if instance.fires_anew_at_ns <= now.elapsed_ns and not self._rules.is_quiet(
+            instance.rule.quiet, now.unix_ns
+        ):
+            # Only the history gets the end of the earlier cause. To a target, it would be a false all-clear.
+            end = _event_of(instance, now)
+            end.changed_time, end.past = instance.ended_time, True
+            self._events.add(end)
+            self.fire(instance, now, taker=taker)
+        elif instance.notifies_at_ns <= now.elapsed_ns:
+            self._remind(instance, now, taker)
 
     def _remind(self, instance: AlarmInstance, now: Now, taker: int) -> None:
         """Record a reminder for a firing alarm, and schedule the next from now, so that missed ones are not made up.
@@ -140,6 +163,11 @@ class AlarmFiring:
         """Whether instances keep the own times of their readings, by which a delay can pass too."""
         return self.feature_level >= features.V0_6
 
+    def delays(self, rule: Rule) -> Delays:
+        """Return the delays of a rule by own times. One interval is never enough: it may be a step of a clock."""
+        intervals_min = 2 if self.feature_level >= features.V0_7 else 4
+        return Delays(-(-rule.for_ns // intervals_min), end_after_ns(rule))
+
     def fires_at_once(self, rule: Rule) -> bool:
         """Return whether a rule fires in `apply` with the bad reading itself.
 
@@ -158,18 +186,18 @@ class AlarmFiring:
         self.record(instance, now, present_value(self._series, instance, now.elapsed_ns), taker=taker)
         self._instances.schedule.changed(instance)
 
-    def fire_all(self, causes: Sequence[tuple[AlarmInstance, Value]], now: Now) -> None:
-        """Fire the alarms of these (instance, value) pairs in order.
+    def fire_all(self, causes: Sequence[Cause], now: Now) -> None:
+        """Fire the alarms of these causes in order.
 
         The caller then sets whether each is still bad.
         """
         dropped_count = max(len(causes) - limits.ALARM_EVENTS_MAX, 0)
-        for instance, _ in causes:
+        for instance, _, _ in causes:
             self._begin(instance, now)
             self._instances.schedule.changed(instance)
         self._events.skip(dropped_count)
-        for instance, value in causes[dropped_count:]:
-            self.record(instance, now, value)
+        for instance, value, is_past in causes[dropped_count:]:
+            self.record(instance, now, value, is_past=is_past)
 
     def _begin(self, instance: AlarmInstance, now: Now, muted_until_ns: int = 0) -> None:
         muted_until_ns = muted_until_ns or self._rules.states[instance.rule.name].muted_until_ns
@@ -178,7 +206,8 @@ class AlarmFiring:
         self._instances.bounds.is_renewable[instance.slot] = False
         self._instances.bounds.is_firing[instance.slot] = True
         instance.is_firing = True
-        instance.bad_for_ns = 0
+        instance.bad_for_ns = instance.ended_time = 0
+        instance.set_arrival(instance.arrived_ns, 0)
         instance.is_bad = True
         instance.is_notified = muted_until_ns <= now.elapsed_ns and not is_quiet
         instance.muted_until_ns = 0 if instance.is_notified else max(muted_until_ns, now.elapsed_ns, 1)
@@ -189,6 +218,7 @@ class AlarmFiring:
         self.record(instance, now, present_value(self._series, instance, now.elapsed_ns), taker=taker)
         self._instances.bounds.is_firing[instance.slot] = False
         instance.is_firing = False
+        instance.ended_time = 0
         instance.is_notified = False
         instance.muted_until_ns = 0
         instance.remind_at_ns = 0
@@ -204,6 +234,7 @@ class AlarmFiring:
         is_reminder: bool = False,
         is_delayed: bool = False,
         is_deleted: bool = False,
+        is_past: bool = False,
     ) -> None:
         """Add an event for an instance to the history, with a notification for each target if `is_notified`."""
         rule = instance.rule
@@ -211,6 +242,12 @@ class AlarmFiring:
         event = _event_of(instance, now)
         event.ringing = instance.is_bad
         event.changed_time = instance.changed_time
+        if instance.ended_time and not instance.is_bad:
+            event.changed_time, event.bad_again_until = (
+                instance.ended_time,
+                instance.changed_time or now.unix_ns,
+            )
+        event.past = is_past
         event.reminder = is_reminder
         event.delayed = is_delayed
         event.deleted = is_deleted

@@ -17,8 +17,8 @@ from appliance.model import MeterKind
 from appliance.names.roll_ups import figure_of, rolled_from, usual_ns
 from appliance.state.alarms.bounds import AlarmBounds
 from appliance.state.alarms.changes import Floats
-from appliance.state.alarms.instances import AlarmInstance, InstanceKey, Now
-from appliance.state.alarms.meter_window import MeterWindow
+from appliance.state.alarms.instances import NO_ARRIVAL, AlarmInstance, InstanceKey, Now
+from appliance.state.alarms.meter_window import Backlog, MeterWindow
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.schedule import AlarmSchedule
 from appliance.state.descriptions.layer import rolled_meter_kind
@@ -49,6 +49,9 @@ class InstanceTable:
         self.has_reserve = False
         self.has_meter_kinds = False
         self.has_known_kinds = False
+        self.follows_backlogs = False
+        """Whether instances keep their arrivals and past causes, and meters their own times: from features.V0_7 on."""
+
         self._counts: Counter[str] = Counter()
         """The number of instances by the name of their rule."""
 
@@ -162,15 +165,8 @@ class InstanceTable:
 
         Return whether `is_bad` changed.
         """
+        self.add_to_meter(instance, times, values, now)
         assert instance.meter is not None
-        self.change(instance)
-        new_meters = self._new_meters(*instance.key[1:])
-        # Without a number the window is not added up again, and a node that restarts would count it by the new kind.
-        if self.has_meter_kinds and np.isfinite(values).any():
-            instance.meter.kind = self.meter_kind(instance)
-        instance.meter.add(
-            times, values, new_meters, horizon=self._present.horizon, elapsed_ns=now.elapsed_ns
-        )
         was_bad = instance.is_bad
         counted = instance.meter.count(now.elapsed_ns) or 0.0
         if instance.rule.is_bad(counted, was_bad=was_bad) is was_bad:
@@ -178,6 +174,21 @@ class InstanceTable:
             return False
         self.set_bad(instance, not was_bad, now)
         return True
+
+    def add_to_meter(
+        self, instance: AlarmInstance, times: Times, values: Floats, now: Now, *, looks_back: bool = False
+    ) -> Backlog | None:
+        """Add readings to a meter's sliding window. With `looks_back`, return them if they are a backlog."""
+        assert instance.meter is not None
+        self.change(instance)
+        new_meters = self._new_meters(*instance.key[1:])
+        # Without a number the window is not added up again, and a node that restarts would count it by the new kind.
+        if self.has_meter_kinds and np.isfinite(values).any():
+            instance.meter.kind = self.meter_kind(instance)
+        horizon = self._present.horizon
+        backlog = instance.meter.backlog(times, values, new_meters, horizon=horizon) if looks_back else None
+        instance.meter.add(times, values, new_meters, horizon=horizon, elapsed_ns=now.elapsed_ns)
+        return backlog
 
     def meter_kind(self, instance: AlarmInstance) -> MeterKind:
         """Return the meter kind that the owner has declared for an instance's series, or else its known kind.
@@ -220,6 +231,25 @@ class InstanceTable:
         self.bounds.set_since(slots, now)
         self.bounds.set_bad(rule, slots, is_bad)
         self.schedule.changed_now(instances)
+
+    def note_arrival(self, instance: AlarmInstance, now: Now) -> None:
+        """Give an instance with a delay the wait for a new reading as its credit. One entry is one arrival."""
+        if (
+            self.follows_backlogs
+            and instance.rule.has_delay
+            and (before_ns := instance.arrived_ns) != now.elapsed_ns
+        ):
+            self.change(instance)
+            instance.set_arrival(now.elapsed_ns, 0 if before_ns == NO_ARRIVAL else now.elapsed_ns - before_ns)
+
+    def note_arrivals(self, slots: Rows, now: Now) -> None:
+        """Do as `note_arrival` for these slots, whose rules have a delay."""
+        # An open capture must see each instance before it changes.
+        unprepared = slots if self.captures.is_any_open else slots[~self.bounds.is_renewable[slots]]
+        for instance in self.bounds.instances_at(unprepared):
+            self.change(instance)
+        self.bounds.is_renewable[unprepared] = True
+        self.bounds.note_arrivals(slots, now)
 
     def note_seen(self, instance: AlarmInstance, now: Now) -> None:
         """Record that the sensor of a silence instance has sent a valid reading, which restarts its timer."""

@@ -26,6 +26,11 @@ ENTRY_EVERY_MIN_NS: Final = 5 * 1_000_000_000
 _PLAIN_METER: Final[MeterKind] = MeterKind.METER
 """Python 3.11 is slow to look up the member of an enum, and a rule may get ten thousand instances at once."""
 
+SINCE, SINCE_UNIX, ARRIVED, CREDIT = TIME_FIELDS = range(4)
+"""The times of an instance, which a write changes for thousands at once."""
+
+NO_ARRIVAL: Final = -1
+
 InstanceKey = tuple[str, str, str]
 """Names of the rule, the sensor and the metric. That of a silence is empty, or names a device behind a bridge."""
 
@@ -67,6 +72,7 @@ class AlarmInstance:
     __slots__ = (
         "bad_for_ns",
         "changed_time",
+        "ended_time",
         "is_bad",
         "is_firing",
         "is_notified",
@@ -90,12 +96,15 @@ class AlarmInstance:
         self.rule = rule
         self.key: InstanceKey = (rule.name, sensor, part if rule.is_silence else metric)
         self.is_bad = False
-        self.since: MutableSequence[int] = [now.elapsed_ns, now.unix_ns]
+        self.since: MutableSequence[int] = [now.elapsed_ns, now.unix_ns, NO_ARRIVAL, 0]
         self.since_at = 0
-        """Where `since` has the two times of a Now. While the instance has a slot, it is the column of AlarmBounds."""
+        """Where `since` has the TIME_FIELDS. While the instance has a slot, it is the column of AlarmBounds."""
 
         self.changed_time = 0
         """The own time of the reading that changed `is_bad` last. It is 0 if something else did, such as an edit."""
+
+        self.ended_time = 0
+        """While the alarm fires: the own time from which its value stayed good, if it has been bad again since."""
 
         self.bad_for_ns = 0
         """While the alarm is pending, how long its readings have been bad by their own times."""
@@ -124,16 +133,30 @@ class AlarmInstance:
     def set_bad(self, is_bad: bool, now: Now) -> None:
         self.is_bad = is_bad
         self.changed_time = self.bad_for_ns = 0
-        self.since[self.since_at] = now.elapsed_ns
-        self.since[self.since_at + 1] = now.unix_ns
+        self.since[self.since_at + SINCE] = now.elapsed_ns
+        self.since[self.since_at + SINCE_UNIX] = now.unix_ns
 
     @property
     def since_ns(self) -> int:
-        return self.since[self.since_at]
+        return self.since[self.since_at + SINCE]
 
     @property
     def since_unix_ns(self) -> int:
-        return self.since[self.since_at + 1]
+        return self.since[self.since_at + SINCE_UNIX]
+
+    @property
+    def arrived_ns(self) -> int:
+        """When the last new reading came, or NO_ARRIVAL. Only rules with a delay keep it, from features.V0_7 on."""
+        return self.since[self.since_at + ARRIVED]
+
+    @property
+    def credit_ns(self) -> int:
+        """The wait for that arrival, less the intervals of its bad readings. No step of a clock lengthens it."""
+        return self.since[self.since_at + CREDIT]
+
+    def set_arrival(self, arrived_ns: int, credit_ns: int) -> None:
+        self.since[self.since_at + ARRIVED] = arrived_ns
+        self.since[self.since_at + CREDIT] = credit_ns
 
     @property
     def is_never_seen(self) -> bool:
@@ -172,6 +195,21 @@ class AlarmInstance:
         return self.meter.falls_to_ns(self.rule.until) if self.meter and self.is_bad else NEVER
 
     @property
+    def fires_anew_at_ns(self) -> int:
+        """The elapsed time at which a firing alarm whose cause is past fires for its present one, or NEVER.
+
+        It goes by arrival, so that a backlog with many excesses causes no storm.
+        """
+        if not self.ended_time:
+            return NEVER
+        return max(self.since_ns + (self.rule.for_ns or END_AFTER_MIN_NS), self.muted_until_ns)
+
+    @property
+    def notifies_at_ns(self) -> int:
+        """The elapsed time at which the mute of a firing alarm ends, or else its reminder is due, or NEVER."""
+        return self.muted_until_ns or self.remind_at_ns or NEVER
+
+    @property
     def due_at_ns(self) -> int:
         """The elapsed time of the next transition if no reading comes, or NEVER.
 
@@ -179,9 +217,9 @@ class AlarmInstance:
         """
         rule = self.rule
         if self.is_firing and self.is_bad:
-            return min(self.muted_until_ns or self.remind_at_ns or NEVER, self.lapses_at_ns)
+            return min(self.notifies_at_ns, self.lapses_at_ns, self.fires_anew_at_ns)
         if self.is_firing:
-            return self.since_ns + (0 if rule.is_silence else max(rule.for_ns, END_AFTER_MIN_NS))
+            return self.since_ns + (0 if rule.is_silence else end_after_ns(rule))
         if self.is_bad or rule.is_silence:
             return min(self.since_ns + rule.for_ns, self.lapses_at_ns)
         return NEVER
@@ -195,7 +233,7 @@ class AlarmInstance:
         """
         if self.is_firing and self.is_bad:
             return NEVER
-        span_ns = max(self.rule.for_ns, END_AFTER_MIN_NS) if self.is_firing else self.rule.for_ns
+        span_ns = end_after_ns(self.rule) if self.is_firing else self.rule.for_ns
         return max(span_ns // 10, ENTRY_EVERY_MIN_NS)
 
     def turn(self) -> command_pb2.TurnAlarms.Turn:
@@ -208,6 +246,11 @@ class AlarmInstance:
             since_nano=self.since_ns,
             ringing=self.is_bad or not self.is_firing,
         )
+
+
+def end_after_ns(rule: Rule) -> int:
+    """Return for how long a value must be good to end its alarm."""
+    return max(rule.for_ns, END_AFTER_MIN_NS)
 
 
 def instance_record_key(key: InstanceKey) -> bytes:
@@ -236,6 +279,9 @@ def instance_record(instance: AlarmInstance) -> bytes:
         changed_time=instance.changed_time,
         bad_for_nano=instance.bad_for_ns,
         upload_interval_nano=instance.upload_interval_ns,
+        arrived_nano=None if instance.arrived_ns == NO_ARRIVAL else instance.arrived_ns,
+        credit_nano=instance.credit_ns,
+        ended_time=instance.ended_time,
     ).SerializeToString(deterministic=True)
 
 
@@ -249,6 +295,9 @@ def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
     )
     instance.is_bad = record.bad
     instance.changed_time = record.changed_time
+    instance.ended_time = record.ended_time
+    if record.HasField("arrived_nano"):
+        instance.set_arrival(min(record.arrived_nano, NEVER), min(record.credit_nano, NEVER))
     instance.bad_for_ns = min(record.bad_for_nano, rule.for_ns)
     instance.upload_interval_ns = record.upload_interval_nano
     instance.silence_told = tuple(record.silence_told)

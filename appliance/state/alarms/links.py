@@ -285,6 +285,7 @@ class AlarmLinks:
         instance = AlarmInstance(state.rule, *names, now, part)
         instance.saw_first_write = True
         self._instances.register(instance)
+        self._instances.note_arrival(instance, now)
         self._new.setdefault(state.rule.name, []).append(instance)
         return instance
 

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from copy import copy
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -28,7 +29,7 @@ import numpy as np
 from appliance.model import MeterKind
 from appliance.state.alarms.changes import Floats
 from appliance.state.alarms.meter_steps import MeterSteps, accepted
-from appliance.times.nanoseconds import HOUR_NS, TIME_MIN
+from appliance.times.nanoseconds import HOUR_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.outliers import SHORT_READINGS_MAX, Mask
@@ -74,6 +75,29 @@ class Leaving(NamedTuple):
         return _rounded(self.newer + self.amount * share)
 
 
+class Backlog(NamedTuple):
+    """The times of the new readings of one write, and all amounts in their windows."""
+
+    times: Times
+    amounts: Amounts
+    within_ns: int
+
+    def counts_at(self, times: Times) -> Floats:
+        """Return the sums of the windows that end at these times."""
+        starts = np.maximum(times, TIME_MIN + self.within_ns) - self.within_ns
+        return np.round(self._total_until(times) - self._total_until(starts), DECIMALS)
+
+    def _total_until(self, times: Times) -> Floats:
+        begins, ends, counts = self.amounts
+        following = ends.searchsorted(times, side="right")
+        totals: Floats = np.append(0.0, counts.cumsum())[following]
+        inside = np.flatnonzero(np.append(begins, TIME_MAX)[following] < times)
+        cut = following[inside]
+        shares = (times[inside] - begins[cut]).view(np.uint64) / (ends[cut] - begins[cut]).view(np.uint64)
+        totals[inside] += counts[cut] * shares
+        return totals
+
+
 class MeterWindow:
     """The sliding-window sum of what one meter counted."""
 
@@ -111,6 +135,35 @@ class MeterWindow:
         new_meters: the times of meter exchanges, ascending; the step across each counts 0. horizon: the latest time
         that is not in the future.
         """
+        if self._take(times, values, new_meters, horizon, elapsed_ns, keeps_all=False):
+            self._add_up()
+
+    def backlog(
+        self, times: Times, values: Floats, new_meters: Sequence[int], *, horizon: int
+    ) -> Backlog | None:
+        """Return what the readings for the next `add` count, or None unless they move the window by over a part."""
+        new = np.unique(times[np.isfinite(values) & (times > self.newest_time(horizon))])
+        if not len(new) or new.item(-1) - new.item(0) <= self.within_ns // PARTS:
+            return None
+        whole = copy(self)
+        whole._take(times, values, new_meters, horizon, 0, keeps_all=True)
+        return Backlog(new, whole._amounts(), self.within_ns)
+
+    def newest_time(self, horizon: int) -> int:
+        """Return the time of the newest reading, or TIME_MIN if there is none or it is of the future."""
+        return TIME_MIN if self.is_empty or self._times[-1] > horizon else int(self._times[-1])
+
+    def _take(
+        self,
+        times: Times,
+        values: Floats,
+        new_meters: Sequence[int],
+        horizon: int,
+        elapsed_ns: int,
+        *,
+        keeps_all: bool,
+    ) -> bool:
+        """Take readings as `add` says, and return whether any was a number. keeps_all: drop and join no amounts."""
         self._is_begun = True
         if len(self._times) and self._times[-1] > horizon:
             # The clock of an earlier leader was ahead.
@@ -120,7 +173,7 @@ class MeterWindow:
             self._steps = MeterSteps()
         order = np.flatnonzero(np.isfinite(values))
         if not len(order):
-            return
+            return False
         if self.kind:
             # Many exports of utilities have the newest reading first.
             order = order[times[order].argsort(kind="stable")]
@@ -139,7 +192,9 @@ class MeterWindow:
         cuts = np.array(() if self.kind is MeterKind.AMOUNT else new_meters, np.int64)
         for begin, end in pairwise(sorted({0, *times.searchsorted(cuts).tolist(), len(times)})):
             self._settle(times[begin:end], values[begin:end], newest=times.item(-1))
-        self._add_up()
+            if not keeps_all:
+                self._fold(newest=times.item(-1))
+        return True
 
     @property
     def is_empty(self) -> bool:
@@ -211,9 +266,7 @@ class MeterWindow:
         return accepted(times, values, self.kind or MeterKind.METER)
 
     def _settle(self, times: Times, values: Floats, *, newest: int) -> None:
-        """Fold the readings that can no longer turn out to be short outliers into the buckets, and keep the later
-        ones.
-        """
+        """Count the readings that can no longer turn out to be short outliers, and keep the later ones."""
         is_replaced = times[-1] < newest
         indexes = np.flatnonzero(self._accepted(times, values))
         following = math.inf
@@ -221,8 +274,12 @@ class MeterWindow:
             count = max(int(indexes.searchsorted(len(times) - SHORT_READINGS_MAX)), 1)
             indexes, following = indexes[:count], values.item(indexes[count])
         self._times, self._values = times[indexes[-1] :].copy(), values[indexes[-1] :].copy()
-        amounts, steps = self._with_parts(times[indexes], values[indexes], following)
+        self._parts, steps = self._with_parts(times[indexes], values[indexes], following)
         self._steps = MeterSteps() if is_replaced else steps
+
+    def _fold(self, *, newest: int) -> None:
+        """Drop the amounts that have left the window, and add up the others by parts."""
+        amounts = self._parts
         is_kept = (amounts.counts != 0) & (amounts.ends > max(newest - self.within_ns, TIME_MIN))
         begins, ends, counts = amounts.where(is_kept)
         part_ns = -(-self.within_ns // PARTS)
@@ -232,10 +289,13 @@ class MeterWindow:
         )
         self._parts = Amounts(begins[firsts], ends[firsts], np.bincount(parts, counts).astype(np.float64))
 
+    def _amounts(self) -> Amounts:
+        is_accepted = self._accepted(self._times, self._values)
+        return self._with_parts(self._times[is_accepted], self._values[is_accepted])[0]
+
     def _add_up(self) -> None:
         """Rebuild `_leaving`, from which the window's sum at any later time follows."""
-        is_accepted = self._accepted(self._times, self._values)
-        amounts, _ = self._with_parts(self._times[is_accepted], self._values[is_accepted])
+        amounts = self._amounts()
         shift_ns = self._arrived_ns + self.within_ns - self._times.item(-1)
         self._leaving = []
         # Earlier levels count -0 for a step from 0 to -0, and events store that.

@@ -142,6 +142,8 @@ def options_of(rule: Rule) -> list[str]:
     if quiet := rule.quiet:
         hours = f"{minute_text(quiet.start_minute)}-{minute_text(quiet.end_minute)}"
         words += ["--quiet", hours, "--timezone", quiet.time_zone]
+    if rule.no_silence_notice:
+        words.append("--no-silence-notice")
     for target in rule.to:
         words += ["--to", target]
     return words

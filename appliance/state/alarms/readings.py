@@ -9,14 +9,15 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from appliance.state.alarms.firing import AlarmFiring
+from appliance.state.alarms.firing import AlarmFiring, Cause
 from appliance.state.alarms.instance_table import InstanceTable
-from appliance.state.alarms.instances import AlarmInstance, Now
+from appliance.state.alarms.instances import AlarmInstance, Now, end_after_ns
 from appliance.state.alarms.late_readings import LateReadings
 from appliance.state.alarms.links import AlarmLinks
 from appliance.state.alarms.series import evaluated_series, own_key
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.series_keys import Names, key_of
+from appliance.tsdb.series.present_readings import Kept
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 
@@ -34,10 +35,10 @@ class AlarmReadings:
         self.ahead: dict[str, Names] = {}
         """By rule, a series whose latest write was dated in the future. It is for a warning, and not replicated."""
 
-    def written(self, names: Iterable[Names], now: Now, time: int | None, before: int | None) -> None:
+    def written(self, names: Iterable[Names], now: Now, time: int | None, before: Kept) -> None:
         """Evaluate the alarms of these numeric series, which were just written.
 
-        time: that of a single reading. before: that of the present reading before it.
+        time: that of a single reading. before: the present reading before it.
         """
         for name in names:
             row = self._series.rows[key_of(*name)]
@@ -54,7 +55,7 @@ class AlarmReadings:
         self._present.end_operation()
 
     def _update(
-        self, instance: AlarmInstance, series: Series, now: Now, before: int | None, *, is_alive: bool
+        self, instance: AlarmInstance, series: Series, now: Now, before: Kept, *, is_alive: bool
     ) -> None:
         """Evaluate one instance after a write to its series. is_alive: the write brought a newer value that is not
         NaN.
@@ -64,32 +65,66 @@ class AlarmReadings:
             if is_alive and not self._says_offline(series):
                 self._instances.note_seen(instance, now)
             return
+        if is_alive:
+            self._instances.note_arrival(instance, now)
         if rule.is_on_text:
             newest = evaluated_series(self._series, instance)
             if not is_alive or newest is None or newest.row != series.row:
                 return
-        has_own_times = self._firing.uses_own_times and not rule.is_on_count
-        if self._instances.evaluate(instance, series, now):
+        has_own_times = self._instances.follows_backlogs if rule.is_on_count else self._firing.uses_own_times
+        was_pending = instance.is_bad and not instance.is_firing
+        bad_for_ns, changed_time = instance.bad_for_ns, instance.changed_time
+        is_changed = self._instances.evaluate(instance, series, now)
+        if has_own_times and is_alive and was_pending and rule.for_ns:
+            bad_for_ns += self._counted_interval_ns(instance, series, before)
+            if instance.is_bad:
+                instance.bad_for_ns = bad_for_ns
+            if bad_for_ns >= rule.for_ns:
+                instance.changed_time = changed_time
+                self._fire(instance, series, before, now)
+        if is_changed:
             if has_own_times and (present := self._present.of(series)):
                 instance.changed_time = present.time
+                self._note_past_cause(instance, changed_time)
             self._firing.fire_if_due(instance, now)
-        elif has_own_times and is_alive and instance.is_bad and not instance.is_firing:
-            self._add_interval(instance, series, before, now)
 
-    def _add_interval(self, instance: AlarmInstance, series: Series, before: int | None, now: Now) -> None:
-        """Add the interval before a new reading to a pending alarm, and fire it if its delay has passed."""
+    def _counted_interval_ns(self, instance: AlarmInstance, series: Series, before: Kept) -> int:
+        """Return what the interval before a new reading adds to a pending alarm, and take it from the credit."""
         rule = instance.rule
-        earlier = [before]
+        self._instances.change(instance)
+        earlier = [before[0] if before else None]
         if rule.is_on_text:
             earlier.append(self._present.time_of(self._series.rows[own_key(instance)]))
-        before = max((one for one in earlier if one is not None), default=TIME_MIN)
+        begin = max((one for one in earlier if one is not None), default=TIME_MIN)
         time = self._present.time_of(series.row)
-        if time is None or before == TIME_MIN or not rule.for_ns:
-            return
-        self._instances.change(instance)
-        instance.bad_for_ns += min(time - before, rule.interval_ns_max)
-        if instance.bad_for_ns >= rule.for_ns:
+        # The count of a meter may have fallen long before its next reading.
+        if time is None or begin == TIME_MIN or (rule.is_on_count and not instance.is_bad):
+            return 0
+        covered_ns = min(time - begin, instance.credit_ns)
+        instance.set_arrival(instance.arrived_ns, instance.credit_ns - covered_ns)
+        capped_ns = min(time - begin, self._firing.delays(rule).interval_ns_max)
+        return max(covered_ns, capped_ns) if instance.is_bad else covered_ns
+
+    def _fire(self, instance: AlarmInstance, series: Series, before: Kept, now: Now) -> None:
+        """Fire an alarm whose delay has passed: with the reading before, if the new one is good."""
+        if instance.is_bad:
             self._firing.fire(instance, now)
+            return
+        value = (
+            self._present.shown_number(series.row, *before)
+            if before and not instance.rule.is_on_text
+            else None
+        )
+        self._firing.fire_all([Cause(instance, value, is_past=True)], now)
+        self._instances.set_bad(instance, False, now)
+
+    def _note_past_cause(self, instance: AlarmInstance, good_from: int) -> None:
+        """Note when a firing alarm's cause ended, if its value is bad again after it was good for long enough."""
+        is_bad_again = self._instances.follows_backlogs and instance.is_firing and instance.is_bad
+        was_over = good_from != 0 and instance.changed_time - good_from >= end_after_ns(instance.rule)
+        if is_bad_again and was_over and not instance.ended_time:
+            instance.ended_time = good_from
+            self._instances.schedule.changed(instance)
 
     def _says_offline(self, series: Series) -> bool:
         present = self._present.of(series)

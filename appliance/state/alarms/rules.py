@@ -76,6 +76,7 @@ class Rule(Struct, frozen=True):
     repeat_ns: int = 0
     within_ns: int = 0
     quiet: QuietHours | None = None
+    no_silence_notice: bool = False
 
     @property
     def is_silence(self) -> bool:
@@ -108,9 +109,9 @@ class Rule(Struct, frozen=True):
         return value < self.limit or (was_bad and not value >= self.until)
 
     @property
-    def interval_ns_max(self) -> int:
-        """The most that one interval between readings adds to the delay, so that a step of a clock fires nothing."""
-        return (self.for_ns + 3) // 4
+    def has_delay(self) -> bool:
+        """Whether this is a rule on values that waits before it fires."""
+        return self.for_ns > 0 and self.condition is not _SILENT
 
     def steady_range(self, *, was_bad: bool) -> tuple[float, float]:
         """Return the closed range of numbers that leave an instance in the state `was_bad`."""
@@ -173,6 +174,7 @@ def rule_of(message: command_pb2.AlarmRule) -> Rule:
         repeat_ns=message.repeat_nano,
         within_ns=message.within_nano,
         quiet=quiet_hours_of(message.quiet) if message.HasField("quiet") else None,
+        no_silence_notice=message.no_silence_notice,
     )
     _check_times(rule)
     _check_values(rule)
@@ -223,6 +225,7 @@ def rule_message(rule: Rule) -> command_pb2.AlarmRule:
         repeat_nano=rule.repeat_ns,
         within_nano=rule.within_ns,
         quiet=command_pb2.AlarmRule.QuietHours(**rule.quiet._asdict()) if rule.quiet else None,
+        no_silence_notice=rule.no_silence_notice,
     )
 
 

@@ -60,11 +60,16 @@ class AlarmSchedule:
 
     def changed_now(self, instances: Iterable[AlarmInstance]) -> None:
         """Reschedule many instances of one rule on values, which have all just become bad, or all good."""
-        runs: dict[tuple[bool, int, int], bool] = {}
+        runs: dict[tuple[bool, int, int, bool], bool] = {}
         for instance in instances:
             self._postponed_ns.pop(instance.key, None)
             # The rest of their state is the same.
-            state = instance.is_firing, instance.muted_until_ns, instance.remind_at_ns
+            state = (
+                instance.is_firing,
+                instance.muted_until_ns,
+                instance.remind_at_ns,
+                not instance.ended_time,
+            )
             if state not in runs:
                 self.changed(instance)
                 runs[state] = instance.key in self._running

@@ -63,7 +63,7 @@ from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.batch_writes import RowReadings, append
-from appliance.tsdb.series.present_readings import HISTORY_AFTER_NS, PresentGroup, Reading
+from appliance.tsdb.series.present_readings import HISTORY_AFTER_NS, Kept, PresentGroup, Reading
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
@@ -128,6 +128,7 @@ class AlarmTable:
         self._keeps_mutes = level >= features.V0_3
         self._instances.has_meter_kinds = level >= features.V0_4
         self._instances.has_known_kinds = level >= features.V0_5
+        self._instances.follows_backlogs = level >= features.V0_7
         if self._links.has_parts != (level >= features.V0_5):
             self._links.has_parts = level >= features.V0_5
             self._links.forget_all()
@@ -245,9 +246,7 @@ class AlarmTable:
 
     # Readings
 
-    def written(
-        self, names: Iterable[Names], now: Now, time: int | None = None, before: int | None = None
-    ) -> None:
+    def written(self, names: Iterable[Names], now: Now, time: int | None = None, before: Kept = None) -> None:
         """Evaluate the alarms of these numeric series, which were just written. See AlarmReadings.written."""
         self._readings.written(names, now, time, before)
 
@@ -420,6 +419,8 @@ class AlarmTable:
             self._remove(rule.name, now)
         self._put(state)
         self._instances.add(rule, instances)
+        if rule.has_delay and self._instances.follows_backlogs:
+            self._instances.bounds.note_arrivals(slots_of(instances), now)
         self._instances.set_all_bad(rule, slots_of(bad), True, now)
         # These depend on what they have inherited, and not only on their present reading.
         for instance in instances if rule.is_on_count else muted:

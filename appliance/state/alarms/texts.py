@@ -35,6 +35,15 @@ Event = command_pb2.AlarmEvent
 Rule = command_pb2.AlarmRule
 
 
+class Newest(NamedTuple):
+    """The newest value of a series beside a late event. age_ns: how much older than the event its reading is."""
+
+    value: float | str
+    age_ns: int
+    is_same: bool
+    """Whether the event's cause goes on, with the event's value."""
+
+
 class Wording(NamedTuple):
     """The words for a series: its display name, its unit, and the words for its numbers if it is a state."""
 
@@ -43,6 +52,7 @@ class Wording(NamedTuple):
     words: tuple[str, str] | None = None
     number_words: NumberWords = ()
     device_class: str = ""
+    newest: Newest | None = None
 
     @property
     def all_words(self) -> dict[float, str]:
@@ -117,10 +127,10 @@ class Wording(NamedTuple):
         return f"{'above' if rule.condition == Rule.ABOVE else 'below'} {self.of_number(rule.limit)}"
 
 
-def sentence(event: Event, wording: Wording | None = None) -> str:
+def sentence(event: Event, wording: Wording | None = None, *, with_time: bool = True) -> str:
     """Return a sentence about the event: `Freezer Temperature is -7.2 °C, above -10 °C for 10 min`.
 
-    Without a wording, it has the stored names and the stored unit.
+    Without a wording, it has the stored names and the stored unit. with_time: a late event says when it happened.
     """
     if event.text:
         return event.text
@@ -130,24 +140,69 @@ def sentence(event: Event, wording: Wording | None = None) -> str:
         return f"{subject} was deleted: the alarm is over"
     if event.withdrawal:
         return f"{subject}: {WITHDRAWN.lower()}"
-    if event.rule.condition == Rule.COUNTS_ABOVE:
-        return f"{subject} {_count(event, wording)}"
     if event.rule.condition == Rule.SILENT:
         return f"{subject} {_silence(event)}"
-    say = _text if event.rule.condition in (Rule.IS, Rule.IS_NOT) else _value
-    return f"{subject} {say(event, wording)}{_when(event)}"
+    when = _when(event) if with_time and _is_late(event) else ""
+    if is_past(event) and not (wording.newest and wording.newest.is_same):
+        return f"{subject} {_past(event, wording)}{when}{_newest(event, wording)}"
+    say = {Rule.IS: _text, Rule.IS_NOT: _text, Rule.COUNTS_ABOVE: _count}.get(event.rule.condition, _value)
+    return f"{subject} {say(event, wording)}{when}{_bad_again(event)}"
+
+
+def is_past(event: Event) -> bool:
+    """Return whether an event's value may have been outdated already when it was recorded, as in a backlog."""
+    return event.past or (event.ringing and _is_late(event))
+
+
+def _is_late(event: Event) -> bool:
+    """Return whether an event's readings came too late for its time to tell theirs."""
+    if event.reminder or event.delayed or event.changed_time < CLOCK_EARLIEST_UNIX_NANO:
+        return False
+    delay_ns = event.rule.for_nano if event.ringing else max(event.rule.for_nano, END_AFTER_MIN_NS)
+    return event.time_unix_nano - event.changed_time - delay_ns >= LATE_FROM_NS
 
 
 def _when(event: Event) -> str:
-    """Return a sentence with the readings' own time, if they came too late for the event's time to tell it."""
-    if event.reminder or event.changed_time < CLOCK_EARLIEST_UNIX_NANO:
-        return ""
-    age_ns = event.time_unix_nano - event.changed_time
-    delay_ns = event.rule.for_nano if event.ringing else max(event.rule.for_nano, END_AFTER_MIN_NS)
-    if event.delayed or age_ns - delay_ns < LATE_FROM_NS:
-        return ""
+    age = duration_text(event.time_unix_nano - event.changed_time)
     time = format_time(event.changed_time // SECOND_NS * SECOND_NS, separator=" ", suffix=" UTC")
-    return f". It {'began' if event.ringing else 'ended'} {duration_text(age_ns)} earlier, at {time}"
+    return f". It {'began' if event.ringing else 'ended'} {age} earlier, at {time}"
+
+
+def _past(event: Event, wording: Wording) -> str:
+    """Return the sentence after the subject for a past event."""
+    rule = event.rule
+    if not event.ringing:
+        return "was good again"
+    if rule.condition == Rule.COUNTS_ABOVE:
+        return _count(event, wording)
+    said = wording.of_condition(rule).removeprefix("is ")
+    if (kind := event.WhichOneof("newest")) and not math.isnan(event.value):
+        value = getattr(event, kind)
+        # A value between the limit and `until` would contradict the condition.
+        is_beyond = rule.condition in (Rule.IS, Rule.IS_NOT) or _is_beyond(rule, value)
+        if is_beyond and (shown := wording.of_value(value, rule.limit, rule.until)) != said:
+            said = f"{shown}, {said}"
+    return f"was {said}{_duration(rule)}{_PROBE_HINT if is_probe_error(event, wording) else ''}"
+
+
+def _is_beyond(rule: Rule, number: float) -> bool:
+    return number > rule.limit if rule.condition == Rule.ABOVE else number < rule.limit
+
+
+def _newest(event: Event, wording: Wording) -> str:
+    if (newest := wording.newest) is None:
+        return ""
+    value = wording.of_value(newest.value, event.rule.limit, event.rule.until)
+    age = f", and {duration_text(newest.age_ns)} old" if newest.age_ns >= LATE_FROM_NS else ""
+    return f". The newest {'count' if event.rule.condition == Rule.COUNTS_ABOVE else 'value'} is {value}{age}"
+
+
+def _bad_again(event: Event) -> str:
+    if not event.bad_again_until:
+        return ""
+    return (
+        f". It recurred within the next {duration_text(max(event.bad_again_until - event.changed_time, 0))}"
+    )
 
 
 def is_probe_error(event: Event, wording: Wording | None = None) -> bool:
@@ -225,7 +280,7 @@ def _value(event: Event, wording: Wording) -> str:
     if math.isnan(number):
         return f"was {beyond}, and has no value now" if event.ringing else f"is no longer {beyond}"
     hint = _PROBE_HINT if is_probe_error(event, wording) else ""
-    if event.ringing and (number > rule.limit if rule.condition == Rule.ABOVE else number < rule.limit):
+    if event.ringing and _is_beyond(rule, number):
         if event.reminder:
             return f"is still {value}, {beyond}{hint}"
         return f"is {value}, {beyond}{_duration(rule)}{hint}"

@@ -201,10 +201,21 @@ class PresentReadings:
 
     def time_of(self, row: int) -> int | None:
         """Return the time of a series' present reading, or None if it has none. Older readings count as late."""
+        present = self.stored_of(row)
+        return None if present is None else present[0]
+
+    def stored_of(self, row: int) -> Kept:
+        """Return the time and the uncorrected bits of a series' present reading, or None if it has none."""
         stats = self._stats
-        last = (stats.last_time[row], 0) if stats.reading_count[row] else None
+        last = (stats.last_time[row], stats.last_bits[row]) if stats.reading_count[row] else None
         present = self._kept.get(stats.ref[row], last)
-        return None if present is None or present[0] > self.horizon else present[0]
+        return None if present is None or present[0] > self.horizon else present
+
+    def shown_number(self, row: int, time: int, bits: int) -> float | int | None:
+        """Return a stored number after its corrections, or None if they hide it."""
+        value = self._value_of(row, bits)
+        own = self._corrected.of_row(row)
+        return value if own is None else own.shown(time, value, is_text=False)
 
     def of_rows(self, rows: Rows) -> PresentColumns:
         """Return the present readings of many series as columns, with their stored, uncorrected values."""

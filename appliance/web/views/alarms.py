@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from copy import copy
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct
@@ -183,12 +182,11 @@ class _PageListing(AlarmListing):
 
     def _episode(self, events: Episode) -> alarm_pb2.AlarmEpisode:
         message = super()._episode(events)
-        first, last = copy(events[0]), copy(events[-1])
-        first.changed_time = last.changed_time = 0
+        first, last = events[0], events[-1]
         wording = self._wordings.of_event(first)
-        message.text = sentence(first, wording)
+        message.text = sentence(first, wording, with_time=False)
         if not (last.ringing or last.withdrawal):
-            message.end_text = sentence(last, wording)
+            message.end_text = sentence(last, wording, with_time=False)
         return message
 
 

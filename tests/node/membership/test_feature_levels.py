@@ -136,3 +136,12 @@ def test_quiet_hours_and_meters_wait_until_every_node_knows_them() -> None:
         for words, one in refused.items():
             with pytest.raises(ConditionFailed, match=f"an alarm {words} needs feature level 13"):
                 leader.core.submit(set_alarm(one), made.clock.now_ns + 10**10, lambda _: None)
+
+
+def test_the_switch_for_silence_notices_waits_until_every_node_knows_it() -> None:
+    rule = Rule("hot", "rig", "*", Condition.ABOVE, no_silence_notice=True)
+    with cluster(levels={1: features.LEVEL, 2: features.LEVEL, 3: features.V0_6}) as made:
+        leader = made.elect()
+        made.run_for(5_000)
+        with pytest.raises(ConditionFailed, match="without a silence notice needs feature level 17"):
+            leader.core.submit(set_alarm(rule), made.clock.now_ns + 10**10, lambda _: None)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from copy import deepcopy
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
@@ -65,6 +66,29 @@ class MeterReference:
         if sure := [one for one in accepted if one in self._readings[:-3]]:
             self._settled = self._after(sure, following=accepted[len(sure)][1])
             del self._readings[: self._readings.index(sure[-1])]
+
+    def backlog(self, readings: Sequence[Reading], horizon: int) -> list[Reading]:
+        """Return the count at each new reading of the next `add` but its last, by all that these readings show."""
+        has_newest = self._readings and self.newest_time <= horizon
+        times = sorted({time for time, _ in readings if not has_newest or time > self.newest_time})[:-1]
+        if not times:
+            return []
+        whole = deepcopy(self)
+        whole._within_ns = 1 << 64
+        whole.add(readings, horizon, 0)
+        amounts = whole._after(_accepted(whole._readings)).amounts
+
+        def counted_after(start: int) -> float:
+            return math.fsum(one.after(start) for one in amounts if one.time > start)
+
+        return [
+            (time, float(np.round(counted_after(time - self._within_ns) - counted_after(time), 6)))
+            for time in times
+        ]
+
+    @property
+    def newest_time(self) -> int:
+        return self._readings[-1][0]
 
     def count(self, elapsed_ns: int) -> float:
         if not self._readings:

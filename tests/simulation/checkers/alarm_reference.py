@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from appliance import features
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
+from appliance.state.alarms.instances import end_after_ns
 from appliance.state.alarms.node_problems import NODES_ALARM, TOLD
 from appliance.state.alarms.rules import Rule
 from appliance.tsdb.encoding.series_keys import names_of
@@ -82,6 +83,14 @@ class AlarmReference:
         self._hot_for_ns = 0
         """How long the readings have been too hot by their own times."""
 
+        self._arrived_ns: int | None = None
+        self._credit_ns = 0
+        """The wait for the last arrival of a number, less the intervals that have counted as too hot since."""
+
+        self._changed_times: dict[str, int] = {}
+        self._ended: set[str] = set()
+        """The firing alarms that were over by their readings' own times, and have been bad again since."""
+
         self.is_held = False
         """Whether SIESTA rings, and began in its quiet hours without a message since."""
 
@@ -119,6 +128,8 @@ class AlarmReference:
         match operation.WhichOneof("kind"):
             case "set_alarm":
                 name = operation.set_alarm.rule.name
+                self._changed_times.pop(name, None)
+                self._ended.discard(name)
                 # Only these alarms are set after the first numbers.
                 value = self._number.value if name in (NAG.name, SIESTA.name) and self._number.time else 0
                 self.watched[name] = Watched(self.elapsed_ns, is_bad=float(value) > NAG.limit)
@@ -159,15 +170,22 @@ class AlarmReference:
         ]
         if numbers and COUNT.name in self.watched:
             self._meter.counts_as_readers = self._level >= features.V0_4
+            has_own_times = self._level >= features.V0_7
+            for time, count in self._meter.backlog(numbers, horizon) if has_own_times else ():
+                self._judge(COUNT, time, count, is_bad=count > COUNT.limit)
             self._meter.add(numbers, horizon, self.elapsed_ns)
             count = self._meter.count(self.elapsed_ns)
-            self._judge(COUNT, count, is_bad=count > COUNT.limit)
+            self._judge(
+                COUNT, self._meter.newest_time if has_own_times else 0, count, is_bad=count > COUNT.limit
+            )
 
     def _write(self, readings: Sequence[tuple[int, Value]], horizon: int, *, is_counted: bool = True) -> None:
         """Take readings of one type, and judge the newest."""
         is_text = isinstance(readings[0][1], str)
         own, other = (self._text, self._number) if is_text else (self._number, self._text)
-        before = own.time_within(horizon)
+        before, value_before = own.time_within(horizon), own.value
+        if not is_text and (not own.last_time or any(before < time <= horizon for time, _ in readings)):
+            self._note_arrival()
         for time, value in readings:
             own.take(time, value, horizon)
         times = [time for time, _ in readings if time <= horizon]
@@ -177,7 +195,7 @@ class AlarmReference:
         newest = max(times)
         if isinstance(own.value, str):
             if newest >= max(before, other.time_within(horizon)):
-                self._judge(GONE, own.value, is_bad=own.value == GONE.text)
+                self._judge(GONE, own.time, own.value, is_bad=own.value == GONE.text)
             return
         if not is_counted:
             self._count([(own.time, own.value)], horizon)
@@ -185,27 +203,40 @@ class AlarmReference:
         if quiet and (newest > before or self._level < features.V0_2):
             quiet.since_ns, quiet.is_bad = self.elapsed_ns, False
         if newest > max(before, other.time_within(horizon)):
-            self._judge(GONE, own.value, is_bad=False)
+            self._judge(GONE, own.time, own.value, is_bad=False)
         if is_counted and before and self._level >= features.V0_6:
-            self._add_hot_time(max(newest - before, 0), own.value)
+            self._add_hot_time(max(newest - before, 0), own.value, value_before)
         for rule in (HOT, NAG, SIESTA, SPIKE):
-            self._judge(rule, own.value, is_bad=own.value > rule.limit)
+            self._judge(rule, own.time, own.value, is_bad=own.value > rule.limit)
 
-    def _add_hot_time(self, interval_ns: int, value: float) -> None:
+    def _note_arrival(self) -> None:
+        if self._level >= features.V0_7 and self._arrived_ns != self.elapsed_ns:
+            self._credit_ns = 0 if self._arrived_ns is None else self.elapsed_ns - self._arrived_ns
+            self._arrived_ns = self.elapsed_ns
+
+    def _add_hot_time(self, interval_ns: int, value: float, value_before: Value) -> None:
         hot = self.watched.get(HOT.name)
-        if hot is None or hot.is_firing or not hot.is_bad or value <= HOT.limit:
+        if hot is None or hot.is_firing or not hot.is_bad:
             return
-        self._hot_for_ns += min(interval_ns, HOT.for_ns // 4)
+        free_ns = HOT.for_ns // (2 if self._level >= features.V0_7 else 4) if value > HOT.limit else 0
+        self._hot_for_ns += min(interval_ns, max(free_ns, self._credit_ns))
+        self._credit_ns = max(self._credit_ns - interval_ns, 0)
         if self._hot_for_ns >= HOT.for_ns:
             hot.is_firing = True
+            self._note_turn(HOT, is_firing=True)
             self.counts["hot_by_own_times"] += 1
-            self._events.append(Event(HOT.name, True, value))
+            self._events.append(Event(HOT.name, True, value if value > HOT.limit else value_before))
 
-    def _judge(self, rule: Rule, value: Value, *, is_bad: bool) -> None:
+    def _judge(self, rule: Rule, time: int, value: Value, *, is_bad: bool) -> None:
         watched = self.watched.get(rule.name)
         if watched is None or watched.is_bad is is_bad:
             return
         watched.since_ns, watched.is_bad = self.elapsed_ns, is_bad
+        good_from = self._changed_times.get(rule.name)
+        was_over = good_from and time - good_from >= end_after_ns(rule)
+        if is_bad and watched.is_firing and was_over and self._level >= features.V0_7:
+            self._ended.add(rule.name)
+        self._changed_times[rule.name] = time if self._level >= features.V0_6 else 0
         if rule is HOT:
             self._hot_for_ns = 0
         if is_bad and not watched.is_firing and not rule.for_ns and self._level >= features.V0_2:
@@ -215,6 +246,9 @@ class AlarmReference:
 
     def _note_turn(self, rule: Rule, *, is_firing: bool) -> None:
         self._told_ns[rule.name] = self.elapsed_ns
+        self._ended.discard(rule.name)
+        if rule is HOT and is_firing:
+            self._credit_ns = 0
         if rule is SIESTA:
             self.is_held = is_firing and is_siesta(self.unix_ns)
 
@@ -225,7 +259,20 @@ class AlarmReference:
             return
         if rule is COUNT and watched.is_bad and self._meter.count(self.elapsed_ns) <= rule.until:
             watched.since_ns, watched.is_bad = self.elapsed_ns, False
+            self._changed_times[rule.name] = 0
             self.counts["count_lapsed"] += 1
+            return
+        has_lasted = watched.is_bad and self.elapsed_ns - watched.since_ns >= (
+            rule.for_ns or end_after_ns(rule)
+        )
+        if (
+            turn.ringing
+            and rule.name in self._ended
+            and has_lasted
+            and not (rule is SIESTA and is_siesta(self.unix_ns))
+        ):
+            self._note_turn(rule, is_firing=True)
+            self._events += [Event(rule.name, False), Event(rule.name, True)]
             return
         is_released = rule is SIESTA and self.is_held and watched.is_bad
         since_ns = self.reminder_counts_from_ns(rule)

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import math
+import random
 from collections.abc import Sequence
+from itertools import accumulate
 
 import pytest
+from msgspec.structs import replace
 
 from appliance import features
 from appliance.model import IMPORT_PRODUCER_PREFIX
+from appliance.state.alarms.operations import mute_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.times.nanoseconds import HOUR_NS
 from appliance.util.batched import batched
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, SECOND, Home
 from tests.state.alarms.test_batches import history, send
-from tests.state.fakes import NOW
+from tests.state.fakes import NOW, seeds
 
 HOT = Rule("hot", "oven", "t", Condition.ABOVE, 80.0, 70.0, MINUTE)
 BEGIN = NOW - HOUR_NS
@@ -33,8 +37,8 @@ def backlog(values: Sequence[float | str], step_ns: int = 15 * SECOND) -> list[R
         pytest.param(backlog([90.0] * 5, 15 * SECOND - 1), False, id="just too short"),
         pytest.param(backlog([20.0, *[90.0] * 4, 20.0, *[90.0] * 4]), False, id="a good reading between"),
         pytest.param(backlog([90.0, 75.0, 75.0, 75.0, 90.0]), True, id="not back at until"),
-        pytest.param(backlog([90.0] * 4, 10 * MINUTE), False, id="three steps of a clock"),
-        pytest.param(backlog([90.0] * 5, 10 * MINUTE), True, id="four long intervals"),
+        pytest.param(backlog([90.0] * 2, 10 * MINUTE), False, id="a step of a clock"),
+        pytest.param(backlog([90.0] * 3, 10 * MINUTE), True, id="two long intervals"),
         pytest.param(backlog([90.0] + [math.nan] * 6), False, id="NaN"),
         pytest.param(backlog([90.0] * 3) * 3, False, id="repeated"),
         pytest.param(backlog([90.0] * 6)[::-1], False, id="older"),
@@ -58,8 +62,9 @@ def test_a_backlog_fires_once_and_recovers_by_arrival() -> None:
     events = home.state.alarms.events.by_id.values()
     assert [(one.ringing, one.changed_time - BEGIN) for one in events] == [
         (True, 150 * SECOND),
-        (False, 15 * MINUTE),
+        (False, 5 * MINUTE),
     ]
+    assert history(home)[-1].endswith("It recurred within the next 10 min")
 
 
 def test_a_backlog_of_texts_fires_and_leaves_no_timer() -> None:
@@ -85,3 +90,107 @@ def test_an_older_cluster_goes_by_arrival_alone(size: int) -> None:
         send(home, some)
     assert history(home) == []
     assert [event.changed_time for event in home.wait(MINUTE)] == [0]
+
+
+@pytest.mark.parametrize("size", [1, 100])
+@pytest.mark.parametrize(("count", "fires"), [(4, False), (5, True)])
+def test_the_level_of_0_6_needs_four_intervals(size: int, count: int, fires: bool) -> None:
+    home = Home(HOT, level=features.V0_6)
+    send(home, backlog([20.0]))
+    home.wait(HOUR_NS)
+    for some in batched(backlog([20.0, *[90.0] * count, 20.0], 10 * MINUTE), size):
+        send(home, some)
+    assert len(history(home)) == fires
+
+
+@pytest.mark.parametrize("size", [1, 100])
+@pytest.mark.parametrize("last", [20.0, 90.0])
+@pytest.mark.parametrize(("wait_ns", "fires"), [(MINUTE - 1, False), (MINUTE, True)])
+def test_one_interval_counts_as_far_as_the_wait_for_it_covers_it(size, last, wait_ns, fires):
+    home = Home(HOT)
+    first, *others = backlog([20.0, 90.0, last], 10 * MINUTE)
+    home.wait(HOUR_NS)
+    send(home, [first])
+    home.reopen()
+    home.wait(wait_ns)
+    for some in batched(others, size):
+        home.commit(write_batch(home.state, some, by_ref=size == 1))
+    assert [text.partition(".")[0] for text in history(home)] == ["oven t was 90, above 80 for 1 min"] * fires
+
+
+@pytest.mark.parametrize("last", [20.0, 90.0])
+def test_a_clock_that_is_set_after_an_outage_fires_nothing(last: float) -> None:
+    home = Home(HOT)
+    send(home, backlog([20.0]))
+    home.wait(HOUR_NS)
+    send(home, backlog([20.0, 90.0]))
+    home.wait(MINUTE - SECOND)
+    send(home, [Reading("oven", "t", home.unix_ns, last)])
+    assert history(home) == []
+
+
+@pytest.mark.parametrize("size", [1, 100])
+@pytest.mark.parametrize("is_muted", [False, True])
+def test_an_excess_that_goes_on_after_past_ones_fires_once_more(size: int, is_muted: bool) -> None:
+    home = Home(HOT)
+    for some in batched(backlog(([81.0] * 10 + [20.0] * 10) * 4 + [250.0]), size):
+        send(home, some)
+    if is_muted:
+        home.commit(mute_alarm("hot"))
+    assert home.wait(MINUTE - 1) == []
+    events = [(one.ringing, one.value, one.changed_time - BEGIN, len(one.notices)) for one in home.wait(1)]
+    assert events == ([] if is_muted else [(False, 0, 150 * SECOND, 0), (True, 250, 20 * MINUTE, 1)])
+    assert home.wait(HOUR_NS) == []
+
+
+@pytest.mark.parametrize(
+    ("rises", "step_min", "for_min", "fires"),
+    [
+        pytest.param([5] * 60, 1, 0, True, id="a leak"),
+        pytest.param([5] * 60, 1, 10, True, id="long enough"),
+        pytest.param([5] * 60, 1, 45, False, id="too short"),
+        pytest.param([5] * 40, 1, 0, False, id="just the limit"),
+        pytest.param([300], 60, 10, True, id="one bad hour"),
+        pytest.param([300], 120, 0, False, id="spread over a gap"),
+        pytest.param([9_000, -9_000], 1, 0, False, id="a spike"),
+    ],
+)
+def test_a_meter_fires_for_a_leak_amid_one_upload(rises, step_min, for_min, fires):
+    home = Home(
+        Rule("tap", "oven", "t", Condition.COUNTS_ABOVE, 200.0, 200.0, for_min * MINUTE, within_ns=HOUR_NS)
+    )
+    first, *others = backlog(list(accumulate([10_000.0, 0, 0, *rises, *[0] * 70])), step_min * MINUTE)
+    send(home, [first])
+    home.wait(200 * HOUR_NS)
+    send(home, others)
+    home.wait(HOUR_NS)
+    assert [event.ringing for event in home.state.alarms.events.by_id.values()] == [True, False] * fires
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(2, 20))
+def test_a_backlog_has_the_effect_of_its_readings_one_by_one(seed: int) -> None:
+    rules = (
+        HOT,
+        replace(HOT, name="now", for_ns=0),
+        Rule("text", "*", "t", Condition.IS_NOT, for_ns=MINUTE, text="ok"),
+    )
+    whole, single = Home(*rules), Home(*rules)
+    rng = random.Random(seed)
+    time = NOW - 100 * HOUR_NS
+    for _ in range(60):
+        readings = []
+        for value in rng.choices(
+            [20.0, 75.0, 90.0, math.nan, "ok", "bad"], [6, 1, 4, 1, 6, 1], k=rng.choice((2, 4, 12))
+        ):
+            time += rng.choice((-5, 0, 5, 20, 40, 70)) * SECOND
+            readings.append(Reading("oven", "t", time, value))
+        whole.commit(write_batch(whole.state, readings, by_ref=False))
+        single.commit(*(write_batch(single.state, [one]) for one in readings))
+        wait_ns = rng.choice((0, 20, 50, 70, 300)) * SECOND
+        whole.wait(wait_ns)
+        single.wait(wait_ns)
+        assert (history(whole), whole.hash()) == (history(single), single.hash())
+        if rng.random() < 0.3:
+            rng.choice((whole.checkpoint, whole.reopen))()
+    assert any(event.past for event in whole.state.alarms.events.by_id.values())

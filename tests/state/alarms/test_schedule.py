@@ -5,11 +5,15 @@ from msgspec.structs import replace
 
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import FREEZER, MINUTE, SECOND, Home
+from tests.state.fakes import NOW
 
 
 def send(home, *values, by_ref=False):
-    """Write to two series. A few readings by ref are judged one by one, and those by name in columns."""
-    readings = [Reading(sensor, "temperature", home.unix_ns, value) for sensor in "ab" for value in values]
+    """Write to two series. A few readings by ref are judged one by one, and those by name in columns.
+
+    All have one time, so that only the leader can fire the alarm.
+    """
+    readings = [Reading(sensor, "temperature", NOW, value) for sensor in "ab" for value in values]
     home.commit(write_batch(home.state, readings, by_ref=by_ref))
 
 

@@ -24,7 +24,7 @@ FORMULA: Final = "=1+1"
 BY_COMMAND: Final = {
     "all options": (
         "zigbee2mqtt/[BC]*/battery", "--below", "20.125", "--until", "1500", "--for", "5407s",
-        "--repeat", "61s", "--to", "phone", "--to", "gotify",
+        "--repeat", "61s", "--to", "phone", "--to", "gotify", "--no-silence-notice",
     ),
     "two lines": ("climate.heating/state", "--is", " a\nb "),
     "no text": ("climate.heating/state", "--is", ""),

@@ -130,6 +130,7 @@ function detailSentences({ alarm, wording, watched_count: count, muted_ms }, tar
     until !== undefined && until !== limitOf(alarm) && `Good again at ${numberText(until)}${unit}.`,
     isSet(alarm.repeat_nano) && `Reminds every ${timeText(alarm.repeat_nano)}.`,
     quiet && `Quiet from ${quiet.start} to ${quiet.end} (${quiet.time_zone}).`,
+    alarm.no_silence_notice && "Sends no notice of a silent sensor.",
     told.length ? `Notifies ${format.list(told)}.` : "Notifies nobody.",
     muted_ms && `Muted for another ${format.duration(muted_ms / 1000)}.`,
   ]

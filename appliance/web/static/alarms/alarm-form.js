@@ -62,6 +62,7 @@ function firstValues(alarm, series) {
     ...timeValues("repeat", alarm.repeat_nano),
     ...quietValues(alarm),
     also_silent: false,
+    no_silence_notice: Boolean(alarm.no_silence_notice),
     all_targets: !to.length,
     ...Object.fromEntries(to.map((target) => [`to_${target}`, true])),
   };
@@ -76,6 +77,7 @@ const alarmOf = (values, targets) => ({
   to: values.all_targets ? [] : targets.filter((target) => values[`to_${target}`]),
   repeat_nano: timeOf(values, "repeat"),
   quiet: quietOf(values),
+  no_silence_notice: values.no_silence_notice && values.condition !== "silent_nano",
 });
 
 /** @param {{ alarm?: Proto.Alarm, first: Values, listed: Proto.ListAlarmsResponse, found?: ListedSeries }} props */
@@ -123,6 +125,8 @@ function AlarmForm({ alarm, first, listed, found }) {
     toast(`Saved “${name}”.`);
   }
 
+  const hasOptions =
+    !first.all_targets || isSet(first.repeat) || Boolean(first.until) || first.is_quiet || first.no_silence_notice;
   const hasSeries = Boolean(sensor && metric);
   const title = (everywhere ? series?.name : series?.title) ?? `${sensor} ${metric}`;
   const { fields, isWhole } = condition.bareCondition(values);
@@ -155,11 +159,15 @@ function AlarmForm({ alarm, first, listed, found }) {
     <${condition.ConditionFields} values=${values} series=${series} alarm=${alarm} />
     <${NameField} taken=${taken} suggested=${hasSeries && freeName(title, taken, condition.nameEnding(values, series))}
       hint=${alarm && "Saving a change starts the alarm anew. It stays muted if it is."} />
-    <${Folded} title="More options" open=${!first.all_targets || isSet(first.repeat) || Boolean(first.until) || first.is_quiet}>
+    <${Folded} title="More options" open=${hasOptions}>
       <${TimeField} name="repeat" label="Remind me while it fires" least_s=${60} none="Never" prefix="Every "
         usual_s=${[900, 3600, 6 * 3600, 86400]} />
       <${QuietFields} values=${values} />
       <${condition.UntilField} values=${values} />
+      <div hidden=${values.condition === "silent_nano"}>
+        <${Checkbox} name="no_silence_notice" label="No notice when its sensor falls silent"
+          hint="For a machine that is often switched off." />
+      </div>
       <div hidden=${!offered.length}>
         <${Checkbox} name="all_targets" label="Notify all targets" />
         <div class="target-boxes" hidden=${values.all_targets}>${offered.map(targetBox)}</div>
