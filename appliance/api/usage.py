@@ -10,7 +10,7 @@ from appliance.api.access import AUTHORIZATION_KEY
 from appliance.api.calls import Context
 from appliance.api.write.arrivals import host_of
 from appliance.node.standby import AnyNode
-from appliance.rpc.methods import LIST_ENDPOINTS, METHODS, Token
+from appliance.rpc.methods import DELETE, LIST_ENDPOINTS, METHODS, PUT, Token
 
 _OF_SENSORS: Final = frozenset(
     one.path
@@ -37,7 +37,9 @@ def note_call(node: AnyNode, call: Context) -> None:
     agent = str(metadata.get("user-agent", ""))
     token = node.usage.note_token(str(metadata.get(AUTHORIZATION_KEY, "")), address, agent)
     code = call.code()
-    if code in REFUSALS:
+    # A program that contends for a lock fails its condition all day, which would hide a true refusal.
+    is_contention = code is StatusCode.FAILED_PRECONDITION and call.method in (PUT.path, DELETE.path)
+    if code in REFUSALS and not is_contention:
         node.usage.note_refusal(token, call.details())
     elif call.method in _OF_SENSORS:
         node.usage.note_sensor(token, address, agent)

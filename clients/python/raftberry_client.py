@@ -322,10 +322,6 @@ class SpoolFailed(Exception):
     """The spool has done nothing. Its `state` and `problem` say why."""
 
 
-class SpoolInUse(OSError):
-    """Another client has the file."""
-
-
 _IN_USE = (
     "another client or program is using it. That may be this very program: under Flask's reloader or gunicorn, in a "
     "notebook's cell that is run again, or in a process that multiprocessing spawns, which imports __main__ anew. Give "
@@ -397,10 +393,9 @@ class Spool:
         except (OSError, sqlite3.Error) as error:
             if not _is_unwritable(self.path, error):
                 self._file.close()
-                is_locked = str(error) == "database is locked"
-                if is_locked and is_exclusive:
-                    raise SpoolInUse(f"the spool {self.path} cannot be opened: {_IN_USE}") from error
-                why = "another client or program is using it" if is_locked else error
+                if is_locked(error) and is_exclusive:
+                    raise OSError(f"the spool {self.path} cannot be opened: {_IN_USE}") from error
+                why = "another client or program is using it" if is_locked(error) else error
                 # Programs with a Writer may catch SQLite's error.
                 raise (OSError if is_exclusive else sqlite3.OperationalError)(
                     f"the spool {self.path} cannot be opened: {why}. Name an unused file in a folder that this user "
@@ -844,6 +839,11 @@ class _SpoolFile:
         return self._connection.execute(statement, values)
 
 
+def is_locked(error: BaseException | None) -> bool:
+    """Return whether an error of SQLite means that another connection has the file."""
+    return str(error) == "database is locked"
+
+
 def count_unused(path: str, *, with_refused: bool) -> int | None:
     """Return the number of readings in a spool, or None if a client has it. Writes nothing. Raises SQLite's errors."""
     with contextlib.closing(sqlite3.connect(path, timeout=0)) as database:
@@ -853,7 +853,7 @@ def count_unused(path: str, *, with_refused: bool) -> int | None:
             queries = [f"SELECT total({_COUNTS[one]}) FROM {one}" for one in tables]
             return sum(int(database.execute(query).fetchone()[0]) for query in queries)
         except sqlite3.OperationalError as error:
-            if str(error) == "database is locked":
+            if is_locked(error):
                 return None
             raise
 
@@ -865,7 +865,7 @@ def _is_unwritable(path: str, error: Exception) -> bool:
     # SQLite passes no errno on, and before Python 3.11 not even its own code.
     if str(error) in ("database or disk is full", "disk I/O error"):
         return True
-    if str(error) == "database is locked" or os.path.isdir(path) or not hasattr(os, "statvfs"):
+    if is_locked(error) or os.path.isdir(path) or not hasattr(os, "statvfs"):
         return False
     disk = os.statvfs(os.path.dirname(path))
     return bool(disk.f_flag & os.ST_RDONLY) or disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from raftberry_client import Column, SizeOf, Spool, SpoolFailed, SpoolInUse, SpoolState, count_unused
+from raftberry_client import Column, SizeOf, Spool, SpoolFailed, SpoolState, count_unused, is_locked
 
 SCAN_EVERY_S: Final = 5.0
 """How often a client looks for the files of others that have ended."""
@@ -158,11 +158,10 @@ class DirectorySpool(Spool):
         self._abandoned = {other: count for other, count in self._abandoned.items() if other != path}
         try:
             return Spool(path, self.bytes_max, is_exclusive=True, wait_s=LOCK_WAIT_S)
-        except SpoolInUse:
-            return None
         except OSError as error:
-            self._unusable.add(path)
-            self.log_lines.append(str(error))
+            if not is_locked(error.__cause__):
+                self._unusable.add(path)
+                self.log_lines.append(str(error))
             return None
 
     def _take_reports(self, other: Spool) -> None:
