@@ -104,7 +104,9 @@ def cable_is_loose(pi: Machine) -> None:
 
 
 def owner_keeps_the_node_stopped(pi: Machine) -> None:
-    pi.sh("systemctl stop raftberry; udevadm trigger --subsystem-match=block; systemctl daemon-reload")
+    pi.sh("systemctl stop raftberry; systemctl daemon-reload")
+    check_stays_off(pi)
+    pi.sh("udevadm trigger --subsystem-match=block; systemctl daemon-reload")
     check_stays_off(pi)
     with held_in(pi, "ExecStartPre"):
         pi.sh("systemctl --no-block start raftberry")
