@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import struct
 import zlib
+from collections.abc import Iterator
 from typing import Final
 
 from appliance.errors import CorruptData, WrittenByNewer
@@ -40,6 +41,16 @@ def sound_payload(key: bytes | memoryview, record: bytes | memoryview) -> bytes 
     payload = stored[HEADER.size :]
     checksum = zlib.crc32(payload, zlib.crc32(key, FORMAT_CHECKSUM))
     return payload if stored.startswith(HEADER.pack(RECORD_FORMAT, checksum)) else None
+
+
+def has_right_checksum(key: bytes, pieces: Iterator[bytes]) -> bool:
+    """Verify a record of any format without holding all of it. The first piece has at least the header."""
+    first = next(pieces)
+    _, stored = HEADER.unpack_from(first)
+    computed = zlib.crc32(first[:1] + key + first[HEADER.size :])
+    for piece in pieces:
+        computed = zlib.crc32(piece, computed)
+    return bool(computed == stored)
 
 
 def decode_record(key: bytes, record: bytes | memoryview, *, where: str) -> memoryview:

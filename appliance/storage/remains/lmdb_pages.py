@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import struct
-import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
@@ -32,12 +31,12 @@ from appliance.storage.lmdb_layout import (
     PAGE_NUMBER,
     MetaPage,
 )
-from appliance.storage.records import HEADER, decode_record
+from appliance.storage.records import decode_record, has_right_checksum
 from appliance.storage.remains.index import Location, RecordIndex, VersionIndex
 from appliance.storage.remains.page_set import PageSet
 
 KEYS_STOP: Final = b"\xff"
-"""A key after all keys of journal and store."""
+"""A key after those of the journal and of all tables. Only a commit's trailer, which holds no data, follows it."""
 
 _PAGE_SIZES: Final = (PAGE_BYTES, 16 * KIB, 32 * KIB)
 """The usual size, and those of the kernels whose size early releases took. LMDB makes 32 KiB of 64."""
@@ -271,16 +270,6 @@ class LmdbPages:
                 raise CorruptData(f"byte {offset}", "it cannot be read")
             yield piece
 
-    def _has_right_checksum(self, node: _Node) -> bool:
-        """Verify a large record's envelope without holding the record. Raises CorruptData if it cannot be read."""
-        pieces = self._pieces(node.value)
-        first = next(pieces)
-        _, stored = HEADER.unpack_from(first)
-        computed = zlib.crc32(first[:1] + node.key + first[HEADER.size :])
-        for piece in pieces:
-            computed = zlib.crc32(piece, computed)
-        return bool(computed == stored)
-
     def _sound_nodes(self, number: int) -> list[_Node]:
         page = self._page(number)
         return [node for node in page.nodes if self._is_sound(node)] if page.flags == LEAF else []
@@ -290,7 +279,9 @@ class LmdbPages:
         if not node.key.startswith(self._prefixes):
             return False
         try:
-            if node.value.size_bytes > _PIECE_BYTES and not self._has_right_checksum(node):
+            if node.value.size_bytes > _PIECE_BYTES and not has_right_checksum(
+                node.key, self._pieces(node.value)
+            ):
                 return False
             decode_record(node.key, self.record(node.value), where=f"record {node.key.hex()}")
         except CorruptData:
