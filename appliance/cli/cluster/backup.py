@@ -27,6 +27,7 @@ from appliance.config.load import Config, load
 from appliance.daemon.founding.preparing import install_secret, secret_authority
 from appliance.errors import DataDirectoryRefused, RaftberryError
 from appliance.host import container
+from appliance.host.filesystem import FAT_ADVICE, file_bytes_max
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, machine_id
 from appliance.host.whole_file import whole_file
 from appliance.model import ClusterId, MemberId, hex_id
@@ -125,6 +126,8 @@ def backup_command(
     if for_host:
         _copy_checked(source, nullcontext(sys.stdout.buffer))
         return
+    if file_bytes_max(file):
+        note(f"warning: the backup of a large store fails on this disk. {FAT_ADVICE}")
     did_exist = os.path.isfile(file)
     reader, tables, size_bytes = _copy_checked(source, whole_file(file, is_secret=True))
     if did_exist:

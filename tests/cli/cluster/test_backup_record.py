@@ -28,3 +28,10 @@ def test_no_backup_of_the_cluster_is_written_without_a_majority(raftberry, node,
         assert raftberry("backup", str(file), "--timeout", "1s").status
         assert not file.exists()
     assert raftberry("backup", str(file)).status == 0
+
+
+def test_a_backup_to_fat_is_written_after_a_warning(raftberry, node, tmp_path):
+    with patch("appliance.cli.cluster.backup.file_bytes_max", return_value=2**32 - 1):
+        done = raftberry("backup", str(tmp_path / "file"))
+    assert done.status == 0
+    assert "exFAT" in done.err
