@@ -34,6 +34,9 @@ KEEPS_NS: Final = (
 LASTS_NS: Final = 90 * DAY_NS
 """The time for which a suggestion leaves the other series space to grow."""
 
+FAIR_SHARE_MIN: Final = 2 / 3
+"""The part of their fair share to which series may be cut, if that spares the owner a second policy."""
+
 HOURLY: Final = RollUp(HOUR_NS, 0)
 HOURLY_FROM_BYTES: Final = 1_000
 """The bytes of a series per hour from which hourly roll-ups are suggested. They take about 3% of that."""
@@ -54,23 +57,28 @@ class _Candidate(Struct, frozen=True):
 def suggest_policy(usage: Usage, retention: Retention, wanted_bytes: float) -> Steps[Policy | None]:
     """Return a policy for the largest series and its like, with which all series stay within `wanted_bytes`.
 
-    If no single policy does that, it halves these series. None if they need no shorter one, or none can help.
+    If no single policy does that, or only by a far shorter period, these series get their fair share of the space.
+    None if they need no shorter period, or none can help.
     """
     if not usage.keys:
         return None
     peaks_bytes = usage.peaks_bytes(LASTS_NS)
     candidates = yield from _candidates(usage, retention, int(peaks_bytes.argmax()))
+    widest = max(candidates, key=lambda one: peaks_bytes[one.rows].sum())
+    widest_bytes = peaks_bytes[widest.rows].sum()
+    budget_bytes = _budget_bytes(widest_bytes, peaks_bytes.sum(), wanted_bytes)
     fitting: list[tuple[_Candidate, int]] = []
     for candidate in candidates:
-        others_bytes = peaks_bytes.sum() - peaks_bytes[candidate.rows].sum()
-        if keep_ns := (yield from _longest_keep_ns(usage, candidate, wanted_bytes - others_bytes)):
+        spared_bytes = widest_bytes - peaks_bytes[candidate.rows].sum()
+        if keep_ns := (yield from _longest_keep_ns(usage, candidate, budget_bytes - spared_bytes)):
             fitting.append((candidate, keep_ns))
     if fitting:
         # Narrow globs spare the history of small series, and are worth a somewhat shorter period.
         longest_ns = max(keep_ns for _, keep_ns in fitting)
         candidate, keep_ns = next(one for one in fitting if 2 * one[1] > longest_ns)
     else:
-        candidate = max(candidates, key=lambda one: len(one.rows))
+        # The windows of a roll-up are longer than any period that fits. Halving the series still gains time.
+        candidate = widest
         keep_ns = yield from _longest_keep_ns(usage, candidate, usage.sizes_bytes[candidate.rows].sum() / 2)
     if not keep_ns or 0 < candidate.policy.keep_ns_of(candidate.width) <= keep_ns:
         return None
@@ -90,6 +98,13 @@ def policy_command(own_command: str, policy: Policy) -> str:
     # The command splits its pattern at the last slash.
     pattern = f"{policy.sensor}/{policy.metric.replace('/', '?')}"
     return shell_command(f"{own_command} policy set", pattern, options=options)
+
+
+def _budget_bytes(own_bytes: float, all_bytes: float, wanted_bytes: float) -> float:
+    """Return the space for some series: what the others leave, unless these would pay for the others' growth."""
+    left_bytes = wanted_bytes - (all_bytes - own_bytes)
+    fair_bytes = wanted_bytes * own_bytes / max(all_bytes, 1)
+    return left_bytes if left_bytes >= FAIR_SHARE_MIN * fair_bytes else fair_bytes
 
 
 def _candidates(usage: Usage, retention: Retention, row: int) -> Steps[list[_Candidate]]:

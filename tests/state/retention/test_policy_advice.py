@@ -85,3 +85,20 @@ def test_the_first_reading_of_a_series_counts_as_that_of_a_day() -> None:
         submit(made, leader, write([made.clock.wall_ns()], [1.0]))
         usage = finish(survey_usage(leader.core.state.retention, made.clock.wall_ns()))
         assert usage.peaks_bytes(9 * DAY_NS) == pytest.approx(10 * usage.sizes_bytes)
+
+
+@pytest.mark.parametrize("other_megabytes", [5, 10, 15, 20, 25, 26, 26.3, 26.5, 39])
+def test_one_series_does_not_pay_for_the_growth_of_all_others(other_megabytes: float) -> None:
+    policies = [Policy("a", "x", YEAR_NS), Policy("b", "y", YEAR_NS)]
+    found = advice({"a x": 40, "b y": other_megabytes}, policies)
+    assert found in {f"a/x --keep {days}d" for days in (45, 60, 90)}
+
+
+def test_a_somewhat_shorter_period_is_preferred_if_no_second_policy_is_needed_then() -> None:
+    policies = [Policy("a", "x", YEAR_NS), Policy("b", "y", YEAR_NS)]
+    assert advice({"a x": 40, "b y": 10}, policies) == "a/x --keep 60d"
+
+
+def test_series_are_halved_if_their_roll_ups_allow_no_period_that_fits() -> None:
+    policies = [Policy("a", "x", YEAR_NS, (RollUp(30 * DAY_NS, 0),))]
+    assert advice({"a x": 100}, policies, 10) == "a/x --keep 45d --rollup 30d"
