@@ -36,8 +36,8 @@ from raftberry.internal.v1 import command_pb2
 TRIES_MAX: Final = 8
 """The most attempts of a delete. Concurrent writes to a series may make the first ones fail."""
 
-RECOUNTED_NUMBERS_MAX: Final = 100_000
-"""A span with up to so many numbers is read to count its NaN too. Reading years at 100 Hz would outlast the request."""
+RECOUNTED_READINGS_MAX: Final = 100_000
+"""The most readings that are read to count NaN too. Reading years at 100 Hz would outlast the request."""
 
 
 class Deleted(NamedTuple):
@@ -206,11 +206,12 @@ async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: i
 
 
 async def _count_with_nan(node: AnyNode, info: SeriesInfo, span: Span) -> int:
-    """Count the readings in `span`. The result is 0 only if there is none."""
+    """Count the readings in `span`. Past RECOUNTED_READINGS_MAX, the result may leave NaN out."""
     count = await _count(node, info, span)
-    if info.value_type is not FLOAT_TYPE or count > RECOUNTED_NUMBERS_MAX:
+    if info.value_type is not FLOAT_TYPE or count >= RECOUNTED_READINGS_MAX:
         return count
-    async with aclosing(await node.query(_span_query(info, span))) as result:
+    spec = replace(_span_query(info, span), limit=RECOUNTED_READINGS_MAX)
+    async with aclosing(await node.query(spec)) as result:
         return sum([len(chunk.times) async for chunks in result for chunk in chunks])
 
 

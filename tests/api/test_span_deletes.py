@@ -76,14 +76,25 @@ async def test_the_oldest_readings_of_a_series_that_is_written_constantly_are_de
     assert (await times(node, "m"), deleted.reading_count) == ([9, 10], 2)
 
 
-@pytest.mark.parametrize(("last", "count"), [(2, 2), (3, 3), (4, 4), (5, 3)])
-async def test_nan_is_deleted_and_is_counted_unless_the_span_has_many_numbers(
+@pytest.mark.parametrize(("last", "count"), [(2, 2), (3, 3), (4, 4), (5, 4), (7, 5)])
+async def test_nan_is_deleted_and_is_counted_unless_the_span_has_many_readings(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch, last: int, count: int
 ) -> None:
-    monkeypatch.setattr(span_deletes, "RECOUNTED_NUMBERS_MAX", 2)
-    await node.commit(write([1, 2, 3, 4, 5, 6], [math.nan, math.nan, 3.0, 4.0, 5.0, math.nan]))
+    monkeypatch.setattr(span_deletes, "RECOUNTED_READINGS_MAX", 4)
+    await node.commit(
+        write([1, 2, 3, 4, 5, 6, 7, 8], [math.nan, math.nan, 3.0, 4.0, 5.0, 6.0, 7.0, math.nan])
+    )
     deleted = await delete_span(node, "s", "m", Span(1, last), deadline_ns=None)
-    assert (await times(node, "m"), deleted.reading_count) == (list(range(last + 1, 7)), count)
+    assert (await times(node, "m"), deleted.reading_count) == (list(range(last + 1, 9)), count)
+
+
+async def test_a_long_span_of_nan_is_deleted_without_reading_all_of_it(node: MemoryNode) -> None:
+    count = 150_000
+    for begin in range(0, count, 50_000):
+        await node.commit(write(list(range(begin, begin + 50_000)), [math.nan] * 50_000))
+    await node.commit(write([count], [1.0]))
+    deleted = await delete_span(node, "s", "m", Span(0, count - 1), deadline_ns=None)
+    assert (await times(node, "m"), deleted.reading_count) == ([count], 100_000)
 
 
 async def test_a_delete_gives_up_on_a_series_that_is_written_constantly(node: MemoryNode) -> None:
