@@ -297,7 +297,7 @@ class RetentionKeeper:
         return before != rules
 
     def applied(self, applied: Applied) -> None:
-        """Search at once if an eager reclaim begins. If the entry is this leader's proposal, record refused roll-ups."""
+        """Search at once if an eager reclaim begins. For this leader's own proposal, record refused roll-ups."""
         if self._reclaim.applied(applied):
             self._next_search_ns = self._node.clock.monotonic_ns()
             self._job.wake()
