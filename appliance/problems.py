@@ -157,6 +157,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "quota_reached": _public(CRITICAL, Notify(NODE, "its store is no longer near its quota")),
     "size_lowered": _public(WARNING, Notify(NODE, "it uses the configured sizes", CHORE_NS)),
     "quota_filling": _private(WARNING, Notify(LEADER, "it no longer expects the store to fill its quota")),
+    "node_quota_filling": _private(WARNING, Notify(NODE, "it no longer reports its own quota as too small")),
     "disk_filling": _private(WARNING, Notify(NODE, "it no longer expects the store to fill its disk")),
     "data_in_memory": _public(CRITICAL, Notify(NODE, "its data directory is on a disk")),
     "disk_damaged": _public(WARNING, Notify(NODE, "it no longer reports a damaged disk")),

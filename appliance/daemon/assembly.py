@@ -327,7 +327,8 @@ def _remember_members(
 
 def node_options(config: Config, maps: StorageOptions) -> NodeOptions:
     """Return the node's options from the configuration. Without storage.size_max, the quota follows the disk's size."""
-    disk_quota_bytes = quota_of_disk(read_resources(config.data).disk_size_bytes)
+    disk_size_bytes = read_resources(config.data).disk_size_bytes
+    disk_quota_bytes = quota_of_disk(disk_size_bytes)
     log_bytes_max = mappable_log_bytes(maps)
     return NodeOptions(
         journal_bytes_max=min(config.journal.base_bytes, log_bytes_max),
@@ -338,6 +339,7 @@ def node_options(config: Config, maps: StorageOptions) -> NodeOptions:
         checkpoint_bytes_min=config.storage.checkpoint_bytes,
         store_bytes_max=min(config.storage.size_max_bytes, _REPORTED_BYTES_MAX) or disk_quota_bytes,
         is_quota_of_disk=config.storage.size_max_bytes == 0,
+        disk_size_bytes=disk_size_bytes or 0,
         disk_quota_bytes=disk_quota_bytes,
         when_full=config.storage.when_full,
         disk_free_bytes_min=config.storage.disk_free_min_bytes,

@@ -195,7 +195,7 @@ class NodeCore:
         self.key_expiry = KeyExpiry(self, self.housekeeping.checkpoints)
         reclaim = EagerReclaim(self, self.housekeeping)
         self.retention: RetentionKeeper = RetentionKeeper(self, self.housekeeping.space, reclaim)
-        self.space_forecast = SpaceForecast(self, self.housekeeping.space, self.housekeeping.growth, reclaim)
+        self.space_forecast = SpaceForecast(self, self.housekeeping, reclaim)
         self.handover = Handover(self, self.housekeeping)
         self.levels = Levels(self, state_options.feature_level_max)
         self.changes = Changes(self, self.handover.begin, self.levels, first_number=first_request_number)

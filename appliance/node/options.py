@@ -29,6 +29,9 @@ class NodeOptions(Struct, frozen=True):
     is_quota_of_disk: bool = False
     """True if store_bytes_max follows the disk, because none is configured. Smaller disks of members then lower it."""
 
+    disk_size_bytes: int = 0
+    """The size of the data directory's file system. 0: not known."""
+
     disk_quota_bytes: int = 0
     """The quota that this node's disk allows, which it reports to the leader. 0: not known."""
 

@@ -61,7 +61,8 @@ class EagerReclaim:
 
     def _is_space_short(self) -> bool:
         house = self._housekeeping
-        return is_nearly_full(house.space) or any(map(house.members_with_space.reason_of, self._node.members))
+        peers = house.members_with_space
+        return is_nearly_full(house.space) or any(map(peers.is_nearly_full, self._node.members))
 
     def _step(self) -> None:
         if self._checkpoint_ns is None:

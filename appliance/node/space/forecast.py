@@ -7,20 +7,27 @@ size that they will reach, and the thresholds apply to the rest. Nothing is writ
 
 from __future__ import annotations
 
-import math
+from bisect import bisect_left
 from typing import Final, NamedTuple
 
-from appliance.limits import KIB, MIB
 from appliance.node.parts import NodeParts
 from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.reclaim import EagerReclaim
 from appliance.node.scheduler import Event
-from appliance.node.space.growth import StoreGrowth
-from appliance.node.space.quota import Space
-from appliance.node.space.share import NEARLY_FULL_SHARE, store_bytes_max
+from appliance.node.space.growth import DAY_SECONDS, StoreGrowth
+from appliance.node.space.share import NEARLY_FULL_SHARE
+from appliance.node.space.warning import (
+    LimitKind,
+    StoreLimit,
+    describe_remedy,
+    describe_space,
+    filling_problem,
+    store_limit,
+)
 from appliance.node.status.status import Problem
+from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.state.retention.policies import Policy
-from appliance.state.retention.policy_advice import policy_command, suggest_policy
+from appliance.state.retention.policy_advice import suggest_policy
 from appliance.state.retention.usage import Usage, survey_usage
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
 from appliance.times.time_slice import Steps
@@ -50,7 +57,9 @@ WANTED_SHARE: Final = 0.65
 OVERHEAD_FACTOR_MAX: Final = 2
 """The store's bytes for each byte of a series, in pages that are half full. What is beyond that is no reading."""
 
-NAMED_COUNT: Final = 3
+HORIZON_DAYS: Final = 11 * 365
+"""The end of the projection. Status and Settings show it as "over 10 years"."""
+
 POLL_EVERY_NS: Final = 60 * SECOND_NS
 """No event announces the disk's free space, or a new hour of growth."""
 
@@ -58,17 +67,23 @@ POLL_EVERY_NS: Final = 60 * SECOND_NS
 class SpaceForecast:
     """Surveys the series every hour, and with each percent by which a store that runs out of space changes."""
 
-    def __init__(self, node: NodeParts, space: Space, growth: StoreGrowth, reclaim: EagerReclaim) -> None:
+    def __init__(self, node: NodeParts, housekeeping: Housekeeping, reclaim: EagerReclaim) -> None:
         self._node = node
-        self._space = space
-        self._growth = growth
+        self._housekeeping = housekeeping
+        self._space = housekeeping.space
+        self._growth = housekeeping.growth
         self._reclaim = reclaim
         self._final_growth = StoreGrowth(node.clock, node.me.member_id, None)
         """The growth of the size that the store will have when all policies drop. It shows a sensor that has become
         faster, whose mean rate follows only slowly."""
 
         self._policies: dict[Names, Policy] = {}
-        self._surveyed_percent: int | None = None
+        self._surveyed_fill: tuple[int, LimitKind] | None = None
+        """The percentage and the limit at the last survey, while the store is past the threshold."""
+
+        self._projected_days = 0
+        """The whole days for which the space lasts under the policies. 0 if they limit nothing."""
+
         self._next_survey_ns = 0
         self._survey: Steps[None] | None = None
         self.problem: Problem | None = None
@@ -78,6 +93,13 @@ class SpaceForecast:
             on=(Event.SPACE, Event.STORAGE, Event.ADMINISTERED),
             reset=self._reset,
         )
+
+    def seconds_left(self) -> int | None:
+        """Return how long the space lasts at the measured growth, or longer if policies will end that growth."""
+        seconds = self._growth.seconds_until(self._space.capacity_bytes())
+        if not seconds or self.problem or self._space.drops_oldest:
+            return seconds
+        return max(seconds, self._projected_days * DAY_SECONDS)
 
     def _reset(self) -> None:
         self._survey = None
@@ -103,7 +125,8 @@ class SpaceForecast:
 
     def _begin_survey_if_due(self) -> None:
         space = self._space
-        bytes_max = store_bytes_max(space)
+        limit = store_limit(self._node, self._housekeeping)
+        bytes_max = limit.size_bytes
         # If other files leave no space at all, `no_space` says so.
         if bytes_max <= 0 or self._reclaim.is_freeing:
             return
@@ -111,22 +134,24 @@ class SpaceForecast:
         if policies != self._policies:
             self._policies = dict(policies)
             self._final_growth.restart()
+            self._projected_days = 0
             self._next_survey_ns = 0
         threshold = CONTINUES if self.problem else BEGINS
-        percent = None
+        fill = None
         if threshold.is_reached(space.store_bytes, bytes_max, self._growth.usual_day_bytes()):
-            percent = 100 * space.store_bytes // bytes_max
+            fill = 100 * space.store_bytes // bytes_max, limit.kind
         else:
-            self.problem = self._surveyed_percent = None
+            self.problem = self._surveyed_fill = None
             if not policies:
                 return
-        if percent != self._surveyed_percent or self._node.clock.monotonic_ns() >= self._next_survey_ns:
-            self._surveyed_percent = percent
-            self._survey = self._evaluate(threshold, space.store_bytes, bytes_max)
+        if fill != self._surveyed_fill or self._node.clock.monotonic_ns() >= self._next_survey_ns:
+            self._surveyed_fill = fill
+            self._survey = self._evaluate(threshold, space.store_bytes, limit)
 
-    def _evaluate(self, threshold: Threshold, store_bytes: int, bytes_max: int) -> Steps[None]:
+    def _evaluate(self, threshold: Threshold, store_bytes: int, limit: StoreLimit) -> Steps[None]:
         """Survey the series, and set the problem unless policies keep the store below the threshold."""
         node = self._node
+        bytes_max = limit.size_bytes
         now_ns = node.cluster_clock.wall_ns()
         drop_delay_ns = node.options.retention_interval_ns + now_ns - retention_now_ns(node)
         usage = yield from survey_usage(node.state.retention, now_ns, drop_delay_ns)
@@ -148,20 +173,27 @@ class SpaceForecast:
                 unlimited_bytes, bytes_max - limited_bytes(one.days * DAY_NS), unlimited_day_bytes
             )
 
+        def is_full_after(days: int) -> bool:
+            return bool(
+                unlimited_bytes + days * unlimited_day_bytes + limited_bytes(days * DAY_NS) >= bytes_max
+            )
+
+        self._projected_days = 0
+        if usage.is_limited.any():
+            self._projected_days = bisect_left(range(1, HORIZON_DAYS + 1), True, key=is_full_after)
+        yield
         if not is_reached(threshold):
             self.problem = None
             return
-        is_disk = bytes_max == self._space.disk.store_bytes_max
         wanted_bytes = (WANTED_SHARE * bytes_max - store_bytes) / factor + series_bytes
         policy = None
-        if wanted_bytes > 0:
+        if wanted_bytes > 0 and limit.justifies_delete:
             usage = usage.with_growth(day_bytes / factor / DAY_NS)
             policy = yield from suggest_policy(usage, node.state.retention, wanted_bytes)
-        self.problem = Problem(
-            "disk_filling" if is_disk else "quota_filling",
-            f"{_describe_space(store_bytes, bytes_max, day_bytes, is_disk=is_disk)}. "
-            f"{self._advice(usage, policy, is_disk=is_disk)}",
-            subject="urgent" if is_reached(URGENT) else "",
+        self.problem = filling_problem(
+            limit.kind,
+            f"{describe_space(limit, store_bytes, day_bytes)}. {describe_remedy(node, limit, usage, policy)}",
+            is_urgent=is_reached(URGENT),
         )
 
     def _unlimited_day_bytes(self, usage: Usage, day_bytes: int) -> float:
@@ -173,32 +205,3 @@ class SpaceForecast:
         total_rate = usage.bytes_per_ns.sum()
         share = float(usage.bytes_per_ns[~usage.is_limited].sum() / total_rate) if total_rate else 1.0
         return share * day_bytes
-
-    def _advice(self, usage: Usage, policy: Policy | None, *, is_disk: bool) -> str:
-        sizes = [(one.size_bytes, f"{one.sensor}/{one.metric}") for one in usage.largest(NAMED_COUNT)]
-        sizes.append((self._node.state.key_bytes, "the keys"))
-        sizes.sort(key=lambda one: -one[0])
-        named = ", ".join(f"{name} ({_size_text(size)})" for size, name in sizes[:NAMED_COUNT] if size)
-        largest = f"Largest: {named}. " if named else ""
-        enlarge = (
-            "Remove other files, use a larger disk" if is_disk else "Raise storage.size_max on all nodes"
-        )
-        if policy is None:
-            return f"{largest}{enlarge}, or delete what you do not need"
-        command = policy_command(self._node.options.own_command, policy)
-        return f"{largest}{enlarge}, or delete old readings with a policy: `{command}`"
-
-
-def _describe_space(store_bytes: int, bytes_max: int, day_bytes: int, *, is_disk: bool) -> str:
-    when = "at 100%"
-    if day_bytes > 0 and store_bytes < bytes_max:
-        days = (bytes_max - store_bytes) // day_bytes
-        when = f"in about {days} days" if days > 1 else "within two days" if days else "within a day"
-    return (
-        f"the store runs out of space: it takes {min(100 * store_bytes // bytes_max, 100)}% of the "
-        f"{_size_text(bytes_max)} that {'this disk' if is_disk else 'the quota'} leaves it, and writes stop {when}"
-    )
-
-
-def _size_text(size_bytes: int) -> str:
-    return f"{size_bytes // MIB:,} MiB" if size_bytes >= MIB else f"{math.ceil(size_bytes / KIB)} KiB"

@@ -8,7 +8,7 @@ Followers report their space with their clock samples. Loop thread only.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from appliance.model import Member, MemberId
@@ -72,6 +72,8 @@ class MembersWithSpace:
 
         self._reported_ns: dict[MemberId, int] = {}
         self._disk_quotas_bytes: dict[MemberId, int] = {}
+        self._configured_quotas_bytes: dict[MemberId, int] = {}
+        self._is_nearly_full: dict[MemberId, bool] = {}
         self._excesses: dict[MemberId, tuple[int, int]] = {}
         """The bytes that a member asks to be dropped, and the index up to which that counts all deletions."""
 
@@ -79,6 +81,8 @@ class MembersWithSpace:
 
     def on_report(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
         self._disk_quotas_bytes[member] = sample.disk_quota_bytes or QUOTA_BYTES_MIN
+        self._configured_quotas_bytes[member] = sample.configured_quota_bytes
+        self._is_nearly_full[member] = sample.is_nearly_full
         self._reported_ns[member] = self._clock.monotonic_ns()
         self._majority_refusals[member] = sample.majority_refusal
         if sample.disk_excess_bytes:
@@ -134,6 +138,18 @@ class MembersWithSpace:
         """Return the quota that each other voter's disk allows. A version that reports none has the minimum."""
         quotas = self._disk_quotas_bytes.items()
         return [quota for member, quota in quotas if member in members and members[member].is_voter]
+
+    def largest_quota_bytes(self, voters: Iterable[MemberId], *, only_configured: bool) -> int:
+        """Return the largest quota that any of these has reported. 0 if there is none."""
+        largest_bytes = 0
+        for voter in voters:
+            of_disk_bytes = 0 if only_configured else self._disk_quotas_bytes.get(voter, 0)
+            largest_bytes = max(largest_bytes, self._configured_quotas_bytes.get(voter) or of_disk_bytes)
+        return largest_bytes
+
+    def is_nearly_full(self, member: MemberId) -> bool:
+        """Return whether a member's last report said that it has little space, or none."""
+        return member in self._full or self._is_nearly_full.get(member, False)
 
     def refusal(self, members: Mapping[MemberId, Member], own_refusal: str) -> str:
         """Return why the leader refuses writes: `own_refusal`, or else that no majority has space. Otherwise empty."""

@@ -96,7 +96,7 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
         scrub_percent=core.scrub.percent(house.space.used_bytes),
         disk_free_bytes=house.space.disk.free_bytes or 0,
         store_limit_bytes=house.space.limit_bytes,
-        room_lasts_seconds=house.growth.seconds_until(house.space.capacity_bytes()),
+        room_lasts_seconds=core.space_forecast.seconds_left(),
     )
 
 

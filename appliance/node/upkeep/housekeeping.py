@@ -17,6 +17,7 @@ from appliance.node.space.growth import GROWTH_KEY, StoreGrowth
 from appliance.node.space.kept_size import DISK_KEY, KeptSize
 from appliance.node.space.quota import Space, needs_space
 from appliance.node.space.refusals import MembersWithSpace, SpaceRefusals
+from appliance.node.space.share import is_nearly_full
 from appliance.node.upkeep.checkpoints import Checkpoints
 from appliance.node.upkeep.log_sizes import LogSizes
 from appliance.node.upkeep.log_trimmer import LogTrimmer
@@ -36,6 +37,9 @@ PROGRESS_POLL_NS: Final = 500 * MILLISECOND_NS
 class Shortage(NamedTuple):
     is_full: bool = False
     """This node's quota or disk is full."""
+
+    is_nearly_full: bool = False
+    """This node has so little space that the leader should apply a shorter policy at once."""
 
     is_majority_full: bool = False
     """This node leads, and no majority of the voters has space."""
@@ -173,6 +177,9 @@ class Housekeeping:
         if not sample.no_room and self._node.engine.is_leader:
             sample.majority_refusal = self.members_with_space.refusal(self._node.members, "")
         sample.disk_quota_bytes = self._node.options.disk_quota_bytes
+        if not self._node.options.is_quota_of_disk:
+            sample.configured_quota_bytes = self._node.options.store_bytes_max
+        sample.is_nearly_full = self.shortage.is_nearly_full
         if self._is_store_size_settled():
             sample.disk_excess_bytes = self.space.excess_bytes
             sample.checkpoint_index = self._node.state.position.index
@@ -230,6 +237,7 @@ class Housekeeping:
         self.no_room = reason
         shortage = Shortage(
             is_full=self.space.is_quota_full or self.space.disk.is_full,
+            is_nearly_full=is_nearly_full(self.space),
             is_majority_full=engine.is_leader and self.members_with_space.lacks_majority(self._node.members),
             needs_drop=self._is_store_size_settled() and self.space.excess_bytes > 0,
         )

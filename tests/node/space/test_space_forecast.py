@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -12,15 +13,16 @@ from msgspec.structs import replace
 from appliance.limits import MIB
 from appliance.node.options import DROP_OLDEST, NodeOptions
 from appliance.node.space.share import store_bytes_max
-from appliance.node.status.report import own_problems
+from appliance.node.status.report import own_problems, report
 from appliance.node.upkeep import log_sizes
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.retention.policies import Policy, RollUp, set_policy
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.util.units import parse_keep
 from tests.node.alarms.test_keeper import PHONE
 from tests.node.alarms.test_node_problems import told
 from tests.node.harness import Cluster, cluster
+from tests.node.membership.test_divergence import make_replica
 from tests.node.retention.test_keeper import _Serving, submit, times_of, values_of, write
 from tests.node.space.test_disk_space import give_disk
 
@@ -78,6 +80,11 @@ def shares(made: Cluster) -> list[float]:
     return [space.store_bytes / store_bytes_max(space) for space in spaces]
 
 
+def days_left(made: Cluster) -> float | None:
+    seconds = report(made.leader.core, Mock(started_ns=0), 0).room_lasts_seconds
+    return None if seconds is None else seconds * SECOND_NS / DAY_NS
+
+
 def keep(made: Cluster, period: str, roll_ups: tuple[RollUp, ...] = (), metric: str = "t") -> None:
     submit(made, made.leader, set_policy(Policy("greenhouse", metric, parse_keep(period), roll_ups)))
 
@@ -103,7 +110,9 @@ def test_three_quarters_warn_without_a_known_growth_and_after_a_restart(made: Cl
 
 def test_a_month_left_warns_and_the_advice_ends_that_before_anything_is_dropped(made: Cluster) -> None:
     assert re.search(r"writes stop in about 1\d days", live(made, 50, 5)[-1])
+    assert 10 < days_left(made) < 20
     follow_advice(made)
+    assert days_left(made) > 3650
     assert not any(live(made, 52, 5))
 
 
@@ -122,6 +131,14 @@ def test_a_store_that_a_policy_holds_causes_no_warning(
         store(made, 87 * stored_days / keep_days, stored_days * DAY_NS)
     assert set(live(made, 52, 87 / keep_days)) == {""}
     assert shares(made)[0] > 0.75 * stored_days / keep_days
+    assert days_left(made) is None or days_left(made) > 3650
+
+
+def test_the_space_ends_in_time_if_a_policy_keeps_more_than_fits(made: Cluster) -> None:
+    keep(made, "1y")
+    store(made, 20, 20 * DAY_NS)
+    assert not any(live(made, 52, 1))
+    assert 60 < days_left(made) < 180
 
 
 def test_a_policy_that_keeps_more_than_fits_warns(made: Cluster) -> None:
@@ -186,6 +203,64 @@ def test_a_follower_notifies_of_its_small_disk(made: Cluster) -> None:
     give_disk(small, MIB + small.core.store.size_bytes() * 5 // 4)
     (text,) = messages(made, 80)
     assert re.match(rf"Node {small.member.name}: .* that this disk leaves it.* Remove other files", text)
+
+
+@pytest.mark.parametrize(("disk_bytes", "is_suggested"), [(2 * MIB, True), (100 * MIB, False)])
+def test_no_policy_is_suggested_if_other_files_fill_the_disk(
+    made: Cluster, disk_bytes: int, is_suggested: bool
+) -> None:
+    made.leader.core.reconfigure(replace(OPTIONS, disk_size_bytes=disk_bytes))
+    store(made, 60, 20 * DAY_NS)
+    give_disk(made.leader, MIB + made.leader.core.store.size_bytes() * 5 // 4)
+    made.run_for(80_000)
+    assert "Remove other files" in warning(made)
+    assert ("policy set" in warning(made)) == ("Largest" in warning(made)) == is_suggested
+
+
+@pytest.mark.parametrize("made", [2], indirect=True)
+def test_a_small_replica_asks_for_space_and_for_no_delete(made: Cluster) -> None:
+    make_replica(made)
+    notify(made)
+    store(made, 40, 20 * DAY_NS)
+    (replica,) = made.followers
+    give_disk(replica, MIB + replica.core.store.size_bytes() * 5 // 4)
+    (text,) = messages(made, 80)
+    assert "this replica" in text
+    assert not re.search("delete|writes stop", text)
+
+
+@three
+@pytest.mark.parametrize("is_quota_of_disk", [False, True])
+def test_the_smaller_quota_of_a_follower_is_notified_once(made: Cluster, is_quota_of_disk: bool) -> None:
+    small = made.followers[0]
+    for machine in made.machines.values():
+        size = MIB if machine is small else 10 * MIB
+        machine.core.reconfigure(
+            replace(OPTIONS, store_bytes_max=size, disk_quota_bytes=size, is_quota_of_disk=is_quota_of_disk)
+        )
+    notify(made)
+    made.run_for(20_000)
+    store(made, 80, 20 * DAY_NS)
+    (text,) = messages(made, 20)
+    sender = made.leader if is_quota_of_disk else small
+    assert text.startswith(f"Node {sender.member.name}: ")
+    assert ("size_max on all nodes" in text) == is_quota_of_disk
+
+
+@three
+@pytest.mark.parametrize("percent", [80, 110])
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_shorter_policy_frees_the_disks_of_followers_at_once(
+    made: Cluster, percent: int, count: int
+) -> None:
+    store(made, 40, 20 * DAY_NS)
+    for small in made.followers[:count]:
+        give_disk(small, MIB + small.core.store.size_bytes() * 100 // percent)
+    made.run_for(1_000)
+    keep(made, "5d")
+    made.run_for(3_000)
+    assert max(shares(made)) < 0.5
+    assert not made.leader.core.housekeeping.no_room
 
 
 @three

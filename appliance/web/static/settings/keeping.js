@@ -191,7 +191,7 @@ export const KeepingSection = section(
       <p>Deleting is held: ${held}</p>
       <${ChangeButton} onPress=${confirmTime}>Confirm the date<//>
     <//>`;
-    return html`<${Space} status=${status} hasLimits=${policies.some(isLimited)} />
+    return html`<${Space} status=${status} />
       ${held ? waiting : null}
       <${Items} rows=${shown.map((policy) => policyRow(policy, policies))} />
       ${shown.length > 1 && html`<p class="hint">Where several rules match a series, the one with the longest pattern decides, and of equally long ones the upper.</p>`}

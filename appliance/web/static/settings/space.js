@@ -9,22 +9,28 @@ import { withCommands } from "../ui/warnings.js";
 
 /** @import { Proto } from "#api" */
 
-const FILLING = ["quota_filling", "disk_filling"];
+const FILLING = ["quota_filling", "node_quota_filling", "disk_filling"];
 
 /** @param {Proto.GetStatusResponse} status @param {Proto.SpaceUsage} [usage] */
-function describeSize({ store_size_bytes, journal_size_bytes, store_limit_bytes }, usage) {
-  const used = Number(store_size_bytes) + Number(journal_size_bytes);
-  const limit = Number(store_limit_bytes) ? ` of ${bytes(Number(store_limit_bytes))}` : "";
-  const held = usage?.reading_count ? `holds ${counted(Number(usage.reading_count), "reading")} in` : "uses";
-  return `The cluster ${held} ${bytes(used)}${limit}.`;
+function describeSize({ store_size_bytes }, usage) {
+  const held = usage?.reading_count ? `holds ${counted(Number(usage.reading_count), "reading")} in` : "takes";
+  return `The store ${held} ${bytes(Number(store_size_bytes))}.`;
 }
 
-/** @param {Proto.GetStatusResponse} status @param {boolean} hasLimits */
-function describeRoom({ room_lasts_seconds }, hasLimits) {
+/** The warning replaces this, since it names the limit of the store alone. @param {Proto.GetStatusResponse} status */
+function describeLimit({ store_size_bytes, journal_size_bytes, store_limit_bytes }) {
+  const used = Number(store_size_bytes) + Number(journal_size_bytes);
+  const limit = Number(store_limit_bytes) ? ` of the ${bytes(Number(store_limit_bytes))} allowed` : "";
+  return `With the log of recent changes, that is ${bytes(used)}${limit}.`;
+}
+
+/** @param {Proto.GetStatusResponse} status */
+function describeRoom({ room_lasts_seconds }) {
   const days = Math.floor(Number(room_lasts_seconds) / 86400);
   if (Number.isNaN(days)) return "How long the space lasts is not known yet.";
+  if (days > 3650) return "At the pace of the last days, the space lasts over 10 years.";
   const lasts = days >= 730 ? counted(Math.floor(days / 365), "year") : counted(days, "day");
-  return `At the pace of the last days, the space lasts ${lasts}${hasLimits ? ", or longer as the rules below delete" : ""}.`;
+  return `At the pace of the last days, the space lasts ${lasts}.`;
 }
 
 /** @param {Proto.GetStatusResponse} status @param {Proto.SpaceUsage} usage */
@@ -35,7 +41,7 @@ function sizesTable({ journal_size_bytes }, { largest, series_count, series_byte
     ...named,
     { name: `${count(Number(series_count) - named.length)} other series`, size: others },
     { name: "Keys", size: Number(key_bytes) },
-    { name: "The log of recent changes", size: Number(journal_size_bytes) },
+    { name: "Beside the store: the log of recent changes", size: Number(journal_size_bytes) },
   ].filter(({ size }) => size > 0);
   return html`<table class="sizes">
     <thead><tr><th>What fills it</th><th class="num">About</th></tr></thead>
@@ -50,14 +56,14 @@ function warning({ text }) {
 
 /**
  * Show the space. The sizes load by themselves, since a count may take seconds.
- * @param {{ status: Proto.GetStatusResponse, hasLimits: boolean }} props
+ * @param {{ status: Proto.GetStatusResponse }} props
  */
-export function Space({ status, hasLimits }) {
+export function Space({ status }) {
   const ask = () => call("PolicyService/ListPolicies", { include_usage: true });
   const { answer, error } = useAnswer(ask, [status.applied_index]);
   const usage = answer?.usage;
   const problem = status.problems.find(({ code }) => FILLING.includes(code));
-  return html`<p>${describeSize(status, usage)} ${!problem && describeRoom(status, hasLimits)}</p>
+  return html`<p>${describeSize(status, usage)} ${!problem && `${describeLimit(status)} ${describeRoom(status)}`}</p>
     ${problem && warning(problem)}
     <${ErrorLine} error=${error} />
     ${!answer && !error && html`<p class="hint">Loading …</p>`}
