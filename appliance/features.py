@@ -48,7 +48,9 @@ summaries of blocks. Heartbeats overtake large frames.
 The delay of an alarm also passes by its readings' own times. A separate database has its own families of series."""
 
 V0_7: Final = 17
-"""The level of 0.7.0."""
+"""0.7.0 deletes a series' oldest readings beside its writes, and its tombstones store their reason. Alarms follow the
+backlogs of slow sensors, and can do without notices of silence. Followers probe their links for a slow leader.
+A node forgets the outcomes of log that only absent members need."""
 
 LEVEL: Final = V0_7
 """The highest level that this version knows."""
