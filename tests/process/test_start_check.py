@@ -43,7 +43,9 @@ def test_status_and_systemd_show_the_check_which_a_stop_ends_and_the_next_start_
             notice = systemd.recv(4_096).decode()
             assert "READY=1" not in notice
     killed.wait_role(cluster_pb2.ROLE_JOINING)
-    assert [row["role"] for row in killed.rows("status", status=None)] == ["starting"]
+    assert [(row["role"], row["stored_bytes"]) for row in killed.rows("status", status=None)] == [
+        ("starting", None)
+    ]
     said = killed.command("status", status=None)
     assert said.returncode != 0
     assert "% done" in said.stdout + said.stderr

@@ -284,9 +284,10 @@ def room_until(status: cluster_pb2.GetStatusResponse, now_s: float) -> str:
 
 
 def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, last_index: int) -> Row:
+    role = role_name(status)
     return {
         "name": status.name,
-        "role": role_name(status),
+        "role": role,
         "term": status.term,
         "leader": status.leader,
         "applied_index": status.applied_index,
@@ -295,7 +296,8 @@ def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, last_index
         "readings_per_second": status.readings_per_second,
         "store_size_bytes": status.store_size_bytes,
         "endpoint": endpoint,
-        "stored_bytes": status.store_size_bytes + status.journal_size_bytes,
+        # A node that has not opened its files must not look empty.
+        "stored_bytes": None if role == "starting" else status.store_size_bytes + status.journal_size_bytes,
         "commit_index": status.commit_index,
         "last_index": status.last_index,
         "checkpoint_index": status.checkpoint_index,

@@ -85,7 +85,7 @@ def list_series(
 ) -> None:
     """List the series that match the globs SENSOR and METRIC (default: all).
 
-    The reading count includes readings that were overwritten, or dropped by a policy or for space.
+    The reading count includes readings that were overwritten, deleted, or dropped by a policy or for space.
     """
     request = reading_pb2.ListSeriesRequest(
         sensor=sensor,

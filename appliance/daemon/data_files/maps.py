@@ -75,8 +75,8 @@ def lowered_size_problems(config: Config, options: NodeOptions) -> list[Problem]
         Problem(
             "size_lowered",
             f"{key} is lowered from {wanted_bytes / GIB:.1f} to {mappable_bytes / GIB:.1f} GiB, because this process "
-            "has too few addresses to map more. What is stored stays. For more, lift a limit of `ulimit -v`, or use a "
-            "Pi 5 or a PC",
+            "has too few addresses to map more. What is stored stays, and a higher setting has no effect. For more, "
+            "lift a limit of `ulimit -v`, or use a Pi 5 or a PC",
         )
         for key, wanted_bytes, mappable_bytes in sizes
         if wanted_bytes > mappable_bytes

@@ -227,7 +227,8 @@ class Access:
                 raise
             # A sensor gives up on a refused token, but tries another node after this.
             raise NoLeader(
-                "this node is new or stands by, and does not know the tokens; see `sudo raftberry status` on it"
+                "this node is starting, is new or stands by, and does not know the tokens; see "
+                "`sudo raftberry status` on it"
             ) from None
         if is_counted:
             caller.check()

@@ -157,6 +157,12 @@ class Space:
             return quota_bytes if options.is_quota_of_disk else min(quota_bytes, options.store_bytes_max)
         return min((quota for quota in quotas if quota >= self.used_bytes), default=max(quotas))
 
+    @property
+    def _way_to_larger_quota(self) -> str:
+        options = self._options()
+        is_lowered = options.store_bytes_max > options.mappable_quota_bytes
+        return "give this node more address space" if is_lowered else "raise storage.size_max"
+
     # drop_oldest -----------------------------------------------------------------------------------------
 
     def _quota_limit_bytes(self) -> int:
@@ -244,7 +250,7 @@ class Space:
             return ""
         return (
             f"the store is {100 * self.used_bytes // self.quota_bytes}% full: from {DROP_AT_PERCENT}% on, "
-            "new readings replace the oldest on all nodes; to keep more, raise storage.size_max"
+            f"new readings replace the oldest on all nodes; to keep more, {self._way_to_larger_quota}"
         )
 
     def low_disk_problem(self) -> str:
@@ -283,7 +289,7 @@ class Space:
                 what = "a checkpoint is making room in the log, retry later"
             return (
                 f"store is {percent}% full ({self.used_bytes} bytes, limit {WRITE_LIMIT_PERCENT}%): refusing writes; "
-                f"raise storage.size_max or shorten retention; {what}"
+                f"{self._way_to_larger_quota} or shorten retention; {what}"
             )
         if self.disk.is_full:
             free = self.disk.free_bytes or 0

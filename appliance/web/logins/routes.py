@@ -19,6 +19,7 @@ from appliance.api.change_log import log_change
 from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown, PermissionDenied, Unauthenticated
 from appliance.host.container import own_command
 from appliance.limits import LOGIN_IDLE_S
+from appliance.model import Role
 from appliance.node.standby import AnyNode, StandbyNode
 from appliance.times.text import format_time
 from appliance.web.logins.cookies import cookie_of
@@ -115,6 +116,9 @@ def _obstacle(request: Request, sessions: Sessions) -> str:
         return ""
     advice = f"Open another node, or type “{own_command()} status” on {node.name} to see what to do."
     if isinstance(node, StandbyNode):
+        status = node.status()
+        if status.role is Role.STARTING:
+            return f"{node.name} is {status.alarms[0]}. This page returns by itself."
         return f"{node.name} takes no part in a cluster now: it stores nothing, and cannot make a login. {advice}"
     if sessions.logins.is_expired(cookie_of(request, login_cookie(request))):
         today = format_time(node.cluster_clock.wall_ns())[:10]

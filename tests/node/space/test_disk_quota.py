@@ -82,4 +82,5 @@ def test_a_quota_that_is_lowered_to_the_map_stops_the_growth_and_cuts_nothing(is
     assert (space.own_excess_bytes, space.excess_bytes, space.refusal()) == (0, 0, "")
     space.store_bytes += 7
     assert (space.own_excess_bytes, space.excess_bytes) == (7, 7)
-    assert "refusing writes" in space_of(lowered, size * GIB).refusal()
+    assert space.quota_problem().endswith("to keep more, give this node more address space")
+    assert "refusing writes; give this node more" in space_of(lowered, size * GIB).refusal()
