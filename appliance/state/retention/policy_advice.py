@@ -34,6 +34,9 @@ KEEPS_NS: Final = (
 LASTS_NS: Final = 90 * DAY_NS
 """The time for which a suggestion leaves the other series space to grow."""
 
+HELPFUL_SHARE_MIN: Final = 0.02
+"""The part of all readings that a policy must decide. Less is not worth the loss of their history."""
+
 FAIR_SHARE_MIN: Final = 2 / 3
 """The part of their fair share to which series may be cut, if that spares the owner a second policy."""
 
@@ -66,6 +69,8 @@ def suggest_policy(usage: Usage, retention: Retention, wanted_bytes: float) -> S
     candidates = yield from _candidates(usage, retention, int(peaks_bytes.argmax()))
     widest = max(candidates, key=lambda one: peaks_bytes[one.rows].sum())
     widest_bytes = peaks_bytes[widest.rows].sum()
+    if widest_bytes < HELPFUL_SHARE_MIN * peaks_bytes.sum():
+        return None
     budget_bytes = _budget_bytes(widest_bytes, peaks_bytes.sum(), wanted_bytes)
     fitting: list[tuple[_Candidate, int]] = []
     for candidate in candidates:

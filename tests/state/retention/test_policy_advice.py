@@ -102,3 +102,8 @@ def test_a_somewhat_shorter_period_is_preferred_if_no_second_policy_is_needed_th
 def test_series_are_halved_if_their_roll_ups_allow_no_period_that_fits() -> None:
     policies = [Policy("a", "x", YEAR_NS, (RollUp(30 * DAY_NS, 0),))]
     assert advice({"a x": 100}, policies, 10) == "a/x --keep 45d --rollup 30d"
+
+
+def test_no_policy_is_suggested_for_a_negligible_part_of_the_store() -> None:
+    rooms = {f"room{number} t": 1 for number in range(100)}
+    assert advice({"hall t": 1.1} | rooms, [Policy("hall", "t", YEAR_NS)]) == ""
