@@ -101,7 +101,7 @@ def describe_space(limit: StoreLimit, store_bytes: int, day_bytes: int) -> str:
     else:
         outcome = f"writes to this node stop {when}"
     return (
-        f"the store runs out of space: it takes {min(100 * store_bytes // limit.size_bytes, 100)}% of the "
+        f"the store runs out of space: it takes {100 * store_bytes // limit.size_bytes}% of the "
         f"{_size_text(limit.size_bytes)} that {_NAMES[limit.kind]} leaves it, and {outcome}"
     )
 
@@ -118,7 +118,7 @@ def describe_remedy(node: NodeParts, limit: StoreLimit, usage: Usage, policy: Po
     if policy is None:
         return f"{largest}{enlarge}, or delete what you do not need"
     command = policy_command(node.options.own_command, policy)
-    return f"{largest}{enlarge}, or delete old readings everywhere with a policy: `{command}`"
+    return f"{largest}{enlarge}, or delete old readings with a policy: `{command}`"
 
 
 def _size_text(size_bytes: int) -> str:
