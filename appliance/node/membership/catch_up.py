@@ -132,7 +132,10 @@ class CatchUp:
         """Return whether this leader has evidence that a member is current."""
         if member == self._node.me.member_id:
             return True
-        return self._node.engine.match_index(member) > 0 and not self._is_behind(member)
+        # Just after this node's start, no sample is old enough to show that a member is behind.
+        first_commit_index = self._commits[0][1] if self._commits else self._node.engine.commit_index
+        has_stored = self._node.engine.match_index(member) >= max(first_commit_index, 1)
+        return has_stored and not self._is_behind(member)
 
     def lags_by(self, member: MemberId, age_ns: int) -> bool:
         """Return whether this node leads, and a member lacks an entry of this age, which is at most HISTORY_NS."""

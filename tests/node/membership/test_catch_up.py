@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from appliance.consensus import log
 from appliance.node.core import NodeCore
 from appliance.node.options import NodeOptions
 from appliance.node.status.catch_up_problems import catch_up_problems
-from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate
+from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate, submit
 from tests.node.alarms.test_node_problems import told_by_the_leader
+from tests.node.harness import cluster, put
 from tests.node.snapshots.test_resuming import CHUNK_BYTES, returning
 
 pytestmark = pytest.mark.slow
@@ -80,3 +82,24 @@ def test_a_member_that_begins_again_and_again_makes_no_progress() -> None:
             back.connect()
             verdicts.append(back.leader.catch_up.status_of(back.member).progressing)
         assert verdicts == [True, True, True, False]
+
+
+def test_after_a_power_cut_of_all_nodes_a_first_ack_releases_no_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log, "LOG_SLICE_ENTRIES_MAX", 1)
+    with cluster() as made:
+        reach_index = made.elect().core.log.last_index + 3
+        member = made.followers[0].member.member_id
+        isolate(made, made.followers[0])
+        for _ in range(20):
+            submit(made, put())
+        for one in list(made.machines):
+            made.restart(one)
+        made.refuses = lambda _from, to, frame: (
+            to == member and reach_index <= frame.append_entries.prev_log_index < reach_index + 3
+        )
+        leader = made.elect().core
+        assert leader.engine.match_index(member) == reach_index
+        assert all(one.core.catch_up.is_any_behind for one in made.machines.values())
+        made.refuses = lambda *_: False
+        made.run_for(4 * SECOND_MS)
+        assert not any(one.core.catch_up.is_any_behind for one in made.machines.values())
