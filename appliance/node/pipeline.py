@@ -24,6 +24,9 @@ BACKLOG_BYTES_MAX = 256 * MIB
 """The most log that a follower stores ahead of applying it. Its leader may have gigabytes for it, which would fill its
 disk and delay its next start. Without acks, the leader's flow control waits."""
 
+BACKLOG_STEPS = 1_024
+"""The resolution of the backlog. A record for each small commit would take as much memory as the backlog itself."""
+
 
 class CommitPipeline:
     def __init__(
@@ -53,7 +56,7 @@ class CommitPipeline:
         self._began_ns: int | None = None
         self._on_committed = on_committed
         self._unapplied: deque[tuple[int, int]] = deque()
-        """The last index of each batch that is not applied yet, and the log's `appended_bytes` up to there."""
+        """The last index of each step of the backlog, and the log's `appended_bytes` up to there."""
 
         self._applied_bytes = 0
 
@@ -80,7 +83,7 @@ class CommitPipeline:
             self._job.wake_on(Event.APPLIED)
             self._job.wake_on(Event.LEADERSHIP)
             return
-        self._unapplied.append((self._log.last_index, self._log.appended_bytes))
+        self._extend_backlog()
         self._before_commit()
         sequence, operations = self._log.take_batch()
         self._began_ns = self._clock.monotonic_ns()
@@ -89,8 +92,13 @@ class CommitPipeline:
             "journal", lambda: self._journal.commit(operations), lambda _: self._committed(sequence)
         )
 
+    def _extend_backlog(self) -> None:
+        recorded_bytes = self._unapplied[-1][1] if self._unapplied else self._applied_bytes
+        if self._log.appended_bytes - recorded_bytes >= BACKLOG_BYTES_MAX // BACKLOG_STEPS:
+            self._unapplied.append((self._log.last_index, self._log.appended_bytes))
+
     def _backlog_bytes(self) -> int:
-        """Return the size of the entries that this process has appended and not applied."""
+        """Return the size of the entries that this process has appended and not applied, or up to a step more."""
         while self._unapplied and self._unapplied[0][0] <= self._engine.applied_index:
             _, self._applied_bytes = self._unapplied.popleft()
         return self._log.appended_bytes - self._applied_bytes
