@@ -115,6 +115,9 @@ class Space:
         self.disk_quotas_bytes: Collection[int] = ()
         """The quotas that the disks of the other members allow, as far as the leader knows them. Empty on followers."""
 
+        self.log_may_grow = True
+        """False before features.V0_7: outcomes would grow with the log, and an older follower bounds no backlog."""
+
         self.log_can_shrink = False
         """True if a checkpoint will allow the log to be trimmed. This happens before readings are dropped."""
 
@@ -374,7 +377,7 @@ class Space:
         Beyond the size of the store, a snapshot is cheaper. The disk keeps room for one, and for a full store.
         """
         options = self._options()
-        if not options.is_journal_automatic:
+        if not (options.is_journal_automatic and self.log_may_grow):
             return 0
         file_bytes_max = options.mappable_log_bytes
         if (shared_bytes := self._shared_disk_bytes()) is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from appliance import features
 from appliance.errors import OutOfSpace, Overloaded
 from appliance.model import MemberId, Position
 from appliance.node.membership.catch_up import CatchUp
@@ -263,6 +264,7 @@ class Housekeeping:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes - self.trimmer.held_bytes
+        self.space.log_may_grow = self._node.state.feature_level >= features.V0_7
         self.space.disk.pages = self._node.store.pages()
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)

@@ -63,8 +63,11 @@ class Return:
 
 
 @contextmanager
-def returning(options: NodeOptions = OPTIONS) -> Iterator[Return]:
-    with pytest.MonkeyPatch.context() as patch, cluster(options=options, consensus=RARE_HEARTBEATS) as made:
+def returning(options: NodeOptions = OPTIONS, levels: dict[int, int] | None = None) -> Iterator[Return]:
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        cluster(options=options, levels=levels, consensus=RARE_HEARTBEATS) as made,
+    ):
         patch.setattr(log_sizes, "BUCKET_BYTES", 2_000)
         patch.setattr(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", CHUNK_BYTES)
         yield Return(made)

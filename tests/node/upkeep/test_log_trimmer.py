@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from appliance import features
 from appliance.consensus import flow, log
 from appliance.limits import MIB
 from appliance.node import pipeline
@@ -61,6 +62,13 @@ def test_a_return_costs_what_was_missed_unless_the_owner_or_the_quota_limits_the
         back.finish()
         assert back.machine.core.events.counts["installed"] == snapshot_count
         assert all(one.core.housekeeping.sizes.total_bytes < 15_000 for one in back.made.machines.values())
+
+
+@pytest.mark.slow
+def test_the_log_grows_only_after_the_last_node_is_upgraded():
+    with returning(AUTOMATIC, levels={3: features.V0_6}) as back:
+        back.write(40)
+        assert back.leader.housekeeping.sizes.total_bytes < 25_000
 
 
 @pytest.mark.slow
