@@ -29,12 +29,14 @@ REFUSALS: Final = (
 
 def note_call(node: AnyNode, call: Context) -> None:
     """Record a call that has ended, or is still open."""
-    address = host_of(call.peer())
-    if not address:
-        # The local socket asks for no token.
-        return
     metadata = dict(call.invocation_metadata())
     agent = str(metadata.get("user-agent", ""))
+    address = host_of(call.peer())
+    if not address:
+        # The local socket asks for no token. An SDK there learns no members, and the owner's commands are no sensors.
+        if agent.startswith("raftberry-python/"):
+            node.usage.note_sensor("", "the local socket", agent)
+        return
     token = node.usage.note_token(str(metadata.get(AUTHORIZATION_KEY, "")), address, agent)
     code = call.code()
     # A program that contends for a lock fails its condition all day, which would hide a true refusal.

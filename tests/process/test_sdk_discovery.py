@@ -39,8 +39,11 @@ def test_a_sensor_follows_its_cluster_and_the_owner_hears_of_one_that_does_not(
             )
             clients = [f"raftberry-python/{base.__version__}"] * 2
             wait_for("the uses", lambda: [row["client"] for row in third.rows("token", "list")] == clients)
+        with Client(first.socket, timeout_s=READY_TIMEOUT_S) as local:
+            local.latest()
         warnings = first.command("members", "remove", first.name).stderr
-        assert "another node: valve at 127.0.0.1\n" in warnings
+        named = warnings.partition("another node: ")[2].partition("\n")[0]
+        assert sorted(named.split(", ")) == ["a program at the local socket", "valve at 127.0.0.1"]
         first.kill()
         with Client(first.client_address, token, spool) as sensor:
             sensor.write("pump", {"n": 2})
