@@ -18,7 +18,7 @@ def follow(client):
             print(f"{change.value} is no number: the limit stays {limit} bar", flush=True)
 
 
-with Client(sys.argv[1:] or None, spool="spool/") as client:
+with Client(sys.argv[1:] or None, spool="pump-spool/") as client:
     follower = threading.Thread(target=follow, args=(client,), daemon=True)
     follower.start()
     while follower.is_alive():  # it outlasts an outage, but not a token without the right

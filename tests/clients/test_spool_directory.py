@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 import subprocess
 import sys
@@ -12,7 +13,7 @@ import raftberry_client as base
 from appliance import errors
 from raftberry_grpc import Client, spool_directory
 from tests.cli.served_node import served_cluster
-from tests.process.support.nodes import wait_for
+from tests.process.support.nodes import ROOT, wait_for
 
 T = 1_700_000_040 * 10**9
 LONG_S = 120
@@ -86,6 +87,26 @@ def test_refused_readings_of_each_file_wait_for_a_start_with_the_right(node, tmp
     with Client(node.address, spool=tmp_path) as client:
         assert client.flush(LONG_S)
     assert stored(node) == 3
+
+
+def test_a_start_with_the_right_may_overlap_the_refused_program(node, tmp_path, monkeypatch):
+    monkeypatch.setattr(spool_directory, "SCAN_EVERY_S", 0)
+    node.answers["Write"] = errors.PermissionDenied("no right")
+    with Client(node.address, spool=tmp_path) as old:
+        old.write("pump", {"bar": 1})
+        assert not old.flush(LONG_S)
+        node.answers.clear()
+        with Client(node.address, spool=tmp_path) as new:
+            old.close()
+            new._outbox.backlog.maintain_spool()
+            assert new.flush(LONG_S)
+    assert stored(node) == 1
+
+
+def test_the_manuals_programs_share_no_spool():
+    programs = [path.read_text("utf-8") for path in (ROOT / "docs/programs").glob("*.py")]
+    spools = re.findall(r'spool="(.*?)"', "".join(programs))
+    assert len(spools) == len(set(spools)) > 1
 
 
 def test_a_damaged_file_is_salvaged_and_a_foreign_one_is_named_and_left(node, tmp_path, caplog):

@@ -102,6 +102,8 @@ def test_readings_that_would_fill_the_spool_do_not_wait_for_their_interval(node,
         client.write("pump", {"bar": 0})
         assert client.flush(LONG_S)
         monkeypatch.setattr(base, "SPOOL_AFTER_S", 0)
-        client.write_many("pump", "bar", range(T, T + 30_000), range(30_000))
+        # A last column that came after the others had gone would fit, and wait.
+        with client._outbox.backlog.changed:
+            client.write_many("pump", "bar", range(T, T + 30_000), range(30_000))
         wait_for("the requests", lambda: not client.waiting)
         assert client.undelivered == 0

@@ -60,9 +60,11 @@ class DirectorySpool(Spool):
         """Files that cannot be read, or emptied of what was sent. They stay open, or each scan would send them anew."""
 
         self._unusable: set[str] = set()
+        self._tried: set[str] = set()
+        """Files whose refused readings this client has tried. Otherwise each scan would send them again."""
+
         self._next_scan_s = 0.0
-        # Refused readings are tried at a start. Otherwise the clients would hand them to each other for ever.
-        self._scan(with_refused=True)
+        self._scan()
 
     @property
     def waiting(self) -> int:
@@ -124,7 +126,7 @@ class DirectorySpool(Spool):
                 self._failed.remove(other)
             self._take_reports(other)
         if self.state is not SpoolState.CLOSED and time.monotonic() >= self._next_scan_s:
-            self._scan(with_refused=False)
+            self._scan()
 
     def close(self) -> None:
         for other in self._others():
@@ -139,14 +141,14 @@ class DirectorySpool(Spool):
     def _others(self) -> list[Spool]:
         return [*self._failed, self._draining] if self._draining else self._failed
 
-    def _scan(self, *, with_refused: bool) -> None:
+    def _scan(self) -> None:
         self._next_scan_s = time.monotonic() + SCAN_EVERY_S
         known = {self.path, *self._abandoned, *self._unusable, *(one.path for one in self._others())}
         for path in _files_in(os.path.dirname(self.path)):
             if path in known:
                 continue
             try:
-                count = count_unused(path, with_refused=with_refused)
+                count = count_unused(path, with_refused=path not in self._tried)
             except (sqlite3.Error, UnicodeError):
                 # Opening it will salvage it, or say what is wrong. A flush must wait for that.
                 count = 1
@@ -157,12 +159,14 @@ class DirectorySpool(Spool):
     def _take(self, path: str) -> Spool | None:
         self._abandoned = {other: count for other, count in self._abandoned.items() if other != path}
         try:
-            return Spool(path, self.bytes_max, is_exclusive=True, wait_s=LOCK_WAIT_S)
+            spool = Spool(path, self.bytes_max, is_exclusive=True, wait_s=LOCK_WAIT_S)
         except OSError as error:
             if not is_locked(error.__cause__):
                 self._unusable.add(path)
                 self.log_lines.append(str(error))
             return None
+        self._tried.add(path)
+        return spool
 
     def _take_reports(self, other: Spool) -> None:
         self.losses += other.losses
