@@ -21,26 +21,21 @@ from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Verdict
 from appliance.names.roll_ups import format_width
 from appliance.node.parts import NodeParts
+from appliance.node.retention.comparison import Comparison, compare
 from appliance.node.retention.eviction import Eviction
 from appliance.node.retention.increases import has_increases
 from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.reclaim import EagerReclaim
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
-from appliance.node.retention.roll_ups import (
-    Comparison,
-    RollUpJob,
-    RollUpPhase,
-    compare,
-    compute,
-    prepare,
-    prepare_comparison,
-)
+from appliance.node.retention.roll_ups import RollUpJob, RollUpPhase, compute, prepare, prepare_comparison
+from appliance.node.retention.urgent_search import UrgentSearch
 from appliance.node.retention.zone_rules import amended
 from appliance.node.scheduler import SLACK_NS, Event
 from appliance.node.space.quota import Space
 from appliance.state import Applied
 from appliance.state.retention.policies import DROP_STEPS, Policy, drop_readings, mark_roll_ups
 from appliance.state.retention.zones import set_zone
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.times.text import format_time
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
@@ -59,10 +54,20 @@ the next entry."""
 ROLL_UPS_AT_ONCE: Final = 25
 """Series of one round of roll-ups: 4 statistics of some thousand windows each."""
 
+STRETCH_READINGS: Final = 4_000_000
+"""Readings of one round of an urgent search. They take seconds, and free enough to be worth a checkpoint."""
+
 ROLL_UP_DELAY_NS: Final = 60_000_000_000
 """Delay between the end of a window and its roll-up. Later readings cause the window to be computed again."""
 
 Name = tuple[str, str]
+
+
+def _expired_before(keep_ns: int, now: int) -> int:
+    if not keep_ns:
+        return TIME_MIN
+    step_ns = max(keep_ns // DROP_STEPS, 1)
+    return (now - keep_ns) // step_ns * step_ns
 
 
 class RetentionKeeper:
@@ -74,8 +79,9 @@ class RetentionKeeper:
     def __init__(self, node: NodeParts, space: Space, reclaim: EagerReclaim) -> None:
         self._node = node
         self._reclaim = reclaim
+        self._urgent = UrgentSearch(node, space)
         self._next_search_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
-        self._search_keys: Iterator[SeriesKey] | None = None
+        self._search_keys: Iterator[SeriesKey | None] | None = None
         """The series that the running search has yet to examine. None between searches."""
         self._zones: list[str] = []
         """Zones of roll-ups and quiet hours that have yet to be compared with this machine's rules."""
@@ -118,6 +124,8 @@ class RetentionKeeper:
             # A search that is overdue waits for the pool's choice of an eviction, which wakes the job.
             if self._next_search_ns > began_ns:
                 self._job.wake_at(self._next_search_ns, SLACK_NS)
+            if (retry_ns := self._urgent.retry_ns) is not None and retry_ns > began_ns:
+                self._job.wake_at(retry_ns)
             if self._space.bytes_to_drop and self._eviction.paused_until_ns > began_ns:
                 self._job.wake_at(self._eviction.paused_until_ns)
 
@@ -127,7 +135,8 @@ class RetentionKeeper:
         A step that leaves more to do wakes the job, or proposes an entry.
         """
         node = self._node
-        if len(self._drops) >= DROPS_PER_ENTRY or (self._drops and self._search_keys is None):
+        is_batching = self._search_keys is not None and not self._urgent.is_active
+        if len(self._drops) >= DROPS_PER_ENTRY or (self._drops and not is_batching):
             self._log_drops(self._drops[:DROPS_PER_ENTRY])
             self._drops = self._propose_drops(self._drops)
         elif self._eviction.drops:
@@ -142,6 +151,7 @@ class RetentionKeeper:
             self._continue_search()
         elif node.clock.monotonic_ns() >= self._next_search_ns:
             self._next_search_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
+            self._urgent.begin(is_urgent=self._reclaim.is_urgent)
             policies = node.state.retention.policies
             self._zones = sorted(policies.zones.offsets)
             if policies.policies:
@@ -149,6 +159,19 @@ class RetentionKeeper:
             else:
                 self.refusals.clear()
             self._job.wake()
+        elif self._urgent.retry_ns is not None and node.clock.monotonic_ns() >= self._urgent.retry_ns:
+            self._search_keys = self._search_put_off(self._urgent.take_watched())
+            self._job.wake()
+        elif self._reclaim.is_urgent:
+            self._urgent.rest()
+        else:
+            self._urgent.end()
+
+    def _search_put_off(self, watched: dict[Name, int]) -> Iterator[SeriesKey | None]:
+        """Yield the key of each series that has got late readings, and None for the others."""
+        for name, before in watched.items():
+            series = self._node.state.find_series(*name)
+            yield series.key if series is not None and series.written_from < before else None
 
     def _search(self) -> Iterator[SeriesKey]:
         self.refusals.begin_search()
@@ -177,6 +200,7 @@ class RetentionKeeper:
         self._meter_rules = {}
         self._drops = []
         self._eviction.cancel()
+        self._urgent.end()
         self._proposed_at = 0
         self._generation += 1
         self.refusals.clear()
@@ -195,17 +219,24 @@ class RetentionKeeper:
         limit_ns = self._node.cluster_clock.wall_ns() - ROLL_UP_DELAY_NS
         now = retention_now_ns(self._node)
         for _ in range(SERIES_AT_ONCE):
-            key = next(self._search_keys, None)
-            if key is None:
+            # An urgent round hands most of its series on to the next, which must not grow without end.
+            if self._urgent.is_active and self._is_round_full:
+                break
+            try:
+                key = next(self._search_keys)
+            except StopIteration:
                 self._search_keys = None
                 break
-            self._examine_series(key, now, limit_ns)
+            if key is not None:
+                self._examine_series(key, now, limit_ns)
             if len(self._drops) >= DROPS_PER_ENTRY or self._is_round_full:
                 break
         if (self._to_roll_up or self._postponed) and (self._search_keys is None or self._is_round_full):
             job = self._roll_up = RollUpJob(
                 self._to_roll_up, limit_ns, now, drops=self._postponed, rewound=self._rewound
             )
+            if self._urgent.is_active and self._node.state.feature_level >= features.V0_4:
+                job.stretch_readings = STRETCH_READINGS
             self._rewound = set()
             self._to_roll_up = []
             self._postponed = []
@@ -241,14 +272,15 @@ class RetentionKeeper:
                 self._rewound.add(name)
             if self._can_roll_up(series, policy, limit_ns) or name in self._rewound:
                 self._to_roll_up.append(name)
+                if series.first_time < (before := _expired_before(policy.keep_ns, now)):
+                    self._urgent.watch(name, before)
         self._queue_drop(series, policy, policy.keep_ns_of(width), now)
 
     def _queue_drop(self, series: Series, policy: Policy, keep_ns: int, now: int) -> None:
         """Queue the drop of a series' readings that are too old, as far as roll-ups and alarms allow it."""
         state = self._node.state
-        step_ns = max(keep_ns // DROP_STEPS, 1)
-        before = (now - keep_ns) // step_ns * step_ns
-        if not keep_ns or series.first_time >= before:
+        before = _expired_before(keep_ns, now)
+        if series.first_time >= before:
             return
         drop = Drop(*series.names, min(before, state.retention.droppable_before(series)), series.is_text)
         if series.first_time >= drop.before:
@@ -300,6 +332,9 @@ class RetentionKeeper:
         """Search at once if an eager reclaim begins. For this leader's own proposal, record refused roll-ups."""
         if self._reclaim.applied(applied):
             self._next_search_ns = self._node.clock.monotonic_ns()
+            if self._node.engine.is_leader:
+                self._urgent.begin(is_urgent=True)
+                self._urgent.announce()
             self._job.wake()
         if applied.index != self._proposed_at or self._roll_up is None or applied.command is None:
             return
@@ -331,22 +366,48 @@ class RetentionKeeper:
         elif job.phase is RollUpPhase.WRITING and job.results:
             self._propose(job.take())
         elif job.phase is RollUpPhase.WRITING:
-            self._roll_up = None
             self._eviction.paused_until_ns = 0  # readings that were rolled up may be dropped
-            self._release(job, job.drops)
-            if self._reclaim.is_active:
-                self._drop_rolled_up(job)
-            self._to_roll_up += job.again
-            if job.again or self._postponed:
-                self._search_keys = self._search_keys or iter(())
-            self._job.wake()
+            self._finish_round(job)
+
+    def _finish_round(self, job: RollUpJob) -> None:
+        """Queue the drops that have waited for the round, and what is left for the next one."""
+        self._roll_up = None
+        self._release(job, [drop for drop in job.drops if not self._awaits_stretch(job, drop)])
+        if self._urgent.is_active:
+            self._drop_rolled_up(job)
+        for name in job.again:
+            if job.stretch_readings and self._is_set_back(job, name):
+                # While late readings keep coming, the same stretch would be computed without a pause.
+                self._urgent.watch(name, TIME_MAX)
+            else:
+                self._to_roll_up.append(name)
+        if self._to_roll_up or self._postponed:
+            self._search_keys = self._search_keys or iter(())
+        self._job.wake()
+
+    def _awaits_stretch(self, job: RollUpJob, drop: Drop) -> bool:
+        """Return whether a drop reaches windows that the round has left to the next."""
+        state = self._node.state
+        series = state.find_series(drop.sensor, drop.metric)
+        if not job.stretch_readings or series is None or series.names not in job.again:
+            return False
+        return state.retention.droppable_before(series) <= drop.before
+
+    def _is_set_back(self, job: RollUpJob, name: Name) -> bool:
+        """Return whether readings have arrived in windows that are already rolled up."""
+        series = self._node.state.find_series(*name)
+        if series is None or series.roll_up is None:
+            return False
+        return any(series.written_from < min(time, job.limit_ns) for _, time in series.roll_up.rolled_from)
 
     def _drop_rolled_up(self, job: RollUpJob) -> None:
         """Queue the drops that a finished round has made possible, which would otherwise wait for the next search."""
         state = self._node.state
         # A series whose drop has joined the round had its turn. With a refused roll-up, it would return without end.
         left_out = {*job.again, *((drop.sensor, drop.metric) for drop in job.drops)}
-        for name in job.names:
+        if job.stretch_readings:
+            left_out -= {*job.again, *job.drop_again}
+        for name in dict.fromkeys(job.drop_again + job.names):
             series = state.find_series(*name)
             policy = state.retention.policies.find(*name)
             if series is not None and policy is not None and name not in left_out:
@@ -382,8 +443,7 @@ class RetentionKeeper:
             job.phase = RollUpPhase.MARKING
             self._propose([mark_roll_ups(job.names, job.rewound)])
         else:
-            self._roll_up = None
-            self._job.wake()
+            self._finish_round(job)
 
     def _release(self, job: RollUpJob, drops: list[Drop]) -> None:
         """Queue postponed drops for proposal, unless the readings are gone, or their policy was lengthened
@@ -396,6 +456,7 @@ class RetentionKeeper:
             is_expired = policy is not None and 0 < policy.keep_ns <= job.retention_ns - drop.before
             if has_readings and is_expired:
                 self._drops.append(drop)
+                self._urgent.watch((drop.sensor, drop.metric), drop.before)
 
     def _compute_roll_ups(self, job: RollUpJob) -> None:
         node = self._node

@@ -39,6 +39,12 @@ class EagerReclaim:
         return self._node.clock.monotonic_ns() < self._ends_ns
 
     @property
+    def is_urgent(self) -> bool:
+        """Whether the leader should hurry: also without a change, if writes are refused until it drops."""
+        house = self._housekeeping
+        return self.is_active or (bool(house.no_room) and not house.space.drops_oldest)
+
+    @property
     def is_freeing(self) -> bool:
         """Whether the sizes of store and series still count readings that the change has dropped."""
         checkpoints = self._housekeeping.checkpoints

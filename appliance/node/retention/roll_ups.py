@@ -8,16 +8,13 @@ A late reading causes all later windows to be computed again, but only windows t
 whose values were all corrected to NaN gets count 0 and NaN if it was written before
 (state/retention/emptied_windows.py). One whose readings are gone keeps the roll-up that it has
 (state/retention/late_windows.py).
-
-Before a policy drops readings, their windows are computed once more and compared with the stored ones, of which a
-delete or a salvage may have taken some. A series that differs is rolled up again from its first reading.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct, field
 
@@ -102,12 +99,16 @@ class RollUpJob(Struct):
     limit_ns: int
     retention_ns: int = TIME_MAX
     """The time by which windows are too old to be kept."""
+    stretch_readings: int = 0
+    """The readings after which the round leaves the rest to the next. 0: no limit."""
     phase: RollUpPhase = RollUpPhase.COMPARING
     results: list[command_pb2.Operation] = field(default_factory=list)
     again: list[tuple[str, str]] = field(default_factory=list)
     """Series with more windows than one round computes, whose computed windows were all written."""
     drops: list[Drop] = field(default_factory=list)
     """Drops that wait for the comparison, and after it those whose windows this round has to write first."""
+    drop_again: list[tuple[str, str]] = field(default_factory=list)
+    """Series with more to drop than one round compares."""
     rewound: set[tuple[str, str]] = field(default_factory=set)
     """Series that are rolled up again from their first reading."""
     reader: StoreReader | None = None
@@ -175,6 +176,12 @@ class Prepared(Struct):
     offline_signs: tuple[OfflineSign, ...] = ()
     increase_rows: IncreaseRows | None = None
     ahead: int | None = None
+    due_from: int | None = None
+    """The first finished window that waits for its roll-up."""
+
+    stretch_readings: int = 0
+    reading_count: int = 0
+    """The readings in the windows that were computed last."""
 
     @property
     def name(self) -> tuple[str, str]:
@@ -245,6 +252,7 @@ def _prepare(
     }
     windows = state.retention.policies.zones.windows_of(width)
     due_to = windows.begin_of(job.limit_ns)
+    due_from = start if start < due_to else None
     start, end = (start, due_to) if span is None else (span.start, min(span.stop, due_to))
     kept_from = TIME_MIN
     if roll_up.keep_ns:
@@ -262,6 +270,8 @@ def _prepare(
         rolled_to_unix_nano=end,
     )
     one = Prepared(rolled, width, windows, start, end, view_series(series))
+    one.due_from = due_from
+    one.stretch_readings = job.stretch_readings
     one.written = {kind: view_series(found) for kind, found in written.items() if found.last_time >= start}
     one.whole_from = first_whole(windows, series.dropped_before)
     # Below that level, no delete of a span takes along the windows that it cuts, and no late window is computed.
@@ -293,45 +303,6 @@ def _prepare(
     return one
 
 
-class Comparison(NamedTuple):
-    lacking: set[tuple[str, str]]
-    """The series for which a round would write a window."""
-
-    drops: list[Drop]
-    """The job's drops, without the readings that the increases of meters still need."""
-
-
-def compare(job: RollUpJob, prepared: list[Prepared]) -> Comparison:
-    """Recompute the windows of the readings to drop, and find the series whose stored roll-ups differ. In the pool."""
-    assert job.reader is not None
-    lacking: set[tuple[str, str]] = set()
-    drops = {(drop.sensor, drop.metric): drop for drop in job.drops}
-    with job.reader as reader:
-        raw_store = StoredReadings(reader)
-        written_store = StoredReadings(reader)
-        for one in prepared:
-            # A series that is too old as a whole goes. If it returns, its roll-up estimates the step.
-            if one.increase_rows and (drop := drops[one.name]).before <= one.raw.last_time:
-                drops[one.name] = drop._replace(before=one.increase_rows.needed_from(raw_store, drop.before))
-        for one in prepared:
-            rows, before = one.increase_rows, drops[one.name].before
-            if before <= one.raw.first_time:
-                continue
-            if rows:
-                one.end = min(rows.window_end_after(raw_store, before), one.windows.begin_of(job.limit_ns))
-                one.rolled.rolled_to_unix_nano = one.end
-            while one.start < one.end and one.name not in lacking:
-                changed = changed_windows(
-                    _writable_windows(one, raw_store, written_store), one.written, written_store
-                )
-                end = one.rolled.rolled_to_unix_nano
-                if len(changed) or (rows and rows.changed(raw_store, one.start, end)):
-                    lacking.add(one.name)
-                one.start = end
-                one.rolled.rolled_to_unix_nano = one.end
-    return Comparison(lacking, list(drops.values()))
-
-
 def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operation]:
     """Compute the windows, and return one operation per width and series."""
     assert job.reader is not None
@@ -340,8 +311,8 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
         # Use two readers: each caches its last decoded records, and series and roll-ups are in different records.
         raw_store = StoredReadings(reader)
         written_store = StoredReadings(reader)
-        for one in prepared:
-            computed = _writable_windows(one, raw_store, written_store)
+        for one in _within_stretch(job, prepared):
+            computed = writable_windows(one, raw_store, written_store)
             rows = _changed_increases(one, raw_store)
             computed = windows_before(computed, one.rolled.rolled_to_unix_nano)
             computed = {kind: columns for kind, columns in computed.items() if len(columns.times)}
@@ -377,7 +348,23 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
     return operations
 
 
-def _writable_windows(one: Prepared, raw_store: StoredReadings, written_store: StoredReadings) -> Windows:
+def _within_stretch(job: RollUpJob, prepared: list[Prepared]) -> Iterator[Prepared]:
+    """Yield all widths of one series after the other, until those computed have used up the round's readings.
+
+    The series that had no turn go first in the next round.
+    """
+    begun: set[tuple[str, str]] = set()
+    reading_count = 0
+    for index, one in enumerate(prepared):
+        if one.name not in begun and 0 < job.stretch_readings <= reading_count:
+            job.again[:0] = dict.fromkeys(later.name for later in prepared[index:])
+            return
+        begun.add(one.name)
+        yield one
+        reading_count += one.reading_count
+
+
+def writable_windows(one: Prepared, raw_store: StoredReadings, written_store: StoredReadings) -> Windows:
     """Compute the windows, with emptied ones, and leave out late ones that must not replace the stored roll-up."""
     computed = _with_emptied(one, _compute_windows(one, raw_store), written_store)
     return one.late.writable(computed, written_store) if one.late else computed
@@ -444,11 +431,16 @@ def _compute_windows(one: Prepared, store: StoredReadings) -> Windows:
     stored_until = max((view.last_time for view in one.written.values()), default=TIME_MIN)
     count_left = WINDOWS_READ_MAX
     new_count_left = WINDOWS_MAX
+    one.reading_count = 0
     aggregator = Aggregator(AGGREGATIONS, one.windows.grid())
     for result in aggregator.run(rechunk(_readings(one, store), QUERY_CHUNK_READINGS)):
         times = result[Aggregation.COUNT].times
         stored_count = int(times.searchsorted(stored_until, side="right"))
         wanted_count = min(count_left, stored_count + new_count_left)
+        if one.stretch_readings:
+            totals = one.reading_count + result[Aggregation.COUNT].values.cumsum()
+            wanted_count = min(wanted_count, int(totals.searchsorted(one.stretch_readings)) + 1)
+            one.reading_count = int(totals[:wanted_count].max(initial=one.reading_count))
         if len(times) >= wanted_count:
             one.end_with(int(times[wanted_count - 1]))
             results.append(windows_before(result, one.rolled.rolled_to_unix_nano))

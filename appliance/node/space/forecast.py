@@ -15,6 +15,7 @@ from appliance.node.retention.lag import retention_now_ns
 from appliance.node.retention.reclaim import EagerReclaim
 from appliance.node.scheduler import Event
 from appliance.node.space.growth import DAY_SECONDS, StoreGrowth
+from appliance.node.space.quota import POLICY_AT_WORK
 from appliance.node.space.share import NEARLY_FULL_SHARE
 from appliance.node.space.warning import (
     LimitKind,
@@ -78,8 +79,8 @@ class SpaceForecast:
         faster, whose mean rate follows only slowly."""
 
         self._policies: dict[Names, Policy] = {}
-        self._surveyed_fill: tuple[int, LimitKind] | None = None
-        """The percentage and the limit at the last survey, while the store is past the threshold."""
+        self._surveyed_fill: tuple[int, LimitKind, bool] | None = None
+        """Percentage, limit and whether a policy was at work at the last survey, while past the threshold."""
 
         self._projected_days = 0
         """The whole days for which the space lasts under the policies. 0 if they limit nothing."""
@@ -139,7 +140,7 @@ class SpaceForecast:
         threshold = CONTINUES if self.problem else BEGINS
         fill = None
         if threshold.is_reached(space.store_bytes, bytes_max, self._growth.usual_day_bytes()):
-            fill = 100 * space.store_bytes // bytes_max, limit.kind
+            fill = 100 * space.store_bytes // bytes_max, limit.kind, space.is_policy_at_work
         else:
             self.problem = self._surveyed_fill = None
             if not policies:
@@ -182,6 +183,14 @@ class SpaceForecast:
         if usage.is_limited.any():
             self._projected_days = bisect_left(range(1, HORIZON_DAYS + 1), True, key=is_full_after)
         yield
+        # A warning stays until the policy has freed the space, which late readings may put off.
+        if self._surveyed_fill and self._space.is_policy_at_work and (self.problem or is_reached(threshold)):
+            self.problem = filling_problem(
+                limit.kind,
+                f"{describe_space(limit, store_bytes, day_bytes)}; {POLICY_AT_WORK}",
+                is_urgent=URGENT.is_reached(store_bytes, bytes_max, day_bytes),
+            )
+            return
         if not is_reached(threshold):
             self.problem = None
             return

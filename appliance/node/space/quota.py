@@ -50,6 +50,8 @@ LONG_LOG_PART: Final = 10
 JOURNAL_AMPLIFICATION_MAX: Final = 2
 """The most that a byte of log takes in the journal's file: an entry of just over half a page fills a whole one."""
 
+POLICY_AT_WORK: Final = "a policy is at work, and frees the space of old readings step by step"
+
 _DROPPING: Final = "the oldest readings are being dropped, retry later"
 
 _OFF_LIMITS_WHEN_FULL: Final = frozenset(
@@ -129,6 +131,16 @@ class Space:
 
         self.obstacle = ""
         """Reason why no readings are dropped although space is needed."""
+
+        self.is_applying_policy = False
+        """True while this node leads, and hurries to free space (retention/urgent_search.py)."""
+
+        self.is_leader_applying_policy = False
+        """The same on a follower, by its leader's report."""
+
+    @property
+    def is_policy_at_work(self) -> bool:
+        return self.is_applying_policy or self.is_leader_applying_policy
 
     @property
     def used_bytes(self) -> int:
@@ -290,9 +302,12 @@ class Space:
                 what = self.obstacle or _DROPPING
             if self.log_can_shrink:
                 what = "a checkpoint is making room in the log, retry later"
+            remedy = f"{self._way_to_larger_quota} or shorten retention; {what}"
+            if self.is_policy_at_work:
+                remedy = f"{POLICY_AT_WORK}, retry later"
             return (
                 f"store is {percent}% full ({self.used_bytes} bytes, limit {WRITE_LIMIT_PERCENT}%): refusing writes; "
-                f"{self._way_to_larger_quota} or shorten retention; {what}"
+                f"{remedy}"
             )
         if self.disk.is_full:
             free = self.disk.free_bytes or 0
@@ -327,6 +342,8 @@ class Space:
         if self.disk.can_delete_help:
             if self.holds_deleted_readings:
                 return "and the space of deleted readings is being freed, retry later"
+            if self.is_policy_at_work:
+                return f"and {POLICY_AT_WORK}, retry later"
             what += " or delete series"
         return f"and {math.ceil(self.disk.missing_bytes / MIB)} MiB must be freed: {what}"
 

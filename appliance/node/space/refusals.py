@@ -74,6 +74,7 @@ class MembersWithSpace:
         self._disk_quotas_bytes: dict[MemberId, int] = {}
         self._configured_quotas_bytes: dict[MemberId, int] = {}
         self._is_nearly_full: dict[MemberId, bool] = {}
+        self._is_applying_policy: dict[MemberId, bool] = {}
         self._excesses: dict[MemberId, tuple[int, int]] = {}
         """The bytes that a member asks to be dropped, and the index up to which that counts all deletions."""
 
@@ -83,6 +84,7 @@ class MembersWithSpace:
         self._disk_quotas_bytes[member] = sample.disk_quota_bytes or QUOTA_BYTES_MIN
         self._configured_quotas_bytes[member] = sample.configured_quota_bytes
         self._is_nearly_full[member] = sample.is_nearly_full
+        self._is_applying_policy[member] = sample.is_applying_policy
         self._reported_ns[member] = self._clock.monotonic_ns()
         self._majority_refusals[member] = sample.majority_refusal
         if sample.disk_excess_bytes:
@@ -99,7 +101,7 @@ class MembersWithSpace:
         return [
             self._reported_ns[member] + SAMPLE_AGE_MAX_NS + 1
             for member, refusal in self._majority_refusals.items()
-            if refusal or member in self._full or member in self._excesses
+            if refusal or member in self._full or member in self._excesses or self._is_applying_policy[member]
         ]
 
     def reason_of(self, member: MemberId) -> str:
@@ -113,6 +115,9 @@ class MembersWithSpace:
         if reason := self.reason_of(leader):
             return f"the leader has no space: {reason}"
         return self._majority_refusals[leader]
+
+    def is_applying_policy(self, leader: MemberId | None) -> bool:
+        return leader is not None and self._is_recent(leader) and self._is_applying_policy[leader]
 
     def has_reported_space(self, member: MemberId) -> bool:
         """Return whether a member said lately that it has space."""

@@ -45,6 +45,9 @@ class Shortage(NamedTuple):
     is_majority_full: bool = False
     """This node leads, and no majority of the voters has space."""
 
+    is_applying_policy: bool = False
+    """This node leads, and hurries to free space."""
+
     needs_drop: bool = False
     """This node's store has outgrown its high watermark, so the leader should drop the oldest readings."""
 
@@ -181,6 +184,7 @@ class Housekeeping:
         if not self._node.options.is_quota_of_disk:
             sample.configured_quota_bytes = self._node.options.store_bytes_max
         sample.is_nearly_full = self.shortage.is_nearly_full
+        sample.is_applying_policy = self.shortage.is_applying_policy
         if self._is_store_size_settled():
             sample.disk_excess_bytes = self.space.excess_bytes
             sample.checkpoint_index = self._node.state.position.index
@@ -240,6 +244,7 @@ class Housekeeping:
             is_full=self.space.is_quota_full or self.space.disk.is_full,
             is_nearly_full=is_nearly_full(self.space),
             is_majority_full=engine.is_leader and self.members_with_space.lacks_majority(self._node.members),
+            is_applying_policy=self.space.is_applying_policy,
             needs_drop=self._is_store_size_settled() and self.space.excess_bytes > 0,
         )
         self._is_short = self.space.is_tight or self.space.disk.is_full or self.space.is_drop_urgent
@@ -248,6 +253,7 @@ class Housekeeping:
             self.space.disk.is_full,
             self.checkpoints.needs_deleted_space(),
             self.space.bytes_to_drop,
+            self.space.is_policy_at_work,
             self._refusals.lasting_from_ns,
             reason or leaders_reason,
             self._is_short,
@@ -268,6 +274,9 @@ class Housekeeping:
         self.space.disk.pages = self._node.store.pages()
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
+        self.space.is_leader_applying_policy = self.members_with_space.is_applying_policy(
+            self._node.engine.leader
+        )
         self.space.update_kept_size()
         own_bytes = self.space.own_excess_bytes if self._is_store_size_settled() else 0
         others_bytes = self.members_with_space.excess_bytes(members, self.checkpoints.deleted_readings_index)

@@ -681,7 +681,7 @@ def test_a_round_of_roll_ups_holds_one_sorted_copy_of_the_head(monkeypatch: pyte
         return result
 
     for name in ("compute", "compare"):
-        monkeypatch.setattr(keeper, name, partial(counted, getattr(roll_ups, name)))
+        monkeypatch.setattr(keeper, name, partial(counted, getattr(keeper, name)))
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
         policy = Policy("*", "*", 2 * HOUR_NS, (RollUp(HOUR_NS, 0),))

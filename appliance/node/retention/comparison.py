@@ -1,0 +1,135 @@
+"""The check before a policy drops readings that have roll-ups. Runs in the pool.
+
+Their windows are computed once more and compared with the stored ones, of which a delete or a salvage may have taken
+some. A series that differs is rolled up again from its first reading.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from appliance.node.retention.roll_ups import Prepared, RollUpJob, writable_windows
+from appliance.state.retention.changed_windows import changed_windows
+from appliance.state.retention.roll_up_windows import first_whole
+from appliance.times.nanoseconds import DAY_NS
+from appliance.tsdb.compaction.oldest_readings import Drop
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.query.iterator import mean_distance, read_ascending
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.reporting_intervals import DAYS_BEFORE
+from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.spec import Aggregation
+
+CONTEXT_NS_MAX: Final = (DAYS_BEFORE + 1) * DAY_NS
+"""How far back a time mean looks to tell a sensor's usual pause from an outage."""
+
+
+class Comparison(NamedTuple):
+    lacking: set[tuple[str, str]]
+    """The series for which a round would write a window."""
+
+    drops: list[Drop]
+    """The job's drops, without the readings that the increases of meters still need."""
+
+
+def compare(job: RollUpJob, prepared: list[Prepared]) -> Comparison:
+    """Recompute the windows of the readings to drop, and find the series whose stored roll-ups differ. In the pool."""
+    assert job.reader is not None
+    lacking: set[tuple[str, str]] = set()
+    with job.reader as reader:
+        raw_store = StoredReadings(reader)
+        written_store = StoredReadings(reader)
+        taken, cut = (
+            _limit_to_stretch(job, prepared, raw_store) if job.stretch_readings else (job.drops, set())
+        )
+        drops = {(drop.sensor, drop.metric): drop for drop in taken}
+        prepared = [one for one in prepared if one.name in drops]
+        for name, drop in drops.items():
+            widths = [one for one in prepared if one.name == name]
+            drops[name] = drop._replace(before=_spare_increases(widths, raw_store, drop.before))
+        for one in prepared:
+            rows, before = one.increase_rows, drops[one.name].before
+            if before <= one.raw.first_time:
+                continue
+            if one.name in cut and one.name not in job.drop_again:
+                job.drop_again.append(one.name)
+            if rows:
+                one.end = min(rows.window_end_after(raw_store, before), one.windows.begin_of(job.limit_ns))
+                one.rolled.rolled_to_unix_nano = one.end
+            while one.start < one.end and one.name not in lacking:
+                changed = changed_windows(
+                    writable_windows(one, raw_store, written_store), one.written, written_store
+                )
+                end = one.rolled.rolled_to_unix_nano
+                if len(changed) or (rows and rows.changed(raw_store, one.start, end)):
+                    lacking.add(one.name)
+                one.start = end
+                one.rolled.rolled_to_unix_nano = one.end
+    return Comparison(lacking, list(drops.values()))
+
+
+def _spare_increases(widths: list[Prepared], store: StoredReadings, before: int) -> int:
+    """Limit a drop to the readings that a meter's increases no longer need."""
+    for one in widths:
+        # A series that is too old as a whole goes. If it returns, its roll-up estimates the step.
+        if one.increase_rows and before <= one.raw.last_time:
+            before = one.increase_rows.needed_from(store, before)
+    return before
+
+
+def _limit_to_stretch(
+    job: RollUpJob, prepared: list[Prepared], store: StoredReadings
+) -> tuple[list[Drop], set[Names]]:
+    """Return the drops that fit into the round, and the series of those cut short. The rest joins `drop_again`."""
+    taken: list[Drop] = []
+    cut: set[Names] = set()
+    readings_left = job.stretch_readings
+    for drop in job.drops:
+        name = drop.sensor, drop.metric
+        if readings_left <= 0:
+            job.drop_again.append(name)
+            continue
+        widths = [one for one in prepared if one.name == name]
+        before = min((_needed_from(job, one, store, drop.before) for one in widths), default=drop.before)
+        if widths:
+            end, count = _first_stretch(widths, store, job.stretch_readings)
+            readings_left -= count
+            if end < before:
+                before = end
+                cut.add(name)
+        for one in widths:
+            one.end = one.rolled.rolled_to_unix_nano = min(one.end, first_whole(one.windows, before))
+        taken.append(drop._replace(before=before))
+    return taken, cut
+
+
+def _needed_from(job: RollUpJob, one: Prepared, store: StoredReadings, before: int) -> int:
+    """Limit a drop so that the readings stay on which the next stretch's time means and increases depend."""
+    if one.due_from is None:
+        return before
+    last = SeriesReader(one.raw, store).last_before(one.due_from, 1).times
+    if not len(last):
+        return before
+    context_ns = 0
+    if one.due_from <= before:
+        # A fast series keeps a quarter of a stretch, or its first drop would take too long.
+        quarter_ns = job.stretch_readings // 4 * mean_distance(one.raw)
+        context_ns = min(CONTEXT_NS_MAX, quarter_ns, job.retention_ns - before)
+    return min(before, one.windows.begin_of(max(last.item(0) - context_ns, one.raw.first_time)))
+
+
+def _first_stretch(widths: list[Prepared], store: StoredReadings, readings_max: int) -> tuple[int, int]:
+    """Return where the first stretch ends and how many readings it has, by the stored counts."""
+    # The widest of the roll-ups that reach back furthest, so that the stretch ends with whole windows.
+    one = min(reversed(widths), key=lambda each: max(each.start, each.raw.first_time))
+    count = 0
+    if counts := one.written.get(Aggregation.COUNT):
+        # The first window may count readings that are gone.
+        for piece in read_ascending(counts, store, first=one.start, last=one.end - 1):
+            totals = count + (piece.values * (piece.times > one.start)).cumsum()
+            for window in piece.times[totals >= readings_max].tolist():
+                end = one.windows.end_of(window)
+                if _spare_increases(widths, store, end) > one.raw.first_time:
+                    return end, readings_max
+            count = int(totals.max(initial=count))
+    return one.end, count
