@@ -292,6 +292,9 @@ _PAGE_BYTES = 4_096
 _ROW_BYTES = 2_000
 """Two rows fill a page. So a damaged page costs few readings, and every row can be salvaged from one page."""
 
+_RENAME_WAIT_S = 1.0
+"""How long a client waits for another one to replace a damaged file. From then on, SQLite locks the new one."""
+
 _PACKED_VERSION = 1
 _IS_COMPRESSED, _IS_REFUSED = 1, 2
 _KINDS = (FLOAT, INTEGER, BOOLEAN, TEXT, EXACT_INTEGER)
@@ -444,7 +447,7 @@ class Spool:
             for table in self._file.tables():
                 columns, count, last = self._read(table, bytes_max, size_of)
                 if last:
-                    self._lent = _Span(table, self._first_id(table), last)
+                    self._lent = _Span(table, self._unsent_after_id(table), last)
                     self._lent_count = count
                     self.count = max(0, self.count - count)
                     if (lost := count - count_of(columns)) > 0:
@@ -592,13 +595,13 @@ class Spool:
             lost += count
         return lost, lost_held
 
-    def _first_id(self, table: str) -> int:
+    def _unsent_after_id(self, table: str) -> int:
         """Return the id above which the rows of a table are lent."""
         return self._refused_again_until if table == _REFUSED else 0
 
     def _unsent(self, table: str) -> str:
         """Return the SQL condition for the rows of a table that wait to be sent."""
-        first = self._first_id(table)
+        first = self._unsent_after_id(table)
         spans = [one for one in (*self._settled, self._lent) if one and one.table == table]
         # SQLite seeks by this first term, and would scan for the others.
         terms = [f"id > {max((one.last for one in spans if one.after == first), default=first)}"]
@@ -667,21 +670,18 @@ class _SpoolFile:
     def open(self, losses: list[_Loss], log_lines: list[str]) -> None:
         """Open the file. If it is damaged, put it aside, begin a new one with its readable rows, and note the loss."""
         os.makedirs(os.path.dirname(self.path), exist_ok=True)
-        try:
-            self._connect(must_check=True)
-        except (sqlite3.DatabaseError, UnicodeError) as error:
-            if isinstance(error, sqlite3.OperationalError):
-                raise
-            with open(self.path, "rb") as file:
-                # A block that an SD card has lost reads as zeros or ones.
-                is_spool = b"SQLite format 3".startswith(file.read(15).strip(b"\0\xff"))
-            if self.is_exclusive and not is_spool and not any(_readable_rows(self.path)):
-                raise OSError("it is no spool, and was left as it is") from None
-            aside = f"{self.path}.damaged-{time.time_ns()}"
-            os.replace(self.path, aside)
-            log_lines.append(f"the spool is damaged, or is no spool ({error}): the file is now {aside}")
-            losses.append(self._salvage(aside))
-            self._connect(must_check=True)
+        with _folder_lock(self.path, _RENAME_WAIT_S, is_shared=True):
+            damage = self._connect_or_find_damage()
+        if damage:
+            with _folder_lock(self.path, RESPONSE_TIMEOUT_S, is_shared=False):
+                # Another client may have salvaged it meanwhile.
+                if damage := self._connect_or_find_damage():
+                    aside = self._put_aside()
+                    log_lines.append(
+                        f"the spool is damaged, or is no spool ({damage}): the file is now {aside}"
+                    )
+                    losses.append(self._salvage(aside))
+                    self._connect(must_check=True)
         if self.last_id(_LINES):
             lines_bytes = self._number(f"SELECT total(length(line)) FROM {_LINES}")
             self._uncounted_bytes = os.path.getsize(self.path) - lines_bytes
@@ -807,6 +807,26 @@ class _SpoolFile:
             self.close()
             raise
 
+    def _connect_or_find_damage(self) -> Exception | None:
+        try:
+            self._connect(must_check=True)
+        except sqlite3.OperationalError:
+            raise
+        except (sqlite3.DatabaseError, UnicodeError) as error:
+            return error
+        return None
+
+    def _put_aside(self) -> str:
+        """Rename a damaged file, and return its new path."""
+        with open(self.path, "rb") as file:
+            # A block that an SD card has lost reads as zeros or ones.
+            is_spool = b"SQLite format 3".startswith(file.read(15).strip(b"\0\xff"))
+        if self.is_exclusive and not is_spool and not any(_readable_rows(self.path)):
+            raise OSError("it is no spool, and was left as it is")
+        aside = f"{self.path}.damaged-{time.time_ns()}"
+        os.replace(self.path, aside)
+        return aside
+
     def _salvage(self, aside: str) -> _Loss:
         """Copy the readable rows of a damaged file."""
         try:
@@ -839,12 +859,34 @@ class _SpoolFile:
         return self._connection.execute(statement, values)
 
 
+@contextlib.contextmanager
+def _folder_lock(path: str, timeout_s: float, *, is_shared: bool) -> Iterator[None]:
+    """Lock the folder of a spool. SQLite cannot lock a damaged file, and a full disk has no room for a lock file.
+
+    The block runs even without the lock: Windows has none, and a cron job may run under `flock` on this very folder.
+    """
+    deadline_s = time.monotonic() + timeout_s
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(ImportError, OSError):
+            fcntl = importlib.import_module("fcntl")
+            folder = os.open(os.path.dirname(path), os.O_RDONLY)
+            stack.callback(os.close, folder)
+            while time.monotonic() < deadline_s:
+                with contextlib.suppress(BlockingIOError):
+                    fcntl.flock(folder, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+                    # Closing would not release it while a forked child has a copy.
+                    stack.callback(fcntl.flock, folder, fcntl.LOCK_UN)
+                    break
+                time.sleep(0.01)
+        yield
+
+
 def is_locked(error: BaseException | None) -> bool:
     """Return whether an error of SQLite means that another connection has the file."""
     return str(error) == "database is locked"
 
 
-def count_unused(path: str, *, with_refused: bool) -> int | None:
+def count_if_unlocked(path: str, *, with_refused: bool) -> int | None:
     """Return the number of readings in a spool, or None if a client has it. Writes nothing. Raises SQLite's errors."""
     with contextlib.closing(sqlite3.connect(path, timeout=0)) as database:
         try:
@@ -1242,17 +1284,28 @@ class Backlog:
             if self.spool:
                 self.spool.maintain()
 
-    def spool_all(self) -> None:
-        """Move the queue to the spool. The batch is copied, so that its retry stays the same request."""
+    def spool_all(self, *, may_drop: bool = True) -> None:
+        """Move the queue to the spool. The batch is copied, so that its retry stays the same request.
+
+        Unless it `may_drop` the oldest readings, it stops as soon as the rest might not fit.
+        """
+
+        def pop() -> list[Column]:
+            # No write may come between the check and the pop.
+            with self.changed:
+                return self._pop(BATCH_BYTES // 4, packed_size) if may_drop or self.fits_spool() else []
+
         with self._moving():
             if not self.spool or self.spool.state is not SpoolState.WORKING:
+                return
+            if not may_drop and not self.fits_spool():
                 return
             if self.batch and not self.spool.is_lending:
                 self.spool.add(self.batch.rest(), is_lent=True)
             # Readings that arrive meanwhile are left for the next time, or this might never end.
             with self.changed:
                 left = count_of(self.queue.columns)
-            while left > 0 and (columns := self._pop(BATCH_BYTES // 4, packed_size)):
+            while left > 0 and (columns := pop()):
                 left -= count_of(columns)
                 try:
                     self.spool.add(columns)
@@ -1399,6 +1452,9 @@ class Transport(abc.ABC):
     def send(self, request: list[Column]) -> None:
         """Store readings on a majority, or raise Unreachable or Refused. A retry passes the same list."""
 
+    def finish(self, timeout_s: float) -> None:  # noqa: B027 - optional
+        """Wait up to `timeout_s` for background work that `close` would cancel."""
+
     @abc.abstractmethod
     def close(self) -> None:
         """Close the connections. Any thread may call this."""
@@ -1493,12 +1549,12 @@ class Delivery:
                 self._send_now()
                 return
             if backlog.batch is None:
-                if backlog.queue.size_bytes + 16 * spool.waiting >= BATCH_BYTES:
+                if backlog.queue.size_bytes + ROW[FLOAT].size * spool.waiting >= BATCH_BYTES:
                     self._send_now()
                 if self._next_send_s - time.monotonic() < REQUEST_S:
                     return
                 self._is_spool_early |= not spool.has_readings
-        backlog.spool_all()
+        backlog.spool_all(may_drop=is_in_trouble)
 
     def finish(self, timeout_s: float) -> None:
         """Let `run` return once nothing waits, or after `timeout_s`."""
@@ -1572,9 +1628,9 @@ class Delivery:
     def _begin_batch(self) -> None:
         began_s = time.monotonic()
         was_early, self._is_spool_early = self._is_spool_early, False
-        if was_early and not self._is_hurried() and self._backlog.fits_spool():
+        if was_early and not self._is_hurried():
             # The readings of an interval share one request, which is one write to each node's disk.
-            self._backlog.spool_all()
+            self._backlog.spool_all(may_drop=False)
         # A request is copied several times on its way. An outage must not make a small sensor a large process.
         is_from_outage = not was_early and self._backlog.has_readings_before(self._failed_s)
         bytes_max = COLUMN_BYTES if is_from_outage else self._size.limit(began_s)
@@ -1723,9 +1779,11 @@ class Outbox:
             if self.state in (OutboxState.CLOSED, OutboxState.INHERITED):
                 return
             self.state = OutboxState.CLOSING
+        deadline_s = time.monotonic() + timeout_s
         try:
             self.delivery.finish(timeout_s)
             self.delivery.flush(timeout_s)
+            self._transport.finish(deadline_s - time.monotonic())
         finally:
             # A batch in flight can go to the spool, as a repeat counts once.
             self.delivery.stop(0.0 if self.backlog.spool else self._transport.grace_s)

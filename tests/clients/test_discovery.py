@@ -10,10 +10,11 @@ import pytest
 import raftberry_client as base
 from appliance import errors
 from raftberry.v1.cluster_pb2 import ListEndpointsResponse
-from raftberry_grpc import Client, discovery, failures, rounds
+from raftberry_grpc import Client, connection, discovery, failures, rounds
 from raftberry_grpc.credentials import ClientCredentials
 from raftberry_grpc.members import Members
 from tests.cli.served_node import served_cluster
+from tests.process.support.nodes import wait_for
 
 LONG_S = 120
 
@@ -42,6 +43,7 @@ def test_a_learned_node_serves_only_after_the_given_one_has_failed(nodes):
         watch = client.watch()
         assert write(client)
         assert next(watch)
+        wait_for("the list", lambda: client._members.endpoints)
         nodes[0].answers["Write"] = errors.PermissionDenied("no right")
         assert not write(client)
         assert nodes[1].calls == []
@@ -69,10 +71,48 @@ def test_a_short_program_keeps_the_members_for_its_next_run(nodes, tmp_path):
         assert write(client)
 
 
+def test_the_first_list_delays_no_confirmation_and_a_close_waits_for_it(nodes, tmp_path, monkeypatch):
+    fetch, is_confirmed = discovery._fetch, threading.Event()
+    monkeypatch.setattr(discovery, "SLOW_CONNECT_TIMEOUT_S", LONG_S)
+    monkeypatch.setattr(discovery, "_fetch", lambda sending: is_confirmed.wait() and fetch(sending))
+    with Client(nodes[0].address, spool=tmp_path / "s") as client:
+        assert write(client)
+        is_confirmed.set()
+        client.close(LONG_S)
+    assert nodes[1].address in (tmp_path / "s.members").read_text()
+
+
+def test_reads_do_not_wait_again_for_a_silent_member_until_it_has_answered(nodes, monkeypatch):
+    is_back, has_timed_out = threading.Event(), threading.Event()
+    connect = connection.Connection._connect
+
+    def connect_behind_a_tunnel(self, endpoint, address):
+        if address == nodes[1].address:
+            if not has_timed_out.is_set():
+                has_timed_out.wait(2 * rounds.HEAD_START_S)
+                has_timed_out.set()
+                raise failures.Unreachable("no answer")
+            is_back.wait(LONG_S)
+        return connect(self, endpoint, address)
+
+    monkeypatch.setattr(rounds, "HEAD_START_S", 0.01)
+    monkeypatch.setattr(connection.Connection, "_connect", connect_behind_a_tunnel)
+    with Client(nodes[0].address, timeout_s=LONG_S) as client:
+        client._members.replace([nodes[1].address])
+        nodes[0].stop()
+        for _ in range(2):
+            with pytest.raises(errors.NoLeader):
+                client.latest()
+        is_back.set()
+        assert write(client)
+        assert client.latest()
+
+
 def test_a_node_of_a_release_is_asked_once_and_without_a_complaint(nodes):
     nodes[0].answers["ListEndpoints"] = grpc.StatusCode.UNIMPLEMENTED
     with Client(nodes[0].address, timeout_s=LONG_S) as client:
         assert write(client)
+        wait_for("the poll", lambda: "ListEndpoints" in nodes[0].calls)
         assert write(client)
         assert (client.last_error, nodes[0].calls) == (None, ["Write", "ListEndpoints", "Write"])
 

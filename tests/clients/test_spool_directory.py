@@ -12,19 +12,11 @@ import pytest
 import raftberry_client as base
 from appliance import errors
 from raftberry_grpc import Client, spool_directory
-from tests.cli.served_node import served_cluster
 from tests.process.support.nodes import ROOT, wait_for
 
 T = 1_700_000_040 * 10**9
 LONG_S = 120
 NOWHERE = "unix:/dev/null/raftberry.sock"
-
-
-@pytest.fixture
-def node(monkeypatch):
-    monkeypatch.setattr(base.hooks, "_close_on_signals", lambda: None)
-    with served_cluster(1) as (served,):
-        yield served
 
 
 def abandon(folder, workers, count=1):

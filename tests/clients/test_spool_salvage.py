@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import sqlite3
+import threading
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -67,3 +69,29 @@ def test_a_spool_has_the_pages_that_a_salvage_reads_whatever_sqlite_would_choose
     spool.add([floats(0, 5_000)])
     spool.close()
     assert sum(readings for _, (_, readings, _) in base._readable_rows(tmp_path / "s")) == 5_000
+
+
+def test_of_two_clients_that_find_the_same_damage_one_salvages_the_spool(tmp_path, monkeypatch):
+    monkeypatch.setattr(base, "RESPONSE_TIMEOUT_S", 120)
+    path = tmp_path / "s"
+    spool = Spool(path)
+    spool.add([floats(0, 5_000)])
+    spool.close()
+    path.write_bytes(bytes(100) + path.read_bytes()[100:])
+    connect, both, finders = base._SpoolFile._connect, threading.Barrier(2), set()
+
+    def find_together(file, **options):
+        try:
+            connect(file, **options)
+        finally:
+            if file not in finders:
+                finders.add(file)
+                both.wait(120)
+
+    monkeypatch.setattr(base._SpoolFile, "_connect", find_together)
+    with ThreadPoolExecutor(2) as pool:
+        attempts = [pool.submit(Spool, path, is_exclusive=True, wait_s=0.1) for _ in range(2)]
+    (winner,) = [attempt.result() for attempt in attempts if not attempt.exception()]
+    winner.close()
+    assert any("is using it" in str(attempt.exception()) for attempt in attempts)
+    assert (winner.count, len(list(tmp_path.glob("*.damaged-*")))) == (5_000, 1)

@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import sqlite3
-
-import pytest
+import threading
 
 import raftberry_client as base
 from appliance import errors
 from raftberry_grpc import Client, backoff
-from tests.cli.served_node import served_cluster
 from tests.process.support.nodes import wait_for
 
 T = 1_700_000_040 * 10**9
 LONG_S = 120
 NOWHERE = "unix:/dev/null/raftberry.sock"
-
-
-@pytest.fixture
-def node(monkeypatch):
-    monkeypatch.setattr(base.hooks, "_close_on_signals", lambda: None)
-    with served_cluster(1) as (served,):
-        yield served
 
 
 def attempts_s(seconds, size_bytes, *, is_overloaded):
@@ -107,3 +98,26 @@ def test_readings_that_would_fill_the_spool_do_not_wait_for_their_interval(node,
             client.write_many("pump", "bar", range(T, T + 30_000), range(30_000))
         wait_for("the requests", lambda: not client.waiting)
         assert client.undelivered == 0
+
+
+def test_a_burst_just_before_the_move_to_a_small_spool_is_not_dropped(node, tmp_path, monkeypatch):
+    monkeypatch.setattr(base, "OVERDUE_S", LONG_S)
+    spool_all, bursts, has_moved = base.Backlog.spool_all, [range(30_000)], threading.Event()
+
+    def after_a_burst(backlog, **options):
+        if bursts:
+            client.write_many("pump", "bar", range(T, T + 30_000), bursts.pop())
+        spool_all(backlog, **options)
+        has_moved.set()
+
+    with Client(
+        node.address, spool=tmp_path / "s", timeout_s=LONG_S, spool_bytes=100_000, flush_interval_s=3_600
+    ) as client:
+        client.write("pump", {"bar": 0})
+        assert client.flush(LONG_S)
+        monkeypatch.setattr(base.Backlog, "spool_all", after_a_burst)
+        monkeypatch.setattr(base, "SPOOL_AFTER_S", 0)
+        client.write("pump", {"bar": 1})
+        assert has_moved.wait(LONG_S)
+        assert client.flush(LONG_S)
+    assert len(node.series["pump", "bar"]) == 30_002

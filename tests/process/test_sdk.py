@@ -80,6 +80,69 @@ def test_without_fork_handlers_a_forked_worker_is_told_to_spawn(cluster: Cluster
     assert 'get_context("spawn")' in done.stderr
 
 
+WORKER = """
+if not os.fork():
+    with Client(sys.argv[2], timeout_s=120) as own:
+        own.write(sys.argv[1], {"n": 1})
+        print(own.flush(120), flush=True)
+    os._exit(0)
+os.wait()
+"""
+FORKING_AFTER_CLOSE = f"""
+import contextlib, os, sys
+from raftberry_grpc import Client, RaftberryError, forks
+
+forks.SHUTDOWN_S_MAX = 120
+with Client(sys.argv[2], timeout_s=120) as client:
+    client.put(sys.argv[1] + "/limit", "4")
+    with contextlib.suppress(RaftberryError):
+        client.get(sys.argv[1] + "/missing")
+{WORKER}
+"""
+FORKING_IN_A_POLL = f"""
+import os, socket, sys
+from raftberry_grpc import Client, discovery, forks
+
+forks.CANCEL_S_MAX, discovery.POLL_S = 120, 0.1
+silent = socket.create_server(("127.0.0.1", 0))
+fetch = discovery._fetch
+
+def fetch_from_a_silent_node(connection):
+    discovery._fetch = fetch
+    connection.ready_channel("127.0.0.1:%d" % silent.getsockname()[1])
+
+client = Client(sys.argv[2], timeout_s=120)
+client.put(sys.argv[1] + "/limit", "4")
+discovery._fetch = fetch_from_a_silent_node
+accepted = silent.accept()
+{WORKER}
+client.write(sys.argv[1], dict(n=2))
+assert client.flush(120)
+"""
+
+
+@pytest.mark.parametrize(
+    ("python", "program", "settings"),
+    [
+        (sys.executable, FORKING_AFTER_CLOSE, {"GRPC_ENABLE_FORK_SUPPORT": "0"}),
+        (PYTHONS["debian"], FORKING_IN_A_POLL, {}),
+    ],
+    ids=["closed", "polling"],
+)
+def test_the_forked_worker_of_an_idle_parent_stores(
+    cluster: Cluster, request: pytest.FixtureRequest, python: str, program: str, settings: dict[str, str]
+) -> None:
+    sensor = request.node.callspec.id
+    command = [python, "-c", program, sensor, cluster.leader().client_address]
+    done = subprocess.run(
+        command, env=environment(cluster, sensor) | settings, capture_output=True, text=True, check=False
+    )
+    # Debian 13's own build cannot fork while a client is connected.
+    assert (done.returncode, done.stdout) == (0, "True\n") or "would hang for ever" in done.stderr, (
+        done.stderr
+    )
+
+
 FORKING_ON_DEBIAN_13 = """
 import sys, grpc
 from raftberry_grpc import Client

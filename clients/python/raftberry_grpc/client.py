@@ -120,6 +120,7 @@ class Client:
             interval_s=flush_interval_s,
         )
         self._flushes = Flushes(self._outbox)
+        forks.open_clients.add(self)
 
     def __enter__(self) -> Client:
         return self
@@ -133,6 +134,7 @@ class Client:
         with self._lock:
             for connection in self._connections:
                 connection.abort()
+        forks.open_clients.discard(self)
 
     # Writing readings.
 
@@ -351,7 +353,9 @@ class Client:
             self._outbox.check_open()
             if may_reuse and self._idle[local]:
                 return self._idle[local].pop()
-            connection = self._template.clone(members=None if local else self._members)
+            members = None if local else self._members
+            # The polls notice when a silent member is back.
+            connection = self._template.clone(members=members, skips_silent=members is not None)
             self._connections.add(connection)
             return connection
 

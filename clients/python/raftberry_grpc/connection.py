@@ -51,6 +51,7 @@ With less, a slow node would time out, and turn a clear refusal into an unknown 
 SLOW_LINK_BYTES_PER_S: Final = 10_000
 """An unattended call gets the time to send its request at this rate. Otherwise a large one might fail at each retry."""
 
+_ABORT_WAIT_S: Final = 1.0
 _ABORTED: Final = "the connection was closed"
 _HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
 
@@ -87,12 +88,14 @@ class Connection:
         is_unattended: bool = False,
         user_agent: str = "",
         members: Members | None = None,
+        skips_silent: bool = False,
     ) -> None:
         """Store the settings, without connecting.
 
         With `waits_for_node`, calls retry for all of `timeout_s` even if nothing listens. Otherwise they fail at once.
         If it `is_unattended`, no node can keep a call from the others. A silent one gets half of `timeout_s`, and one
         of another cluster is passed over. The `members` are tried after the `endpoints` have failed.
+        If it `skips_silent`, a member that has timed out is not awaited until it has answered some connection.
         """
         assert endpoints
         self.metadata = credentials.metadata()
@@ -105,6 +108,7 @@ class Connection:
         self.is_unattended = is_unattended
         self._user_agent = user_agent
         self._members = members
+        self._skips_silent = skips_silent
         self.is_aborted = False
         self.preferred = endpoints[0]
         """The node that has answered last, as a message names it."""
@@ -116,7 +120,13 @@ class Connection:
         self._names: dict[str, str] = {}
         """The endpoint of each address."""
 
-        self._rounds = Rounds(endpoints, self._connect, timeout_s)
+        self._rounds = Rounds(
+            endpoints,
+            self._connect,
+            timeout_s,
+            silent=members.silent if members else None,
+            skips_silent=skips_silent,
+        )
         self._backoff = Backoff()
 
     def __enter__(self) -> Connection:
@@ -126,7 +136,12 @@ class Connection:
         self.close()
 
     def clone(
-        self, endpoints: Sequence[str] = (), *, timeout_s: float | None = None, members: Members | None = None
+        self,
+        endpoints: Sequence[str] = (),
+        *,
+        timeout_s: float | None = None,
+        members: Members | None = None,
+        skips_silent: bool = False,
     ) -> Connection:
         """Return a separate connection with the same settings, except those given. Each thread needs its own."""
         return Connection(
@@ -137,6 +152,7 @@ class Connection:
             is_unattended=self.is_unattended,
             user_agent=self._user_agent,
             members=members or self._members,
+            skips_silent=skips_silent or self._skips_silent,
         )
 
     def close(self) -> None:
@@ -308,6 +324,15 @@ class Connection:
     def settle_at(self, address: str) -> None:
         """End a round whose call this address has served."""
         self.prefer(address)
+        self._close_attempts()
+
+    def cancel_attempts(self) -> None:
+        """End the unfinished attempts to connect, and wait until their threads have left gRPC."""
+        self._close_attempts()
+        # The fetch of a CA cannot be cancelled. Only an aborted connection has no next call that this would delay.
+        self._rounds.wait_for_attempts(_ABORT_WAIT_S if self.is_aborted else ROUND_PAUSE_S)
+
+    def _close_attempts(self) -> None:
         # A probe that lingers at a dead node would count as a call in progress at a fork.
         for other in self._rounds.connecting():
             self.forget(other)
@@ -385,6 +410,8 @@ class Connection:
             # A node that has refused this call while it founds or joins closes its ports once before it serves.
             waits_for_node |= ambiguous is None and refusals.may_pass
             if is_late or not (refusals.may_pass or (waits_for_node and refusals.may_start)):
+                if self._skips_silent:
+                    self.cancel_attempts()
                 raise _in_doubt(refusals.most_informative(), ambiguous)
             pause_s = self._backoff.pause_s(
                 began_s, time.monotonic(), size_bytes, is_overloaded=refusals.is_overloaded

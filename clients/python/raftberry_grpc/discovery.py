@@ -31,18 +31,31 @@ class DiscoveringTransport(GrpcTransport):
         self._members = members
         self._using_connection = threading.Lock()
         self._asking = threading.Lock()
-        self._closed = threading.Event()
+        self._is_closed = False
+        self._wake_poller = threading.Event()
+        self._has_polled = threading.Event()
+        self._is_first_poll_due = False
         self._has_asked = False
         self._poll_s = POLL_S
-        threading.Thread(target=self._poll, name="raftberry-members", daemon=True).start()
+        threading.Thread(target=self._run_poller, name="raftberry-members", daemon=True).start()
 
     def send(self, request: list[Column]) -> None:
         with self._using_connection:
             super().send(request)
-            self.ask_once(self._connection)
+            if not self._has_asked:
+                # The confirmation must not wait for the list.
+                self._has_asked = self._is_first_poll_due = True
+                self._has_polled.clear()
+                self._wake_poller.set()
+
+    def finish(self, timeout_s: float) -> None:
+        # A cron job needs the list for its next run.
+        if self._is_first_poll_due:
+            self._has_polled.wait(min(timeout_s, SLOW_CONNECT_TIMEOUT_S))
 
     def close(self) -> None:
-        self._closed.set()
+        self._is_closed = True
+        self._wake_poller.set()
         super().close()
 
     def ask_once(self, connection: Connection) -> None:
@@ -51,12 +64,26 @@ class DiscoveringTransport(GrpcTransport):
             self._has_asked = True
             self._ask(connection)
 
+    def _run_poller(self) -> None:
+        while not self._is_closed:
+            # After a power cut, all sensors start together.
+            if self._wake_poller.wait(self._poll_s * random.uniform(0.8, 1.0)):
+                self._wake_poller.clear()
+            with self._using_connection:
+                if self._members.is_wanted and not self._is_closed:
+                    self._poll()
+                self._has_polled.set()
+
     def _poll(self) -> None:
-        # After a power cut, all sensors start together.
-        while not self._closed.wait(self._poll_s * random.uniform(0.8, 1.0)):
-            if self._members.is_wanted:
-                with self._using_connection, forks.delaying_forks():
-                    self._ask(self._connection)
+        connection = self._connection
+        with forks.background_call(cancel=connection.abort):
+            self._ask(connection)
+            connection.cancel_attempts()
+        if connection.is_aborted:
+            self._connection = connection.clone()
+            # Checked afterwards, because `close` may still have seen the old connection.
+            if self._is_closed:
+                self._connection.abort()
 
     def _ask(self, connection: Connection) -> None:
         if not self._asking.acquire(blocking=False):
@@ -66,7 +93,8 @@ class DiscoveringTransport(GrpcTransport):
             self._poll_s = POLL_S
         except errors.RaftberryError as error:
             # The program's own calls report what is wrong.
-            self._poll_s = REFUSED_POLL_S if isinstance(error, failures.NotServed) else POLL_S
+            is_refused = isinstance(error, failures.NotServed) and not connection.is_aborted
+            self._poll_s = REFUSED_POLL_S if is_refused else POLL_S
         finally:
             self._asking.release()
 

@@ -1,4 +1,4 @@
-"""Turns the hangs of an old gRPC around a fork into errors.
+"""Keeps gRPC usable in a forked child where that is possible, and otherwise turns its hangs into errors.
 
 If a call is in progress at a fork, an old gRPC skips its own preparation. Calls in the child then hang or crash.
 With Debian 13's gRPC, the fork itself never returns while a channel is open (github.com/grpc/grpc/issues/31885).
@@ -7,12 +7,15 @@ upstream.py avoids that build where it can.
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
+import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
+from pathlib import Path
 from typing import Final
 from weakref import WeakSet
 
@@ -22,8 +25,17 @@ from raftberry_grpc import upstream
 from raftberry_grpc.records import log
 
 _FORK_SAFE_VERSION: Final = (1, 80)
-_FORK_DELAY_S_MAX: Final = 0.5
-_ADVICE: Final = 'Start it by multiprocessing.get_context("spawn"), or fork before the parent makes a client'
+GRACE_S: Final = 0.5
+CANCEL_S_MAX: Final = 2.0
+"""How long a fork waits for a background call before it cancels it, and afterwards."""
+
+SHUTDOWN_S_MAX: Final = 3.0
+"""How long a fork waits for gRPC's threads to end, after the last client was closed."""
+
+_GRPC_THREAD_NAMES: Final = (b"event_engine", b"lifeguard", b"grpc")
+_ADVICE: Final = (
+    'Start it by multiprocessing.get_context("spawn"), or close the parent\'s clients before the fork'
+)
 
 
 class _Calls:
@@ -31,34 +43,94 @@ class _Calls:
 
     def __init__(self) -> None:
         self.running: set[object] = set()
-        self.unasked: dict[object, float] = {}
-        """The calls that the program cannot know of, each with the time until which a fork waits for it."""
+        self.background: set[Callable[[], None]] = set()
+        """The functions that cancel the calls that the program cannot know of."""
 
+        self.changed = threading.Condition()
+        self.forking_threads: set[int] = set()
         self.is_inherited = False
-        self.has_connected = self.has_ancestor_connected = False
+        self.is_grpc_running = self.is_grpc_inherited = False
+        self.has_awaited_shutdown = False
 
-    def wait_for_unasked(self) -> None:
-        while time.monotonic() < max(self.unasked.copy().values(), default=0.0):
-            time.sleep(0.001)
+    def before_fork(self) -> None:
+        if _breaks_at_forks_in_calls():
+            self._end_background_calls()
+        is_unused = not open_clients and not _open_channels
+        if _lacks_fork_handlers() and self.is_grpc_running and is_unused:
+            # A program that uses gRPC for something else must not wait at each fork.
+            if not self.has_awaited_shutdown:
+                self.has_awaited_shutdown = True
+                _wait_for_shutdown()
+            self.is_grpc_running = _has_grpc_threads()
 
-    def note_fork(self) -> None:
-        self.unasked = {}
+    def after_fork_in_parent(self) -> None:
+        with self.changed:
+            self.forking_threads.discard(threading.get_ident())
+            self.changed.notify_all()
+
+    def after_fork_in_child(self) -> None:
+        self.background, self.forking_threads, self.changed = set(), set(), threading.Condition()
         self.is_inherited |= bool(self.running)
-        self.has_ancestor_connected = self.has_connected
+        self.is_grpc_inherited |= self.is_grpc_running
+
+    def _end_background_calls(self) -> None:
+        with self.changed:
+            self.forking_threads.add(threading.get_ident())
+            self.changed.wait_for(lambda: not self.background, GRACE_S)
+            for cancel in self.background:
+                cancel()
+            self.changed.wait_for(lambda: not self.background, CANCEL_S_MAX)
 
 
+open_clients: Final[WeakSet[object]] = WeakSet()
+_open_channels: Final[WeakSet[grpc.Channel]] = WeakSet()
 _calls: Final = _Calls()
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_calls.wait_for_unasked, after_in_child=_calls.note_fork)
+    os.register_at_fork(
+        before=_calls.before_fork,
+        after_in_parent=_calls.after_fork_in_parent,
+        after_in_child=_calls.after_fork_in_child,
+    )
 
 
-_open_channels: Final[WeakSet[grpc.Channel]] = WeakSet()
+def _is_old() -> bool:
+    return tuple(map(int, grpc.__version__.split(".")[:2])) < _FORK_SAFE_VERSION
+
+
+def _breaks_at_forks_in_calls() -> bool:
+    return _is_old() and os.environ.get(upstream.FORK_SUPPORT, "").lower() not in ("1", "true", "yes")
+
+
+def _lacks_fork_handlers() -> bool:
+    return not _is_old() and os.environ.get(upstream.FORK_SUPPORT, "").lower() in ("0", "false", "no")
+
+
+def _wait_for_shutdown() -> None:
+    """Wait for gRPC to end its threads, as it does when its last object is gone. A child can then start it anew."""
+    deadline_s = time.monotonic() + SHUTDOWN_S_MAX
+    pause_s = 0.01
+    while _has_grpc_threads() and time.monotonic() < deadline_s:
+        # The traceback of a failed call holds gRPC's objects in a cycle.
+        gc.collect()
+        time.sleep(pause_s)
+        pause_s = min(2 * pause_s, deadline_s - time.monotonic(), 0.5)
+
+
+def _has_grpc_threads() -> bool:
+    """Return whether gRPC has threads, or True if there is no /proc to tell. Its Python API does not say."""
+    names = []
+    with suppress(OSError):
+        for task in Path("/proc/self/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                names.append((task / "comm").read_bytes())
+        return any(name.startswith(_GRPC_THREAD_NAMES) for name in names)
+    return True
 
 
 def note_opened(channel: grpc.Channel) -> None:
     _guard_against_hanging_forks()
     _open_channels.add(channel)
-    _calls.has_connected = True
+    _calls.is_grpc_running, _calls.has_awaited_shutdown = True, False
 
 
 def note_closed(channel: grpc.Channel) -> None:
@@ -104,27 +176,27 @@ def call_in_progress() -> Iterator[None]:
 
 
 @contextmanager
-def delaying_forks() -> Iterator[None]:
-    """Let a fork wait briefly for this block. A program that forks between its own calls must get a sound child."""
-    mark = object()
-    _calls.unasked[mark] = time.monotonic() + _FORK_DELAY_S_MAX
+def background_call(cancel: Callable[[], None]) -> Iterator[None]:
+    """Keep this block and forks apart. A program that forks between its own calls must get a sound child."""
+    with _calls.changed:
+        _calls.changed.wait_for(lambda: not _calls.forking_threads)
+        _calls.background.add(cancel)
     try:
         yield
     finally:
-        _calls.unasked.pop(mark, None)
+        with _calls.changed:
+            _calls.background.discard(cancel)
+            _calls.changed.notify_all()
 
 
 def check_process() -> None:
     """Raise RuntimeError if gRPC cannot work in this process."""
     version: str = grpc.__version__
-    is_old = tuple(map(int, version.split(".")[:2])) < _FORK_SAFE_VERSION
-    setting = os.environ.get(upstream.FORK_SUPPORT, "").lower()
-    if _calls.has_ancestor_connected and not is_old and setting in ("0", "false", "no"):
+    if _calls.is_grpc_inherited and _lacks_fork_handlers():
         raise RuntimeError(
-            f"this process was forked after its parent had connected, and gRPC cannot work in it. {_ADVICE}"
+            f"this process was forked while its parent was using gRPC, which cannot work in it. {_ADVICE}"
         )
-    is_prepared = setting in ("1", "true", "yes")
-    if _calls.is_inherited and is_old and not is_prepared:
+    if _calls.is_inherited and _breaks_at_forks_in_calls():
         raise RuntimeError(
             f"this process was forked during a watch or a call of its parent, and gRPC {version} cannot work in it. "
             f"{_ADVICE}"

@@ -32,6 +32,9 @@ class Members:
         self.is_wanted = False
         """Whether the client has been used. Until then it does not connect."""
 
+        self.silent: set[tuple[str, str]] = set()
+        """Each learned endpoint and address whose last attempt has timed out."""
+
         self._owner = {"version": _VERSION, "given": sorted(given), "authority": authority}
         self._path = path
         self._has_warned = False

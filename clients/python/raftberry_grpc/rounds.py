@@ -51,12 +51,25 @@ class _Task(NamedTuple):
 class Rounds:
     """The order of a connection's nodes, and its unfinished attempts. Only `abort` may be called by another thread."""
 
-    def __init__(self, names: Sequence[str], connect: Callable[[str, str], object], timeout_s: float) -> None:
-        """Take `connect(endpoint, address)`, which blocks until a node has answered, or raises."""
+    def __init__(
+        self,
+        names: Sequence[str],
+        connect: Callable[[str, str], object],
+        timeout_s: float,
+        *,
+        silent: set[tuple[str, str]] | None = None,
+        skips_silent: bool = False,
+    ) -> None:
+        """Take `connect(endpoint, address)`, which blocks until a node has answered, or raises.
+
+        Connections share the learned addresses that are `silent`. If it `skips_silent`, these get only a head start.
+        """
         self.endpoints = deque(names)
         """In the order in which they are tried."""
 
         self.learned: tuple[str, ...] = ()
+        self._silent: set[tuple[str, str]] = set() if silent is None else silent
+        self._skips_silent = skips_silent
         self._connect = connect
         self._timeout_s = timeout_s
         self._preferred: _Step | None = None
@@ -80,6 +93,9 @@ class Rounds:
     def connecting(self) -> list[str]:
         """Return the addresses whose attempts are unfinished."""
         return [step.address for step, task in self._tasks.items() if step.address and not task.future.done()]
+
+    def wait_for_attempts(self, timeout_s: float) -> None:
+        futures.wait([task.future for step, task in self._tasks.items() if step.address], timeout_s)
 
     def prefer(self, endpoint: str, address: str = "") -> None:
         """Begin the next rounds here. An address is not looked up again until it fails."""
@@ -135,7 +151,7 @@ class Rounds:
             elif learned:
                 steps.extend([] if is_denied() else learned)
                 learned = []
-            elif not is_patient():
+            elif not is_patient() or self._may_skip(running):
                 return
             elif failed and any(one.step.endpoint in self.learned for one in running):
                 self._wait(running, HEAD_START_S)
@@ -144,6 +160,9 @@ class Rounds:
                     failed = []
             else:
                 self._wait(running, 0)
+
+    def _may_skip(self, running: list[_Task]) -> bool:
+        return self._skips_silent and all(task.step in self._silent for task in running)
 
     def _head_start_left_s(self, running: list[_Task], head_start_s: float) -> float:
         if not running:
@@ -201,6 +220,10 @@ class Rounds:
             failure = NodeAbsent(
                 f"{endpoint}: the name is not found within {self._timeout_s:g} s; check its power"
             )
+        if failure and endpoint in self.learned and time.monotonic() - task.began_s > HEAD_START_S:
+            self._silent.add(task.step)
+        else:
+            self._silent.discard(task.step)
         if address or failure:
             yield Offer(endpoint, address or endpoint, failure)
             return

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from raftberry_client import Column, SizeOf, Spool, SpoolFailed, SpoolState, count_unused, is_locked
+from raftberry_client import Column, SizeOf, Spool, SpoolFailed, SpoolState, count_if_unlocked, is_locked
 
 SCAN_EVERY_S: Final = 5.0
 """How often a client looks for the files of others that have ended."""
@@ -35,7 +35,7 @@ def open_spool(path: str | os.PathLike[str], bytes_max: int) -> Spool:
     # A client's own file is sent last, so it takes the newest.
     for file in reversed(_files_in(whole)):
         with suppress(OSError, sqlite3.Error, UnicodeError):
-            if count_unused(file, with_refused=False) is not None:
+            if count_if_unlocked(file, with_refused=False) is not None:
                 return DirectorySpool(file, bytes_max)
     return DirectorySpool(os.path.join(whole, f"spool-{secrets.token_hex(6)}.db"), bytes_max)
 
@@ -148,7 +148,7 @@ class DirectorySpool(Spool):
             if path in known:
                 continue
             try:
-                count = count_unused(path, with_refused=path not in self._tried)
+                count = count_if_unlocked(path, with_refused=path not in self._tried)
             except (sqlite3.Error, UnicodeError):
                 # Opening it will salvage it, or say what is wrong. A flush must wait for that.
                 count = 1

@@ -4,7 +4,8 @@ Debian 13's build hangs in its handler for forks, where it waits for its thread 
 whatever the settings are (`RegisterForkHandlers` in src/core/lib/surface/init.cc), so only another build avoids it.
 
 Upstream's handlers restart gRPC's threads in each child, where they work on the parent's calls. During an outage, that
-crashes many a helper before its exec. So they are switched off, and a child of a connected program gets no client.
+crashes many a helper before its exec. So they are switched off, and a child gets a client only if its parent's gRPC
+had shut down (forks.py).
 """
 
 from __future__ import annotations
