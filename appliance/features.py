@@ -50,7 +50,7 @@ The delay of an alarm also passes by its readings' own times. A separate databas
 V0_7: Final = 17
 """0.7.0 deletes a series' oldest readings beside its writes, and its tombstones store their reason. Alarms follow the
 backlogs of slow sensors, and can do without notices of silence. Followers probe their links for a slow leader.
-A node forgets the outcomes of log that only absent members need."""
+Nodes keep a longer log for absent members, without its outcomes."""
 
 LEVEL: Final = V0_7
 """The highest level that this version knows."""
