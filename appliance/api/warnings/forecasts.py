@@ -10,6 +10,7 @@ from typing import Final
 
 from appliance.names.roll_ups import ROLL_UP_FIGURES
 from appliance.times.text import format_time
+from appliance.util.keep_periods import drops_deviations, is_shorter
 from appliance.util.plural import counted
 from appliance.util.units import format_duration, spell_duration, spell_keep
 from raftberry.v1 import policy_pb2
@@ -97,33 +98,30 @@ def policy_warnings(
 
 def lost_deviation_warnings(found: GetPolicyForecastResponse) -> Iterator[ChangeWarning]:
     """Yield the warnings for the forecast of deleting a policy that keeps standard deviations."""
-    for successor in filter(_drops_deviations, found.successors):
-        yield ChangeWarning(
-            code="shorter_keeping",
-            text=f"under the policy {successor.sensor}/{successor.metric}, the {_DEVIATIONS_LOST}",
-        )
+    for successor in found.successors:
+        if drops_deviations(successor.keep_nano, has_stddev=successor.stddev):
+            yield ChangeWarning(
+                code="shorter_keeping",
+                text=f"under the policy {successor.sensor}/{successor.metric}, the {_DEVIATIONS_LOST}",
+            )
 
 
 def _describe_takeover(old: policy_pb2.Policy, new: policy_pb2.Policy | None) -> str:
     """Say what series lose when they go to a policy that keeps less."""
     sooner = "their history will go sooner"
-    if not (new and old.stddev and _drops_deviations(new)):
+    if not (new and old.stddev and drops_deviations(new.keep_nano, has_stddev=new.stddev)):
         return sooner
     if _drops_sooner(old, new):
         return f"{sooner}, and their {_DEVIATIONS_LOST}"
     return f"their {_DEVIATIONS_LOST}"
 
 
-def _drops_deviations(policy: policy_pb2.Policy) -> bool:
-    return bool(policy.keep_nano) and not policy.stddev
-
-
 def _drops_sooner(old: policy_pb2.Policy, new: policy_pb2.Policy) -> bool:
     """Return whether the new policy drops readings, or roll-ups of a width that both have, sooner."""
     new_keeps = {step_of(roll_up): roll_up.keep_nano for roll_up in new.roll_ups}
-    keeps = [(old.keep_nano, new.keep_nano)]
-    keeps += [(roll_up.keep_nano, new_keeps.get(step_of(roll_up), 0)) for roll_up in old.roll_ups]
-    return any(new_ns and (not old_ns or new_ns < old_ns) for old_ns, new_ns in keeps)
+    return is_shorter(new.keep_nano, old.keep_nano) or any(
+        is_shorter(new_keeps.get(step_of(roll_up), 0), roll_up.keep_nano) for roll_up in old.roll_ups
+    )
 
 
 def describe(policy: policy_pb2.Policy) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from appliance.names.roll_ups import format_width
 from appliance.state.retention.policies import Policy, PolicyTable
 from appliance.tsdb.encoding.series_keys import Names
+from appliance.util.keep_periods import drops_deviations, is_shorter
 from appliance.util.units import spell_keep
 
 
@@ -31,10 +32,10 @@ def describe_shorter_keeping(policies: PolicyTable, pairs: Iterable[tuple[Names,
 
 def keeps_less(new: Policy, old: Policy) -> bool:
     """Return whether the new policy drops readings or stored roll-ups sooner than the old one, or their deviations."""
-    if new.keep_ns and old.stddev and not new.stddev:
+    if old.stddev and drops_deviations(new.keep_ns, has_stddev=new.stddev):
         return True
     widths = (None, *(roll_up.width for roll_up in old.roll_ups))
-    return any(_is_shorter(new.keep_ns_of(width), old.keep_ns_of(width)) for width in widths)
+    return any(is_shorter(new.keep_ns_of(width), old.keep_ns_of(width)) for width in widths)
 
 
 def _loss(old: Policy, new: Policy) -> str:
@@ -42,21 +43,17 @@ def _loss(old: Policy, new: Policy) -> str:
     if not new.keep_ns:
         return ""
     losses = []
-    if _is_shorter(new.keep_ns, old.keep_ns):
+    if is_shorter(new.keep_ns, old.keep_ns):
         losses.append(f"readings {spell_keep(new.keep_ns)} instead of {spell_keep(old.keep_ns)}")
     keeps = {roll_up.width: roll_up.keep_ns for roll_up in new.roll_ups}
     for roll_up in old.roll_ups:
         name = f"roll-ups of {format_width(roll_up.width)}"
         if roll_up.width not in keeps:
             losses.append(f"no {name}")
-        elif _is_shorter(keeps[roll_up.width], roll_up.keep_ns):
+        elif is_shorter(keeps[roll_up.width], roll_up.keep_ns):
             losses.append(
                 f"{name} {spell_keep(keeps[roll_up.width])} instead of {spell_keep(roll_up.keep_ns)}"
             )
-    if old.stddev and not new.stddev:
+    if old.stddev and drops_deviations(new.keep_ns, has_stddev=new.stddev):
         losses.append("no standard deviations")
     return ", and ".join(losses)
-
-
-def _is_shorter(keep_ns: int, other_ns: int) -> bool:
-    return bool(keep_ns) and (not other_ns or keep_ns < other_ns)
