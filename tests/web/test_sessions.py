@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
@@ -10,6 +11,7 @@ from appliance.errors import NoLeader
 from appliance.node.access.logins import Logins
 from appliance.web.logins import sessions
 from appliance.web.logins.routes import describe_browser
+from appliance.web.views.alarms import AlarmIndex
 from tests.memory_node import memory_node
 from tests.virtual_loop import in_virtual_time, timed
 from tests.web.web_port import add_token, client
@@ -212,3 +214,19 @@ async def test_the_log_names_the_login_that_made_a_change(node, caplog):
         await http.delete(SESSION)
     lines = [one for one in caplog.messages if f" caller=login:{login_id} from=web:127.0.0.1 " in one]
     assert [one.split()[1] for one in lines] == ["action=LogIn", "action=RevokeToken", "action=LogOut"]
+
+
+@pytest.mark.parametrize(
+    ("method", "body", "is_change"),
+    [
+        ("ViewService/ListViews", {}, False),
+        ("AccessService/ListTokens", {}, False),
+        ("AccessService/RevokeToken", {"name": "paul"}, True),
+    ],
+)
+async def test_only_a_call_that_changes_something_discards_the_index_of_alarms(node, method, body, is_change):
+    async with browser(node) as http:
+        await http.post(SESSION, json=await link(node))
+        with patch.object(AlarmIndex, "forget") as forget:
+            (await http.post(f"/api/v1/call/{method}", json=body)).raise_for_status()
+    assert forget.called is is_change

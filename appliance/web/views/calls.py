@@ -16,6 +16,7 @@ from appliance.api.page_calls import PageCalls
 from appliance.errors import NotApplied, NotFound
 from appliance.limits import PAGE_REQUEST_BYTES_MAX
 from appliance.node.access.access import Caller, Everyone
+from appliance.rpc.methods import PAGE_METHODS
 from appliance.web.logins.sessions import (
     Sessions,
     label_of,
@@ -46,7 +47,7 @@ async def post_call(request: Request) -> Response:
         status, answer = calls.refusal(error)
     else:
         status, answer = await calls.call(method, body, caller, peer_of(request))
-        if method in calls.for_owners:
+        if not PAGE_METHODS[method].is_read:
             request.app.state.alarms.forget()
     return Response(answer, status, {"cache-control": "no-store"}, "application/json")
 
