@@ -319,8 +319,10 @@ def complete(config: Config, intent: Intent, machine_id: str) -> None:
     response = join_pb2.JoinResponse.FromString(base64.b64decode(intent.answer))
     cluster_id = ClusterId(int(response.cluster_id, 16))
     members = tuple(
-        Member(MemberId(int(one.member_id, 16)), one.name, one.number, one.peer_address, one.voter)
-        for one in sorted(response.members, key=lambda one: int(one.member_id, 16))
+        Member(
+            MemberId(int(member.member_id, 16)), member.name, member.number, member.peer_address, member.voter
+        )
+        for member in sorted(response.members, key=lambda member: int(member.member_id, 16))
     )
     if not _has_new_directory(config, intent, machine_id):
         discard(config.data, keep_in=discarded_name(MemberId(intent.member_id)) if intent.keeps_data else "")

@@ -49,7 +49,7 @@ async def cluster_at(config: Config, host: str, port: int) -> FounderResponse:
     except RaftberryError as error:
         raise ConditionFailed(f"{error}: nothing was changed") from error
     # A leader before version 0.6 gives no verdict on a new name, and this node would store nothing while it waits.
-    is_new = all(one.name != config.new_name for one in cluster.members)
+    is_new = all(member.name != config.new_name for member in cluster.members)
     if is_new and not cluster.is_serving:
         raise ConditionFailed(
             f"{cluster.name} does not serve now, or runs a version before 0.6, which adds a member only by an invite: "
@@ -61,7 +61,9 @@ async def cluster_at(config: Config, host: str, port: int) -> FounderResponse:
 def is_member_in(cluster: FounderResponse, own: Identity) -> bool:
     """Return whether the newer list of members has this node. It may have missed its removal, or HOST its admission."""
     members = own.members if own.members_version > cluster.version else cluster.members
-    return own.cluster_id == cluster.cluster_id and any(one.member_id == own.member_id for one in members)
+    return own.cluster_id == cluster.cluster_id and any(
+        member.member_id == own.member_id for member in members
+    )
 
 
 class SecretJoiner(Joiner):
@@ -91,7 +93,7 @@ class SecretJoiner(Joiner):
         if not self._member_address:
             self._member_address = await _peer_address(self._config, authority, intent.host, intent.port)
         cluster = await _ask_member(self._member_address, credentials)
-        if any(one.member_id == self._member_id for one in cluster.members):
+        if any(member.member_id == self._member_id for member in cluster.members):
             self._store_answer(authority, cluster)
         elif intent.stays_out and self._is_member_of(cluster):
             self._withdraw()
@@ -126,7 +128,7 @@ class SecretJoiner(Joiner):
         name = self._config.node.name
         request = peer_pb2.ReplaceRequest(
             cluster_id=cluster.cluster_id,
-            member_id=next((one.member_id for one in cluster.members if one.name == name), 0),
+            member_id=next((member.member_id for member in cluster.members if member.name == name), 0),
             peer_address=self._peer_address(),
             blank_id=self._member_id,
             joining_name=name,

@@ -54,7 +54,7 @@ class _Rounds:
         while True:
             results = await ask_founders(own, serving.desk, serving.trust.peer_credentials)
             step = next_step(
-                own, serving.desk, results, lambda one: directory.remember_members(one.members, 1)
+                own, serving.desk, results, lambda cluster: directory.remember_members(cluster.members, 1)
             )
             if isinstance(step, Place):
                 step = await self._ask_for(own, step)

@@ -107,15 +107,15 @@ class Keys:
     @cached_property
     def _pattern(self) -> re.Pattern[str]:
         # Compiled at its first use, within about one slice of the loop. A house has few of the table's programs.
-        return re.compile("|".join(f"(?P<row{at}>{each})" for at, each in enumerate(self._rows)))
+        return re.compile("|".join(f"(?P<row{at}>{pattern})" for at, pattern in enumerate(self._rows)))
 
     @cached_property
     def _by_group(self) -> dict[int, tuple[list[Row], range]]:
         """The rows and the inner groups of each pattern, by the number of the group around it."""
         starts = [*self._pattern.groupindex.values(), self._pattern.groups + 1]
         return {
-            start: (each, range(start + 1, end))
-            for each, start, end in zip(self._rows.values(), starts, starts[1:], strict=False)
+            start: (rows, range(start + 1, end))
+            for rows, start, end in zip(self._rows.values(), starts, starts[1:], strict=False)
         }
 
     def find(self, key: str) -> tuple[list[Row], list[str]]:
@@ -149,14 +149,14 @@ class Table:
         self.class_of_unit = {unit: name for name, units in content.units.items() for unit in units}
         self.programs = [
             Program(
-                [(re.compile(form.match), form) for form in each.series],
-                self._keys(each.keys),
-                each.tidy,
-                each.was_split,
+                [(re.compile(form.match), form) for form in program.series],
+                self._keys(program.keys),
+                program.tidy,
+                program.was_split,
             )
-            for each in content.programs
+            for program in content.programs
         ]
-        self.texts = re.compile("|".join(each.texts for each in content.programs if each.texts))
+        self.texts = re.compile("|".join(program.texts for program in content.programs if program.texts))
         self.domains = content.home_assistant.domains
         self.attributes = self._keys(content.home_assistant.attributes)
         self.ending = re.compile(rf"(.+?)_(?:{content.home_assistant.endings})", re.VERBOSE)
@@ -194,8 +194,10 @@ class Table:
     def _keys(self, rows: _Rows) -> Keys:
         return Keys(
             {
-                pattern: [self.completed(row) for row in (each if isinstance(each, list) else [each])]
-                for pattern, each in rows.items()
+                pattern: [
+                    self.completed(row) for row in (declared if isinstance(declared, list) else [declared])
+                ]
+                for pattern, declared in rows.items()
             }
         )
 

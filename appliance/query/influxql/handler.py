@@ -165,7 +165,7 @@ class Queries:
         statements: list[Statement] = []
         if len(query) + len(parameters) <= SHORT_QUERY_CHARACTERS_MAX:
             statements = parse_query(query, now_ns, parameters)
-            is_public = all(isinstance(each, CreateDatabase | ShowDatabases) for each in statements)
+            is_public = all(isinstance(statement, CreateDatabase | ShowDatabases) for statement in statements)
             if is_public and len(fields.get("db", "")) <= DATABASE_CHARACTERS_MAX:
                 return await answer(
                     self._node, self._scope_if_any(request), budget, statements, fields, now_ns, buffer

@@ -60,8 +60,8 @@ class IgnoreRule(Struct, frozen=True, dict=True):
             return False
         # The topic may end at any level of the name: before a device, a key or the index of a list.
         names = f"{sensor}/{metric}", _key_path(sensor, metric)
-        likely = [each for word, each in self._with_all_below if word in names[0]]
-        is_excepted = any(matches(each, name) for each in likely for name in names)
+        likely = [exception for word, exception in self._with_all_below if word in names[0]]
+        is_excepted = any(matches(exception, name) for exception in likely for name in names)
         return not is_excepted and not (feed and _any_overlaps(self.exceptions, feed))
 
     def ignores_series(self, sensor: str, metric: str, feed: str = "") -> bool:
@@ -82,7 +82,7 @@ class IgnoreRule(Struct, frozen=True, dict=True):
     @cached_property
     def _with_all_below(self) -> list[tuple[str, str]]:
         """Pairs of (last literal level, filter) for the exceptions, escaped like series names and ending in `#`."""
-        stems = [each.removesuffix("/#") for each in self.exceptions]
+        stems = [exception.removesuffix("/#") for exception in self.exceptions]
         escaped = list(map(sensor_name, stems))
         spelled = {*stems, *escaped, *map(composed, escaped)}
         return [(_last_word(stem), stem if stem == "#" else f"{stem}/#") for stem in spelled]
@@ -93,12 +93,14 @@ class IgnoreRule(Struct, frozen=True, dict=True):
 
         That level is mostly a device's id, and serves as a quick prefilter.
         """
-        return [(_last_word(each), each) for each in self.exceptions]
+        return [(_last_word(exception), exception) for exception in self.exceptions]
 
     def _excepts(self, sensor: str, metric: str, topic: str) -> bool:
         names = f"{topic}/{sensor}/{metric}"
-        likely = [each for word, each in self._by_last_word if word in names]
-        return any(_matches_series(each, sensor, metric) or matches(each, topic) for each in likely)
+        likely = [exception for word, exception in self._by_last_word if word in names]
+        return any(
+            _matches_series(exception, sensor, metric) or matches(exception, topic) for exception in likely
+        )
 
 
 def _last_word(topic_filter: str) -> str:
@@ -107,7 +109,7 @@ def _last_word(topic_filter: str) -> str:
 
 @lru_cache(maxsize=256)
 def _any_overlaps(filters: tuple[str, ...], feed: str) -> bool:
-    return any(overlap(each, feed) for each in filters)
+    return any(overlap(topic_filter, feed) for topic_filter in filters)
 
 
 def _matches_series(topic_filter: str, sensor: str, metric: str) -> bool:

@@ -278,7 +278,8 @@ def unpack_columns(columns: Sequence[tuple[int, int, bytes]], dtype: np.dtype[An
             joined = b"".join(packed)
         if joined is None:
             parts += [
-                unpack_column(codec, count, dtype, one) for count, one in zip(counts, packed, strict=True)
+                unpack_column(codec, count, dtype, payload)
+                for count, payload in zip(counts, packed, strict=True)
             ]
         else:
             parts.append(unpack_column(codec, sum(counts), dtype, joined))

@@ -33,9 +33,10 @@ export const verdictOf = (caveats) => [...new Set(caveats.map(({ reason }) => VE
 
 /** Return the line below a total, or "". @param {ChartAnswer[]} answers */
 export function warningOf(answers) {
-  const caveats = answers.flatMap((each) => each.caveats);
+  const caveats = answers.flatMap((answer) => answer.caveats);
   // The silences of stacked series may be the same hours, so the longest stands for all.
-  const hoursOf = (/** @type {ChartAnswer} */ { caveats }) => caveats.reduce((sum, each) => sum + (each.hours ?? 0), 0);
+  const hoursOf = (/** @type {ChartAnswer} */ { caveats }) =>
+    caveats.reduce((sum, caveat) => sum + (caveat.hours ?? 0), 0);
   const hours = Math.max(0, ...answers.map(hoursOf));
   const length =
     hours < HOURS_MAX ? `${format.value(hours, 2)}\u00a0h` : `${format.count(Math.round(hours / 24))}\u00a0days`;
@@ -47,7 +48,8 @@ export function warningOf(answers) {
 export const withRmsCaveats = (answer) => ({ ...answer, caveats: answer.rms_caveats ?? [] });
 
 /** Return the caveats that touch a half-open span. @param {ChartAnswer} answer @param {number} begin @param {number} end */
-export const caveatsIn = (answer, begin, end) => answer.caveats.filter((each) => each.start < end && begin < each.end);
+export const caveatsIn = (answer, begin, end) =>
+  answer.caveats.filter((caveat) => caveat.start < end && begin < caveat.end);
 
 /** Return the caveats of the bar at a time, or of a line within reach. @param {Drawn} drawn @param {number} time @param {number} reach */
 export function caveatsAt({ answer }, time, reach) {
@@ -76,7 +78,7 @@ export function withCaveats(panel) {
   }
   /** @type {Panel["readAt"]} */
   function readAt(time, reach) {
-    const text = verdictOf(panel.drawn.flatMap((each) => caveatsAt(each, time, reach)));
+    const text = verdictOf(panel.drawn.flatMap((drawn) => caveatsAt(drawn, time, reach)));
     const marks = text ? [{ when: format.when(time), title: "⚠", colour: "", text }] : [];
     return [...panel.readAt(time, reach), ...marks];
   }
