@@ -28,6 +28,9 @@ from appliance.util.addresses import read_address
 CONNECT_S_MAX: Final = 0.5
 """The connect timeout for an address if the host has another one: ample in a LAN, and well within the dial's."""
 
+CONGESTION_CONTROLS: Final = (b"cubic", b"reno")
+"""In the order of preference. A kernel may lack CUBIC or reserve it for root, but Linux lets every user have Reno."""
+
 HOSTNAME_MISMATCH: Final = 62
 """OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH."""
 
@@ -133,10 +136,25 @@ async def _open_stream(
 
 
 def set_tcp_options(connection: socket.socket, options: PeerOptions) -> None:
-    """Set TCP_NODELAY, keepalive and a user timeout on a socket, so that a peer without power is noticed."""
+    """Set TCP_NODELAY and the congestion control, and the timeouts by which a peer without power is noticed."""
+    _set_congestion_control(connection)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, max(1, int(options.keepalive_s)))
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
     timeout_ms = int(options.keepalive_timeout_s * 1_000)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+
+
+def _set_congestion_control(connection: socket.socket) -> None:
+    """Choose an algorithm that slows down when packets are lost, as Debian's default does.
+
+    Some systems default to BBR, which keeps the rate of a link that has become slow. Its retransmissions then crowd out
+    the heartbeats, and cause elections.
+    """
+    for algorithm in CONGESTION_CONTROLS:
+        try:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, algorithm)
+        except OSError:
+            continue
+        return
