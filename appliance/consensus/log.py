@@ -192,6 +192,11 @@ class LogImage:
 
         return read
 
+    def reader_of(self, index: int) -> Callable[[], list[Entry]]:
+        """Return a function for any thread that reads one cold entry. It finds none if that was trimmed meanwhile."""
+        assert self.is_cold(index)
+        return lambda: self._cold_read(index, 1, 1)
+
     # batches for the committer ---------------------------------------------------------------------------
 
     @property
@@ -241,9 +246,13 @@ class LogImage:
 
     # changes of our own ----------------------------------------------------------------------------------
 
-    def trim_to(self, index: int) -> None:
-        """Drop the entries up to and including `index`, which becomes the anchor, and queue that for the journal."""
-        term = self.term_at(index)
+    def trim_to(self, index: int, term: int | None = None) -> None:
+        """Drop the entries up to and including `index`, which becomes the anchor, and queue that for the journal.
+
+        term: that entry's. Pass it for a cold entry, which would otherwise be read on the loop.
+        """
+        if term is None:
+            term = self.term_at(index)
         assert term is not None
         assert index <= self.durable_index
         if index <= self.anchor.index:

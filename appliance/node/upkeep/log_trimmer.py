@@ -6,6 +6,7 @@ Invariant: the log is trimmed only up to the last durable checkpoint. Loop threa
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from appliance import features
 from appliance.errors import CorruptData
@@ -19,6 +20,13 @@ from appliance.node.upkeep.watch_history import history_record, read_history_ind
 from appliance.storage.store import Record
 
 
+def _entries_or_damage(read: Callable[[], list[Entry]]) -> list[Entry] | CorruptData:
+    try:
+        return read()
+    except CorruptData as error:
+        return error
+
+
 class LogTrimmer:
     def __init__(
         self, node: NodeParts, space: Space, catch_up: CatchUp, *, checkpoint_index: int, journal_bytes: int
@@ -30,7 +38,9 @@ class LogTrimmer:
         with node.store.snapshot() as reader:
             self._history_index = read_history_index(reader)
         self.held_bytes = 0
-        """The log beyond its usual size that the last trim kept for members that are behind."""
+        """The log beyond its usual size that the last trim kept for members that are behind, or has yet to drop."""
+
+        self._is_reading = False
 
         # Until its links are up, all members are absent to a node.
         if len(node.state.configuration.members) > 1:
@@ -82,49 +92,62 @@ class LogTrimmer:
         snapshots_index = self._index_for_snapshots(index)
         index = min(index, snapshots_index)
         if index > node.log.anchor.index:
-            try:
-                self._trim_to(index)
-            except CorruptData as error:
-                self.trim_past_damage(error)
+            self._begin_trim(index, self.trim_past_damage)
         self._shorten_history(min(wanted_index, node.log.durable_index))
-        self._note_held_log(min(needed_index, snapshots_index), checkpoint_index)
+        self._note_held_log(max(min(needed_index, snapshots_index), index), checkpoint_index)
+        # A trim that waits for its read must not make the quota look full.
+        self.held_bytes += self.sizes.bytes_between(node.log.anchor.index, index)
         moving_index = min(followers_index, snapshots_index, node.log.durable_index)
         return max(moving_index, node.log.anchor.index) < wanted_index
 
-    def _trim_to(self, index: int) -> None:
+    def _begin_trim(self, index: int, on_damage: Callable[[CorruptData], None]) -> None:
+        """Trim the log to `index`. If that entry is only on the disk, a thread first reads its term.
+
+        One read runs at a time. Its end wakes the job, which asks again for what was skipped meanwhile.
+        """
+        log = self._node.log
+        if not log.is_cold(index):
+            self._trim_to(index)
+            return
+        if self._is_reading:
+            return
+
+        def finish(result: list[Entry] | CorruptData) -> None:
+            self._is_reading = False
+            if isinstance(result, CorruptData):
+                on_damage(result)
+            elif index > log.anchor.index:
+                self._trim_to(index, term=result[0][2])
+            self._node.scheduler.emit(Event.STORAGE)
+
+        self._is_reading = True
+        self._node.workers.read(partial(_entries_or_damage, log.reader_of(index)), finish)
+
+    def _trim_to(self, index: int, term: int | None = None) -> None:
         node = self._node
-        node.log.trim_to(index)
+        node.log.trim_to(index, term)
+        total_bytes = self.sizes.total_bytes
         self.sizes.trimmed_to(index)
+        self.held_bytes = max(self.held_bytes - (total_bytes - self.sizes.total_bytes), 0)
         node.state.forget_outcomes_to(index)
         node.events.record("trimmed", node.log.term, index)
 
-    def trim_past_damage(self, error: CorruptData) -> None:
-        """Trim the log to a sound entry after the damage, if only members could use that part. Otherwise raise `error`.
+    def trim_past_damage(self, error: CorruptData, distance: int = 1) -> None:
+        """Begin a trim to a sound entry after the damage, if only members could use that part. Otherwise raise `error`.
 
         A salvage could mend the store with later entries, so a start decides about those (integrity/old_log.py).
         """
         if error.log_index is None:
             raise error
-        total_bytes = self.sizes.total_bytes
-        distance = 1
-        while self._node.log.anchor.index < error.log_index:
-            if error.log_index + distance > self._history_index:
-                raise error
-            try:
-                self._trim_to(error.log_index + distance)
-            except CorruptData:
-                distance *= 2
-        self.held_bytes = max(self.held_bytes - (total_bytes - self.sizes.total_bytes), 0)
-        self._node.scheduler.emit(Event.STORAGE)
+        if error.log_index <= self._node.log.anchor.index:
+            return
+        index = error.log_index + distance
+        if index > self._history_index:
+            raise error
+        self._begin_trim(index, lambda _: self.trim_past_damage(error, 2 * distance))
 
     def read_log(self, read: Callable[[], list[Entry]], done: Callable[[list[Entry]], None]) -> None:
         """Run a read of old entries in the pool. If they are damaged and can be trimmed, `done` gets none."""
-
-        def attempt() -> list[Entry] | CorruptData:
-            try:
-                return read()
-            except CorruptData as error:
-                return error
 
         def finish(result: list[Entry] | CorruptData) -> None:
             if isinstance(result, CorruptData):
@@ -132,7 +155,7 @@ class LogTrimmer:
                 result = []
             done(result)
 
-        self._node.workers.read(attempt, finish)
+        self._node.workers.read(partial(_entries_or_damage, read), finish)
 
     def _index_for_followers(self) -> int:
         """Return the index after which a connected follower needs the log."""

@@ -18,7 +18,7 @@ from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.ring_file import open_journal
 from tests.node import harness
 from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS
-from tests.node.snapshots.test_resuming import Return, returning
+from tests.node.snapshots.test_resuming import OPTIONS, Return, returning
 from tests.node.upkeep.test_log_trimmer import AUTOMATIC, miss_again
 from tests.storage.test_journal_copy import spoil_in_place
 
@@ -68,6 +68,33 @@ def test_a_slow_read_of_the_old_log_holds_up_neither_writes_nor_heartbeats(back)
     back.made.leader.workers.release_reads()
     back.made.settle()
     assert follower.log.last == back.leader.log.last
+
+
+def test_a_trim_waits_for_a_slow_disk_off_the_loop_and_its_log_counts_as_gone(back):
+    leader, workers = back.leader, back.made.leader.workers
+    anchor = leader.log.anchor
+    workers.holds_reads = True
+    leader.reconfigure(OPTIONS)
+    back.write(2)
+    assert leader.log.anchor == anchor, "the loop has read the new anchor's term"
+    assert leader.housekeeping.space.journal_bytes < 15_000
+    workers.release_reads()
+    back.made.settle()
+    assert leader.housekeeping.sizes.total_bytes < 25_000
+    assert leader.housekeeping.space.journal_bytes < 15_000
+
+
+def test_a_trim_past_damage_reads_off_the_loop(back):
+    leader, workers = back.leader, back.made.leader.workers
+    anchor = leader.log.anchor
+    error = CorruptData("journal", "damaged")
+    error.log_index = anchor.index + 5
+    workers.holds_reads = True
+    leader.housekeeping.trimmer.trim_past_damage(error)
+    assert leader.log.anchor == anchor
+    workers.release_reads()
+    back.made.settle()
+    assert leader.log.anchor.index == error.log_index + 1
 
 
 def test_entries_that_were_read_for_an_earlier_term_are_not_sent(back):
