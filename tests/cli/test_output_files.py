@@ -111,3 +111,24 @@ def test_a_full_disk_names_the_file_and_leaves_nothing(
     result = save(raftberry, kind, tmp_path / "file")
     assert (result.status, result.err) == (1, f"raftberry: {tmp_path / 'file'}: No space left on device\n")
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("name", ["m.backup", "link"])
+def test_an_export_keeps_a_backup_under_a_free_name(
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, name: str
+) -> None:
+    file, taken, kept = (tmp_path / f"m.backup{suffix}" for suffix in ("", ".1", ".2"))
+    file.write_bytes(BACKUP)
+    taken.write_bytes(b"other")
+    (tmp_path / "link").symlink_to(file)
+    assert save(raftberry, "export", tmp_path / name).status == 4
+    assert file.read_bytes() == BACKUP, "an export that fails moves nothing"
+
+    node.store("machine", "temperature", {1: 2.5})
+    result = save(raftberry, "export", tmp_path / name)
+    assert (result.status, result.out) == (0, "")
+    assert f"{tmp_path / name} was a backup, which is kept as {kept}\n" in result.err
+    assert (file.read_bytes(), taken.read_bytes(), kept.read_bytes()) == (CSV, b"other", BACKUP)
+
+    assert save(raftberry, "export", tmp_path / name).status == 0
+    assert len(list(tmp_path.iterdir())) == 4, "an earlier export is replaced"

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from contextlib import suppress
 from datetime import UTC
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import IO, Final
 from zoneinfo import ZoneInfo
@@ -15,12 +17,13 @@ import click
 from appliance.cli.arguments import OutputFile
 from appliance.cli.common import note
 from appliance.cli.connecting import pass_connection
-from appliance.cli.data.read_options import raw_option, text_option
+from appliance.cli.data.read_options import raw_option, series_with_text, text_option
 from appliance.cli.time_options import TimeType, require_order, zone_option
 from appliance.client.texts import require_text
 from appliance.errors import InvalidArgument, NotFound, PermissionDenied
 from appliance.host.whole_file import whole_file
-from appliance.rpc.methods import LIST_CORRECTIONS, QUERY
+from appliance.node.recovery.backup_file import MAGIC as BACKUP_MAGIC
+from appliance.rpc.methods import LIST_CORRECTIONS, LIST_SERIES, QUERY
 from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadsheet_style
 from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows
 from appliance.tools.export.spreadsheet_locales import Marks, marks_of
@@ -37,10 +40,7 @@ SHEET_ROWS_MAX: Final = 1_048_576
 """The highest number of rows that Excel and LibreOffice show."""
 
 WORKBOOK_SUFFIXES: Final = (".xlsx", ".xlsm", ".xls", ".ods")
-OTHER_FORMAT_SUFFIXES: Final = (
-    ".json", ".jsonl", ".xml", ".tsv", ".parquet", ".feather", ".h5", ".hdf5", ".mat", ".npy", ".db", ".sqlite", ".pdf",
-    ".gz", ".bz2", ".xz", ".zst", ".zip",
-)  # fmt: skip
+CSV_SUFFIXES: Final = (".csv", ".txt")
 
 
 @click.command("export")
@@ -104,14 +104,17 @@ def export_csv(
         _note_misleading_name(connection, file, sensor)
     if with_text:
         require_text(connection, "--text", say=note)
-    else:
-        _note_text_left_out(connection, request)
+    left_out = [] if with_text else series_with_text(connection, request)
+    if left_out:
+        note(f"the text of {len(left_out)} series is left out, such as {left_out[0]}: --text exports it")
     _note_corrected(connection, sensor, metric, start, end, is_raw=is_raw)
 
     def write(out: IO[str]) -> Written:
         written = write_rows(connection.stream(QUERY, request), out, style)
         if not written.readings:
             span = " in this span" if start is not None or end is not None else ""
+            if left_out:
+                raise NotFound(f"{sensor} {metric} has only text{span}, so nothing is exported")
             raise NotFound(f"{sensor} {metric} does not exist or has no readings{span}")
         return written
 
@@ -120,6 +123,7 @@ def export_csv(
     else:
         with whole_file(file, encoding="utf-8") as out:
             written = write(out)
+            _keep_backup(file)
         note(f"{counted(written.readings)} written to {click.format_filename(file)}")
     if marks and written.rows >= SHEET_ROWS_MAX:
         note(
@@ -127,26 +131,50 @@ def export_csv(
         )
 
 
+def _keep_backup(file: Path) -> None:
+    """Move a backup that the export would replace to a free name, and tell the user."""
+    if not file.is_file():
+        return
+    with file.open("rb") as opened:
+        if opened.read(len(BACKUP_MAGIC)) != BACKUP_MAGIC:
+            return
+    # The export replaces the target of a link, and not the link.
+    backup = file.resolve() if file.is_symlink() else file
+    names = (backup.with_name(f"{backup.name}.{number}") for number in count(1))
+    kept = next(name for name in names if not os.path.lexists(name))
+    backup.rename(kept)
+    note(f"{click.format_filename(file)} was a backup, which is kept as {click.format_filename(kept)}")
+
+
 def _note_misleading_name(connection: Connection, file: Path, sensor: str) -> None:
     """Tell the user if the file's name promises another format, or is that of a sensor while all are exported."""
     name = click.format_filename(file)
-    if file.suffix.lower() in WORKBOOK_SUFFIXES:
+    suffix = file.suffix.lower()
+    # A date or a number after the last dot names no format.
+    names_a_format = suffix[1:2].isalpha()
+    if suffix in WORKBOOK_SUFFIXES:
         note(f"{name} will hold CSV, and no workbook: for a spreadsheet, name it .csv and use --for-excel")
-    elif file.suffix.lower() in OTHER_FORMAT_SUFFIXES:
-        note(f"{name} will hold plain CSV, whatever its name says")
-    elif sensor == "*" and _matches_a_sensor(connection, name):
-        command = shell_command("raftberry export readings.csv", options=("--sensor", name))
+    elif sensor == "*" and (meant := _sensor_meant(connection, name)):
+        command = shell_command("raftberry export readings.csv", options=("--sensor", meant))
         note(
             f"{name} is taken as the file's name, and all sensors are exported. To choose a sensor: {command}"
         )
+    elif names_a_format and suffix not in CSV_SUFFIXES:
+        note(f"{name} will hold plain CSV, whatever its name says")
 
 
-def _matches_a_sensor(connection: Connection, glob: str) -> bool:
-    request = reading_pb2.QueryRequest(sensor=glob, metric="*", include_text=True, limit=1)
+def _sensor_meant(connection: Connection, glob: str) -> str:
+    """Return the glob if it matches a sensor, or else a sensor that differs from it only in case, or ""."""
     # A path need not be a valid name, nor one that the token may read.
     with suppress(InvalidArgument, PermissionDenied):
-        return any(response.readings for response in connection.collect(QUERY, request))
-    return False
+        request = reading_pb2.QueryRequest(sensor=glob, metric="*", include_text=True, limit=1)
+        if any(response.readings for response in connection.collect(QUERY, request)):
+            return glob
+        for response in connection.collect(LIST_SERIES, reading_pb2.ListSeriesRequest(include_text=True)):
+            for series in response.series:
+                if series.sensor.casefold() == glob.casefold():
+                    return series.sensor
+    return ""
 
 
 def _note_corrected(
@@ -175,17 +203,3 @@ def _note_corrected(
         ]
         for line in describe_lost(lost):
             note(line)
-
-
-def _note_text_left_out(connection: Connection, asked: reading_pb2.QueryRequest) -> None:
-    """Tell the user how many of the matching series have text values that an export without --text omits."""
-    request = reading_pb2.QueryRequest(include_text=True, limit=1)
-    request.MergeFrom(asked)
-    names = dict.fromkeys(
-        f"{readings.sensor} {readings.metric}"
-        for response in connection.stream(QUERY, request)
-        for readings in response.readings
-        if readings.text_value
-    )
-    if names:
-        note(f"the text of {len(names)} series is left out, such as {next(iter(names))}: --text exports it")

@@ -8,7 +8,7 @@ import click
 
 from appliance.cli.series_globs import two_words_advice
 from appliance.errors import NotFound
-from appliance.rpc.methods import LIST_SERIES
+from appliance.rpc.methods import LIST_SERIES, QUERY
 from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection
 
@@ -32,3 +32,24 @@ def no_series(connection: Connection, sensor: str, metric: str, *, with_text: bo
     ):
         return NotFound(message + two_words_advice(connection, sensor, metric))
     return NotFound(f"{message}, except series of text: --text shows them")
+
+
+def series_with_text(connection: Connection, asked: reading_pb2.QueryRequest) -> list[str]:
+    """List the series of a query that have text in its span, as `SENSOR METRIC`."""
+    request = reading_pb2.QueryRequest(
+        sensor=asked.sensor,
+        metric=asked.metric,
+        start_time_unix_nano=asked.start_time_unix_nano if asked.HasField("start_time_unix_nano") else None,
+        end_time_unix_nano=asked.end_time_unix_nano if asked.HasField("end_time_unix_nano") else None,
+        consistency=asked.consistency,
+        raw=asked.raw,
+        include_text=True,
+        limit=1,
+    )
+    names = (
+        f"{readings.sensor} {readings.metric}"
+        for response in connection.stream(QUERY, request)
+        for readings in response.readings
+        if readings.text_value
+    )
+    return list(dict.fromkeys(names))

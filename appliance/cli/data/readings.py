@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain
 from typing import Any, Final
 from zoneinfo import ZoneInfo
@@ -25,12 +26,12 @@ from appliance.cli.common import (
 )
 from appliance.cli.connecting import pass_connection
 from appliance.cli.data.descriptions import search_filter, search_option
-from appliance.cli.data.read_options import no_series, raw_option, text_option
+from appliance.cli.data.read_options import no_series, raw_option, series_with_text, text_option
 from appliance.cli.output import Row, emit, emit_forever, emit_one, reading_rows
 from appliance.cli.retention_warning import warn_if_dropped
 from appliance.cli.time_options import TimeType, parse_step_or_zero, zone_option
 from appliance.client.texts import require_text
-from appliance.errors import InvalidArgument, NotFound
+from appliance.errors import InvalidArgument, NotFound, RaftberryError
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.model import ValueType
 from appliance.rpc.methods import GET_LATEST, LIST_SERIES, QUERY, WATCH, WRITE
@@ -51,6 +52,8 @@ _TOO_FEW: Final = (
 )
 _WITHOUT_VALUE: Final = "the readings in this span are NaN, which aggregates leave out"
 _ONLY_TEXT: Final = "the readings in this span are text, whose aggregates are first, last and count"
+
+_TEXT_AGGREGATIONS: Final = frozenset({"first", "last", "count"})
 
 _LATER_AGGREGATIONS: Final = ("median", "integral", "time_mean", "rms")
 """The aggregations that older nodes reject as unknown enum values."""
@@ -314,6 +317,12 @@ def query(
     caveats.print_all(connection, request)
     if first is None:
         _explain_empty_result(connection, request)
+    applies_to_text = not aggregations or not _TEXT_AGGREGATIONS.isdisjoint(aggregations)
+    if output == "table" and applies_to_text and not with_text:
+        # The query has succeeded, so a hint that fails must not change the exit status.
+        with suppress(RaftberryError):
+            if left_out := series_with_text(connection, request):
+                note(f"--text also shows {len(left_out)} series of text")
 
 
 @click.command()
