@@ -269,8 +269,9 @@ def _show_totals(
     series = collected.present()
     where = series[0].name if len(series) == 1 else f"{len(series)} series"
     rows = sum(summary.row_count for summary in parsed.summaries)
-    # Scripts read this line, so its words do not change with the counts.
-    click.echo(f"{_names(files)}: {rows} rows in {where}, {writer.counts.written} written now")
+    # Scripts may read this line, so its words change with the count only at a terminal.
+    noun = "row" if rows == 1 and sys.stdout.isatty() else "rows"
+    click.echo(f"{_names(files)}: {rows} {noun} in {where}, {writer.counts.written} written now")
 
 
 def _names(files: Sequence[ImportSource]) -> str:

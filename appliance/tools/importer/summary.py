@@ -250,6 +250,8 @@ def describe_outcome(
 ) -> Iterator[str]:
     """Yield lines that say what is stored after an import, and what is not."""
     present = counted(counts.present_before, "of them was", "of them were")
+    if collected.reading_count == 1:
+        present = "and was"
     before = f", {present} before" if counts.present_before else ""
     yield f"{counted(collected.reading_count, 'reading is', 'readings are')} there now{before}"
     yield from _describe_losses(collected)

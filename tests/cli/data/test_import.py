@@ -180,3 +180,12 @@ def test_two_files_may_overlap_if_they_agree(
         "import", file, save(tmp_path, content.replace("eco", "boost"), "b.csv"), "--dry-run"
     )
     assert (result.status, "has 'eco' and 'boost'" in result.err) == (1, True)
+
+
+def test_a_terminal_shows_one_row_in_the_singular(
+    raftberry: Raftberry, at_terminal: AtTerminal, tmp_path: Path
+) -> None:
+    file = tmp_path / "one.csv"
+    file.write_text("time,x\n2026-01-01T00:00Z,1\n")
+    at_terminal("")
+    assert raftberry("import", str(file)).out.endswith(": 1 row in one x, 1 written now\n")
