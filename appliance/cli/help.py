@@ -50,6 +50,11 @@ OTHER_WORDS: Final = {
         "alarm target set": "says who is notified",
     },
     "node cluster health info": {"status": "shows the nodes and their problems", "invite": "adds a node"},
+    "endpoint ping": {"status": "shows the nodes and their problems"},
+    "snapshot": {
+        "backup": "saves the cluster's data to a file",
+        "restore": "starts a cluster from such a file",
+    },
     "dashboard web ui": {"login": "opens the dashboard"},
     "broker": {"mqtt broker": "shows the cluster's MQTT broker"},
     "user password": {
@@ -63,7 +68,7 @@ OTHER_WORDS: Final = {
 SYNONYMS: Final = (
     ("set", "put", "add", "create", "new", "write", "update", "edit"),
     ("delete", "remove", "revoke", "rm", "del", "drop"),
-    ("list", "ls", "show", "get", "read"),
+    ("list", "ls", "show", "get", "read", "keys"),
 )
 """Verbs of which a group of commands has only some."""
 

@@ -35,6 +35,9 @@ def test_help_explains_each_suggested_command(without_node: Raftberry) -> None:
         ("sensors", "series list"),
         ("delete shed --yes", "series delete"),
         ("Alerts", "alarm set"),
+        ("snapshot save x.db", "backup"),
+        ("endpoint health", "status"),
+        ("ping", "status"),
     ],
 )
 def test_another_word_names_the_command_and_runs_nothing(
@@ -43,6 +46,10 @@ def test_another_word_names_the_command_and_runs_nothing(
     result = without_node(*typed.split())
     assert result.status == 2
     assert f"raftberry {meant} " in result.err
+
+
+def test_kv_keys_leads_to_list(without_node: Raftberry) -> None:
+    assert "Did you mean 'list'" in without_node("kv", "keys").err
 
 
 @pytest.mark.parametrize(("typed", "meant"), [("logs", "journalctl -u"), ("stop", "systemctl stop")])

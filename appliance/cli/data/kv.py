@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -29,9 +30,11 @@ from appliance.cli.common import (
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_change, emit_forever, emit_one
 from appliance.cli.resets import duration_option, read_earlier, warn_of_resets
-from appliance.errors import NotFound
+from appliance.errors import InvalidArgument, NotFound
+from appliance.names.globs import literal_prefix
 from appliance.rpc.methods import DELETE, GET, LIST, PUT, WATCH_KEYS
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import key_value_pb2
 from raftberry_grpc.connection import Connection
@@ -183,7 +186,8 @@ def list_keys(connection: Connection, prefix: str, limit: int, consistency: str,
     Example: raftberry kv list heating/ -o json
     """
     request = key_value_pb2.ListRequest(prefix=prefix, limit=limit, consistency=CONSISTENCIES[consistency])
-    responses = connection.collect(LIST, request)
+    with _suggesting_prefix(prefix):
+        responses = connection.collect(LIST, request)
     emit((_row(one) for response in responses for one in response.key_values), COLUMNS, output)
 
 
@@ -207,7 +211,23 @@ def watch_key(connection: Connection, key: str, is_prefix: bool, after: int | No
         key=key, is_prefix=is_prefix or not key, after_index=after
     )
     entries = watch_log(connection, WATCH_KEYS, request, on_trouble=note)
-    emit_forever(_event_rows(entries), EVENT_COLUMNS, output)
+    with _suggesting_prefix(key, "--prefix"):
+        emit_forever(_event_rows(entries), EVENT_COLUMNS, output)
+
+
+@contextmanager
+def _suggesting_prefix(typed: str, *options: str) -> Iterator[None]:
+    """Add to the refusal of a glob the command that takes its literal prefix."""
+    try:
+        yield
+    except InvalidArgument as error:
+        prefix = literal_prefix(typed)
+        if prefix == typed or error.field not in ("prefix", "key"):
+            raise
+        command = shell_command(click.get_current_context().command_path, prefix, options=options)
+        raise InvalidArgument(
+            error.field, f"{error.description}. Keys are chosen by their prefix: {command}"
+        ) from error
 
 
 def _event_rows(entries: Iterator[list[key_value_pb2.KeyValueServiceWatchResponse]]) -> Iterator[Row]:
