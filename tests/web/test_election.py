@@ -95,3 +95,26 @@ def test_a_finished_election_has_no_late_votes_and_no_waiting_writes(tmp_path: P
         "a stands in term 4: 2 of 3 votes; 2 are needed.",
         "a leads term 4. Writes go on.",
     ]
+
+
+LATE = """
+import { live } from "./live.js";
+import { sentence } from "./raft/explain.js";
+
+function answer() {
+  live.events = [
+    [0, "started_pre_vote", "a"], [1, "granted_pre_vote", "b"], [2, "became_candidate", "a"],
+    [3, "became_leader", "a"], [4, "granted_vote", "b"],
+    [45000, "granted_pre_vote", "c"], [45001, "granted_vote", "c"],
+    [60000, "granted_pre_vote", "b"], [60001, "started_pre_vote", "a"], [60002, "granted_pre_vote", "c"],
+  ].map(([at_ms, kind, node]) => ({ kind, node, peer: "a", at_ms, term: 4 }));
+  return live.events.filter((event) => sentence(event).includes("late")).map(sentence);
+}
+"""
+
+
+def test_only_answers_long_after_the_victory_are_called_late(tmp_path: Path) -> None:
+    assert run_script(tmp_path, LATE) == [
+        "c would vote for a: it hears no leader either. This answer is late: a has already won.",
+        "c gives its vote of term 4 to a. This answer is late: a has already won.",
+    ]

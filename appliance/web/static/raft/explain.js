@@ -3,6 +3,8 @@
 // Paper: Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm (extended version), 2014.
 // Thesis: Ongaro, Consensus: Bridging Theory and Practice, 2014.
 
+import { live } from "../live.js";
+
 /** @import { LiveEvent } from "../live.js" */
 
 const PAPER = "Raft paper";
@@ -238,12 +240,29 @@ const KINDS = {
 
 export const isStory = (/** @type {LiveEvent} */ event) => KINDS[event.kind]?.[0] ?? true;
 
+/** The clocks of the nodes differ, so an answer that is this close to a victory may have come before it. */
+const CLOCK_MARGIN_MS = 1000;
+const CAMPAIGN_KINDS = ["started_pre_vote", "became_candidate", "became_leader"];
+
+/**
+ * Tell whether a vote or pre-vote goes to a node that has won already, as when a paused node resumes and answers.
+ * @param {LiveEvent} event
+ */
+function isLateVote({ kind, peer, at_ms }) {
+  if (kind !== "granted_pre_vote" && kind !== "granted_vote") return false;
+  const latest = live.events.findLast(
+    (each) => each.node === peer && each.at_ms <= at_ms + CLOCK_MARGIN_MS && CAMPAIGN_KINDS.includes(each.kind),
+  );
+  return latest?.kind === "became_leader" && latest.at_ms < at_ms - CLOCK_MARGIN_MS;
+}
+
 /** @param {LiveEvent} event */
 export function sentence(event) {
   const words = KINDS[event.kind]?.[1];
   const text = words
     ? words(event)
     : `${event.node}: ${event.kind.replaceAll("_", " ")}${event.peer ? ` (${event.peer})` : ""}.`;
+  if (isLateVote(event)) return `${text} This answer is late: ${event.peer} has already won.`;
   return (event.count ?? 1) > 1 ? `${text} (The last of ${event.count} alike.)` : text;
 }
 
