@@ -16,6 +16,8 @@ from appliance.node.options import DROP_OLDEST, WRITE_LIMIT_PERCENT, NodeOptions
 from appliance.node.space.disk import DiskSpace
 from appliance.node.space.kept_size import KeptSize
 from appliance.state.broker.table import grows
+from appliance.storage.lmdb_journal import SPARE_BYTES_MAX
+from appliance.storage.lmdb_journal_copy import FREE_BYTES_MIN
 from raftberry.internal.v1 import command_pb2
 
 QUOTA_BYTES_MIN: Final = 8 * GIB
@@ -49,6 +51,9 @@ LONG_LOG_PART: Final = 10
 
 JOURNAL_AMPLIFICATION_MAX: Final = 2
 """The most that a byte of log takes in the journal's file: an entry of just over half a page fills a whole one."""
+
+SHRINKING_LOG_BYTES: Final = 8 * MIB
+"""The log that is kept while the journal must shrink. Without any, a follower that lags would need a snapshot."""
 
 POLICY_AT_WORK: Final = "a policy is at work, and frees the space of old readings step by step"
 
@@ -363,8 +368,26 @@ class Space:
 
     # the log ---------------------------------------------------------------------------------------------
 
+    @property
+    def must_shrink_journal(self) -> bool:
+        """Whether the disk is nearly full, and a large journal would give space back if its log were short.
+
+        The journal shrinks by a copy of its log. Without room even for the entries after the checkpoint, a trim would
+        cost a member its log for nothing.
+        """
+        options = self._options()
+        free_bytes = self.disk.free_bytes
+        usual_bytes = max(options.watch_keep_bytes, options.checkpoint_bytes_min)
+        is_large = self.observed_journal_bytes > SPARE_BYTES_MAX + 2 * usual_bytes
+        if free_bytes is None or not is_large:
+            return False
+        copy_bytes = FREE_BYTES_MIN + options.checkpoint_bytes_min
+        return copy_bytes <= free_bytes < options.disk_free_bytes_min + copy_bytes
+
     def log_bytes_max(self) -> int:
         """Return the most log to keep for members that are behind: `journal.size_max`, or what the quota leaves."""
+        if self.must_shrink_journal:
+            return SHRINKING_LOG_BYTES
         bytes_max = max(self._options().journal_bytes_max, self._long_log_bytes())
         return max(min(bytes_max, self.quota_bytes - self.store_bytes), 0)
 
@@ -386,6 +409,8 @@ class Space:
         ]
         if (shared_bytes := self._shared_disk_bytes()) is not None:
             rooms.append(LogRoom(self._log_share_bytes(shared_bytes) // JOURNAL_AMPLIFICATION_MAX, "disk"))
+        if self.must_shrink_journal:
+            rooms.append(LogRoom(SHRINKING_LOG_BYTES, "disk"))
         if not self.log_may_grow:
             rooms.append(LogRoom(self._options().journal_bytes_max, "journal.size_max"))
         return min(rooms)
@@ -427,6 +452,8 @@ class Space:
         """Return how much log to keep after a checkpoint, for watches and followers."""
         options = self._options()
         keep = options.watch_keep_bytes
+        if self.must_shrink_journal:
+            keep = min(keep, SHRINKING_LOG_BYTES)
         # The store cannot use pages that the journal has once had, so the log must stay short from the beginning.
         if (bytes_max := self.disk.store_bytes_max) is not None:
             share_bytes = max(bytes_max, self.disk.pages.file_bytes) // LOG_PART

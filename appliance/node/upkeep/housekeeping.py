@@ -258,6 +258,7 @@ class Housekeeping:
             reason or leaders_reason,
             self._is_short,
             self.space.log_bytes_kept(),
+            self.space.must_shrink_journal,
             self.space.segment_bytes_max() is None,
             self.space.quota_bytes,
         )

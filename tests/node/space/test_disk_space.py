@@ -15,6 +15,8 @@ from appliance.node.space.quota import Space
 from appliance.node.space.refusals import MembersWithSpace
 from appliance.node.upkeep import log_sizes
 from appliance.state.operations import delete_key, delete_series, put_key
+from appliance.storage.lmdb_journal import SPARE_BYTES_MAX
+from appliance.storage.lmdb_journal_copy import FREE_BYTES_MIN
 from appliance.storage.store import StorePages
 from raftberry.internal.v1 import peer_pb2
 from tests.node.harness import Cluster, FakeClock, Machine, cluster
@@ -259,3 +261,33 @@ def test_a_refusal_names_the_limit_that_applies(when_full: str, limit: str, miss
 @pytest.mark.parametrize(("free", "is_low"), [(256, False), (255, True), (64, True), (63, False)])
 def test_a_disk_is_low_between_the_limit_and_the_refusal(free: int, used: int, is_low: bool) -> None:
     assert bool(space_with(free=free, file=used, used=used).low_disk_problem()) == is_low
+
+
+def space_beside_journal(options: NodeOptions, *, free: int, journal: int) -> Space:
+    """Return the space of a node with a store of 6,000 MiB, and a journal's file of this size. The sizes are in MiB."""
+    space = space_of(options, 6_000 * MIB)
+    space.disk.observe(free * MIB, StorePages(6_000 * MIB, 6_000 * MIB, 0))
+    space.observed_journal_bytes = journal * MIB
+    return space
+
+
+@pytest.mark.parametrize("free", [96, 200, 300, 351])
+@pytest.mark.parametrize("journal", [385, 1_500])
+@pytest.mark.parametrize(
+    "options", [NodeOptions(is_journal_automatic=True), NodeOptions(journal_bytes_max=2_000 * MIB)]
+)
+def test_a_large_journal_on_a_full_disk_keeps_only_a_log_that_can_be_copied(options, journal, free):
+    space = space_beside_journal(options, free=free, journal=journal)
+    log_bytes = max(
+        space.log_bytes_kept(),
+        space.log_bytes_max(),
+        space.log_bytes_for_absent(),
+        space.log_room_for_transfer().size_bytes,
+    )
+    assert 0 < 2 * log_bytes <= min(free * MIB - FREE_BYTES_MIN, journal * MIB - SPARE_BYTES_MAX)
+
+
+@pytest.mark.parametrize(("free", "journal"), [(95, 1_500), (352, 1_500), (200, 384)])
+def test_the_log_for_an_absent_member_is_given_up_only_if_that_frees_needed_space(free, journal):
+    space = space_beside_journal(NodeOptions(is_journal_automatic=True), free=free, journal=journal)
+    assert space.log_bytes_for_absent() == 256 * MIB
