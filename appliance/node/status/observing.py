@@ -4,7 +4,8 @@ A node sends its observers its status once a second and its consensus events ten
 pages that are open here, and peers: a peer with an open page sends Observe every two seconds, which is valid for
 LEASE_NS. Invariant: while no page is open, nothing runs, nothing is sent and consensus has no extra work: events are
 taken from what the EventLog keeps anyway. A slow observer loses the oldest observations and is told how many. It
-delays no other. `raftberry status` asks the peers in the same way, once. Loop thread.
+delays no other. `raftberry status` asks each peer for one status, without a lease. So does a node with an open page
+while it catches up, because the events would take its link from the transfer. Loop thread.
 """
 
 from __future__ import annotations
@@ -201,6 +202,9 @@ class Observing:
         self._new_peers: set[MemberId] = set()
         """The observing peers that are still to get their initial snapshot."""
 
+        self._inquiring_peers: set[MemberId] = set()
+        """The peers that get one status at the next tick."""
+
         self._task: asyncio.Task[None] | None = None
 
     # observers here ----------------------------------------------------------------------------------------
@@ -227,7 +231,8 @@ class Observing:
         inquiry = _Inquiry(names)
         self._inquiries.add(inquiry)
         try:
-            self._ask_peers(wants_past=True)
+            # A peer before 0.7.0 grants a lease instead, and answers at once only to `wants_past`.
+            self._ask_peers(wants_past=True, wants_only_status=True)
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
                     await inquiry.is_complete.wait()
@@ -245,7 +250,7 @@ class Observing:
 
     def on_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.WhichOneof("kind") == "observe":
-            self._on_observe(member, wants_past=frame.observe.wants_past)
+            self._on_observe(member, frame.observe)
             return
         message = frame.observation
         name = self._names().get(member)
@@ -257,11 +262,14 @@ class Observing:
             with suppress(*_UNREADABLE):
                 self._publish(self._read(name, message))
 
-    def _on_observe(self, member: MemberId, *, wants_past: bool) -> None:
-        now_ns = self._clock.monotonic_ns()
-        if wants_past or self._leases_ns.get(member, 0) < now_ns:
-            self._new_peers.add(member)
-        self._leases_ns[member] = now_ns + LEASE_NS
+    def _on_observe(self, member: MemberId, request: peer_pb2.Observe) -> None:
+        if request.wants_only_status:
+            self._inquiring_peers.add(member)
+        else:
+            now_ns = self._clock.monotonic_ns()
+            if request.wants_past or self._leases_ns.get(member, 0) < now_ns:
+                self._new_peers.add(member)
+            self._leases_ns[member] = now_ns + LEASE_NS
         self._run()
 
     def _read(self, name: str, message: peer_pb2.Observation) -> Observation:
@@ -277,12 +285,16 @@ class Observing:
     def _names(self) -> Mapping[MemberId, str]:
         return {} if self._links is None else self._links.peers()
 
-    def _ask_peers(self, *, wants_past: bool = False) -> None:
+    def _is_catching_up(self) -> bool:
+        return any(peer.name == self._name and peer.catch_up is not None for peer in self._describe().peers)
+
+    def _ask_peers(self, *, wants_past: bool = False, wants_only_status: bool = False) -> None:
         if self._links is None:
             return
         frame = self._links.frame()
         frame.observe.SetInParent()
         frame.observe.wants_past = wants_past
+        frame.observe.wants_only_status = wants_only_status
         for member in self._links.peers():
             self._links.send(member, frame)
 
@@ -295,9 +307,9 @@ class Observing:
 
     async def _tick_while_watched(self) -> None:
         ticks = 0
-        while self._expire_leases() or self._observers:
+        while self._expire_leases() or self._observers or self._inquiring_peers:
             if self._observers and ticks % RENEW_TICKS == 0:
-                self._ask_peers()
+                self._ask_peers(wants_only_status=self._is_catching_up())
             self._tick(has_status=ticks % STATUS_TICKS == 0)
             ticks += 1
             await asyncio.sleep(TICK_S)
@@ -321,6 +333,10 @@ class Observing:
             fresh = self._new_peers
             self._new_peers = set()
             self._send(self._initial_snapshot(), fresh)
+        if self._inquiring_peers:
+            inquiring = self._inquiring_peers
+            self._inquiring_peers = set()
+            self._send(self._observation((), self._describe()), inquiring)
 
     def _publish(self, observation: Observation) -> None:
         for observer in self._observers:

@@ -14,6 +14,7 @@ from appliance.errors import Overloaded
 from appliance.model import MemberId, Resources
 from appliance.node.status import observing as module
 from appliance.node.status.observing import Observation, ObservedEvent, ObservedStatus, Observer, Observing
+from appliance.node.status.status import CatchUpStatus, PeerStatus
 from raftberry.internal.v1 import peer_pb2
 from tests.node.harness import FakeClock
 
@@ -47,8 +48,9 @@ class World:
         monkeypatch.setattr(module, "TICK_S", 0.001)
         self.clock, self.links = FakeClock(), Links()
         self.events = EventLog(self.clock.wall_ns)
+        self.status = STATUS
         self.observing = Observing(
-            "node-1", lambda: STATUS, self.events, self.clock, self.links, lambda: PAST
+            "node-1", lambda: self.status, self.events, self.clock, self.links, lambda: PAST
         )
 
     def observe_frame(self) -> None:
@@ -239,3 +241,46 @@ async def test_an_inquiry_ends_with_the_last_answer_and_leaves_nothing_running(w
 
 async def test_an_inquiry_goes_on_without_a_silent_peer(world: World) -> None:
     assert await world.observing.peer_statuses(["node-2"], 0) == {}
+
+
+async def answers_to(request: peer_pb2.Frame, peer: World) -> list[peer_pb2.Observation]:
+    """Return all that a busy peer sends for one request, until it has fallen silent."""
+    peer.events.record("committed", 3, 9)
+    peer.observing.on_frame(PEER, request)
+    await peer.until_sent("observation")
+    peer.events.record("committed", 3, 10)
+    peer.observing._tick(has_status=True)
+    peer.observing.close()
+    return [frame.observation for _, frame in peer.links.sent]
+
+
+async def test_an_inquiry_costs_each_peer_one_status(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    await world.observing.peer_statuses(["node-2"], 0)
+    ((_, request),) = world.links.sent
+    (answer,) = await answers_to(request, World(monkeypatch))
+    assert (answer.status, answer.events) == (json.encode(STATUS), b"")
+    assert request.observe.wants_past, "only this makes a peer of 0.6.0 answer at once"
+
+
+async def test_an_inquiry_ends_no_subscription_of_a_page(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.observing.peer_statuses(["node-2"], 0)
+    peer = World(monkeypatch)
+    peer.observe_frame()
+    answers = await answers_to(world.links.sent[0][1], peer)
+    assert json.decode(answers[-1].events, type=list[ObservedEvent])[-1].index == 10
+
+
+@pytest.mark.parametrize(("behind", "gets_events"), [("node-1", False), ("node-2", True)])
+async def test_a_page_on_a_node_that_catches_up_gets_only_the_statuses_of_its_peers(
+    world: World, monkeypatch: pytest.MonkeyPatch, behind: str, gets_events: bool
+) -> None:
+    member = PeerStatus(behind, "1", 1, "", True, 0, None, True, "", catch_up=CatchUpStatus(progressing=True))
+    world.status = replace(STATUS, peers=(member,))
+    world.observing.observe()
+    await world.until_sent("observe", 2)
+    world.observing.close()
+    answers = await answers_to(world.links.sent[-1][1], World(monkeypatch))
+    assert answers[0].status
+    assert any(answer.events for answer in answers) == gets_events
