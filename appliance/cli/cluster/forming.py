@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import Final
 
 import click
@@ -10,7 +11,7 @@ import click
 from appliance import errors
 from appliance.cli.cluster.own_service import START_TIMEOUT_S, service_config
 from appliance.cli.cluster.stopped_join import asks_own_service, stopped_directory, store_join
-from appliance.cli.cluster.survey import Answer, catch_up_of, copy_line
+from appliance.cli.cluster.survey import Answer, catch_up_of, copy_line, role_name
 from appliance.cli.common import DurationType, note, whole_seconds
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_OK
@@ -46,7 +47,7 @@ PROGRESS_EVERY_S: Final = 10.0
 ASK_PEERS_EVERY_S: Final = 30.0
 """How often a waiting `join` asks for the leader's view, which alone has the percentage and the time left.
 
-Each time, every member sends its status and recent events over the link that the transfer needs.
+Each time, every member sends its status over the link that the transfer needs. One before 0.7.0 adds its events.
 """
 
 CONFIRM_EVERY_S: Final = 10.0
@@ -218,7 +219,7 @@ def join(
         host = _discover_host(host)
     deadline = _Deadline(wait)
     if is_watching:
-        _check_joining(connection)
+        _check_joining(connection, deadline)
         _report_join(connection, deadline)
     else:
         request = local_pb2.StartJoinRequest(
@@ -346,15 +347,32 @@ def _await_secured(connection: Connection, deadline_s: float, *, boots: int) -> 
         time.sleep(PAUSE_S)
 
 
-def _check_joining(connection: Connection) -> None:
+def _check_joining(connection: Connection, deadline: _Deadline) -> None:
     progress = connection.call(GET_JOIN, local_pb2.GetJoinRequest())
     if progress.active or progress.failure:
         return
     # The node's part of a join ends with its admission, before it has fetched any data.
-    if not _is_new_learner(connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())):
+    if not _is_new_learner(_await_started(connection, deadline)):
         raise errors.ConditionFailed(
             "this node is not joining a cluster; begin with HOST and INVITE, see `raftberry status`"
         )
+
+
+def _await_started(connection: Connection, deadline: _Deadline) -> cluster_pb2.GetStatusResponse:
+    """Poll while the node checks its files, since only they say whether it is a learner. Return its status."""
+    status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
+    state = ""
+    while role_name(status) == "starting":
+        if status.problems[0].text != state:
+            if not state:
+                note(status.problems[0].text)
+            state = status.problems[0].text
+            deadline.note_progress()
+        deadline.sleep_or_give_up(state)
+        # The node reopens its ports after the check.
+        with suppress(Unreachable, errors.OutcomeUnknown):
+            status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
+    return status
 
 
 def _is_new_learner(status: cluster_pb2.GetStatusResponse) -> bool:

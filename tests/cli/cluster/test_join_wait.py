@@ -12,6 +12,7 @@ from appliance.cli.cluster import forming
 from appliance.errors import ConditionFailed, OutcomeUnknown
 from appliance.util.units import parse_duration
 from raftberry.v1 import cluster_pb2, local_pb2
+from raftberry_grpc.failures import Unreachable
 
 
 class SlowJoin:
@@ -124,10 +125,10 @@ def test_a_join_can_be_watched_until_the_learner_has_caught_up(
     connection = mock.Mock()
     connection.call.side_effect = [local_pb2.GetJoinResponse(), status]
     if is_joining:
-        forming._check_joining(connection)
+        forming._check_joining(connection, forming._Deadline(None))
     else:
         with pytest.raises(ConditionFailed, match="not joining"):
-            forming._check_joining(connection)
+            forming._check_joining(connection, forming._Deadline(None))
 
 
 def test_an_expired_wait_casts_no_doubt_on_the_join(monkeypatch, capsys) -> None:
@@ -137,3 +138,22 @@ def test_an_expired_wait_casts_no_doubt_on_the_join(monkeypatch, capsys) -> None
         forming._watch_catching_up(node, forming._Deadline(parse_duration("20s")))
     assert main._report_error(expired.value, []) == main.EXIT_ERROR
     assert capsys.readouterr().err.endswith("it goes on by itself: look with `raftberry status`\n")
+
+
+@pytest.mark.parametrize("role", [cluster_pb2.ROLE_LEARNER, cluster_pb2.ROLE_FOLLOWER])
+def test_a_bare_join_judges_a_starting_node_only_when_it_has_started(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], role: int
+) -> None:
+    monkeypatch.setattr(forming, "PAUSE_S", 0)
+    idle = local_pb2.GetJoinResponse()
+    starting = cluster_pb2.GetStatusResponse(role=cluster_pb2.ROLE_JOINING)
+    starting.problems.add(code="starting", text="starting: checking its files")
+    started = cluster_pb2.GetStatusResponse(role=role)
+    connection = mock.Mock()
+    connection.call.side_effect = [idle, starting, starting, Unreachable("its ports reopen"), started]
+    if role == cluster_pb2.ROLE_LEARNER:
+        forming._check_joining(connection, forming._Deadline(None))
+    else:
+        with pytest.raises(ConditionFailed, match="not joining"):
+            forming._check_joining(connection, forming._Deadline(None))
+    assert capsys.readouterr().err.count("starting: checking its files") == 1
