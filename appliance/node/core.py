@@ -400,10 +400,12 @@ class NodeCore:
             self.engine.count_traffic(member, received_bytes=size_bytes)
             self.engine.on_receiving(member)
             self.serving.on_receiving(member)
+            self.catch_up.on_receiving(member, size_bytes)
 
     def on_down(self, member: MemberId) -> None:
         self.engine.peer_down(member)
         self.sender.on_peer_down(member)
+        self.catch_up.on_peer_down(member)
         self._divergence.store_evidence()
         self.scheduler.emit(Event.LINKS)
 

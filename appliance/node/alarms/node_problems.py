@@ -327,7 +327,9 @@ class NodeProblems:
                 TELL_AFTER_NS,
             )
         elif member.is_voter and not self._catch_up.has_caught_up(member.member_id):
-            text = f"Node {name} is far behind: no other node may stop until it has caught up"
+            text = f"Node {name} is far behind"
+            if not self._catch_up.can_spare_a_voter():
+                text += ": no other node may stop until it has caught up"
             yield (name, DOWN), text, TELL_AFTER_NS
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from appliance.model import MemberId
 from appliance.node.parts import NodeParts
@@ -44,6 +44,19 @@ def _add_sample(samples: deque[tuple[int, int]], now_ns: int, value: int) -> Non
     samples.append((now_ns, value))
     while len(samples) > 1 and now_ns - samples[1][0] >= HISTORY_NS:
         samples.popleft()
+
+
+class _PartialFrame(NamedTuple):
+    """The part that a follower has of the leader's next frame. On a slow link, one frame of entries takes minutes."""
+
+    after_index: int = 0
+    """The end of the follower's log meanwhile."""
+
+    size_bytes: int = 0
+
+    def bytes_after(self, index: int) -> int:
+        """Return the bytes that continue the log at `index`. A member that is stuck before them waits for no link."""
+        return self.size_bytes if index == self.after_index else 0
 
 
 class _Gap:
@@ -79,10 +92,18 @@ class _Stage:
     def __init__(self, transfer_id: int | None, position: int) -> None:
         self.transfer_id = transfer_id
         self.position = position
+        self.partial_bytes = 0
+        """The most that has arrived of the frame after `position`. A lost link makes that frame begin anew."""
+
+        self._offset = 0
         self._bytes = _Gap(0)
         self._entries = _Gap(0)
 
-    def add(self, now_ns: int, position: int, end: int, sizes: LogSizes) -> None:
+    def add(self, now_ns: int, position: int, partial_bytes: int, end: int, sizes: LogSizes) -> None:
+        if position != self.position:
+            self._offset += self.partial_bytes
+            self.partial_bytes = 0
+        self.partial_bytes = max(self.partial_bytes, partial_bytes)
         self.position = position
         if self.transfer_id is not None:
             self._bytes.add(now_ns, position, end)
@@ -90,9 +111,12 @@ class _Stage:
         # Until its first ack, the leader does not know where a member's log ends.
         if not self._entries.start or position < self._entries.start:
             self._entries = _Gap(position)
-            self._bytes = _Gap(sizes.offset_of(position))
-        offset = sizes.offset_of(position, earlier=(self._entries.position, self._bytes.position))
-        self._bytes.add(now_ns, offset, sizes.offset_of(end))
+            self._offset = sizes.offset_of(position)
+            self._bytes = _Gap(self._offset)
+        # The estimate takes neighbouring entries for equally large, so more may have arrived.
+        estimate = sizes.offset_of(position, earlier=(self._entries.position, self._offset))
+        self._offset = max(self._offset, estimate)
+        self._bytes.add(now_ns, self._offset + self.partial_bytes, sizes.offset_of(end))
         self._entries.add(now_ns, position, end)
 
     def percent(self) -> int:
@@ -129,15 +153,23 @@ class _Lag:
         self.outrun_limit = ""
         """What had no room for the log that the member needed after a snapshot."""
 
-    def add(self, now_ns: int, transfer_id: int | None, position: int, end: int, sizes: LogSizes) -> None:
+    def add(
+        self,
+        now_ns: int,
+        transfer_id: int | None,
+        position: int,
+        end: int,
+        sizes: LogSizes,
+        partial_bytes: int = 0,
+    ) -> None:
         """Record the member's position in a snapshot, or in the log if `transfer_id` is None."""
         if transfer_id != self.stage.transfer_id:
             self.stage = _Stage(transfer_id, position if transfer_id is None else 0)
-        if position > self.stage.position:
+        if (position, partial_bytes) > (self.stage.position, self.stage.partial_bytes):
             self.moved_ns = self.active_ns = now_ns
             if transfer_id is not None and not self.stage.position:
                 self.snapshot_count += 1
-        self.stage.add(now_ns, position, end, sizes)
+        self.stage.add(now_ns, position, partial_bytes, end, sizes)
 
 
 class _OwnLag:
@@ -145,13 +177,15 @@ class _OwnLag:
 
     def __init__(self) -> None:
         self._leader_commits: deque[tuple[int, int]] = deque()
-        self._applied_index = 0
+        self._furthest = (0, 0)
+        """The applied index, and the bytes that have arrived of the frame after it."""
+
         self._moved_ns = 0
 
-    def add(self, now_ns: int, applied_index: int, leader_commit_index: int) -> None:
-        if applied_index != self._applied_index or applied_index >= leader_commit_index:
+    def add(self, now_ns: int, applied_index: int, partial_bytes: int, leader_commit_index: int) -> None:
+        if (applied_index, partial_bytes) > self._furthest or applied_index >= leader_commit_index:
             self._moved_ns = now_ns
-        self._applied_index = applied_index
+        self._furthest = max(self._furthest, (applied_index, partial_bytes))
         _add_sample(self._leader_commits, now_ns, leader_commit_index)
 
     def status(self, now_ns: int, applied_index: int) -> CatchUpStatus | None:
@@ -176,6 +210,15 @@ class CatchUp:
         self._late_applied: dict[MemberId, int] = {}
         """The applied index of each follower that has reported itself as late."""
 
+        self._partial_frames: dict[MemberId, _PartialFrame] = {}
+        """The last report of each follower."""
+
+        self._arriving: dict[MemberId, _PartialFrame] = {}
+        """The frame that this node is receiving, by the leader that sends it."""
+
+        self._own_partial_frame = _PartialFrame()
+        """That frame at the last sample, so that not each packet causes a report."""
+
         self._own_lag = _OwnLag()
         self._own_late_index: int | None = None
         """This node's applied index, while it has not applied what it had committed at the sample before."""
@@ -188,12 +231,18 @@ class CatchUp:
 
     def reported_state(self) -> object:
         """Return a value that changes when a report must be sent at once."""
-        return self._node.engine.is_leader and self.is_any_behind, self._own_late_index
+        return (
+            self._node.engine.is_leader and self.is_any_behind,
+            self._own_late_index,
+            self._own_partial_frame,
+        )
 
     def add_report(self, sample: peer_pb2.ClockSample) -> None:
         sample.is_any_behind = self.is_any_behind
         if self._own_late_index is not None:
             sample.late_applied_index = self._own_late_index
+        sample.partial_frame_after_index = self._own_partial_frame.after_index
+        sample.partial_frame_bytes = self._own_partial_frame.size_bytes
 
     def on_report(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
         if member == self._node.engine.leader and sample.is_any_behind != self.is_any_behind:
@@ -203,6 +252,27 @@ class CatchUp:
             self._late_applied[member] = sample.late_applied_index
         else:
             self._late_applied.pop(member, None)
+        self._partial_frames[member] = _PartialFrame(
+            sample.partial_frame_after_index, sample.partial_frame_bytes
+        )
+
+    def on_receiving(self, member: MemberId, size_bytes: int) -> None:
+        """Count bytes on a peer's live lane that complete no frame."""
+        if member == self._node.engine.leader:
+            self._arriving[member] = _PartialFrame(
+                self._node.log.last_index, self._arrived_bytes() + size_bytes
+            )
+
+    def on_peer_down(self, member: MemberId) -> None:
+        self._arriving.pop(member, None)
+        self._partial_frames.pop(member, None)
+
+    def _arrived_bytes(self) -> int:
+        """Return how much this follower has of the frame that will continue its log."""
+        leader = self._node.engine.leader
+        if leader is None or leader not in self._arriving:
+            return 0
+        return self._arriving[leader].bytes_after(self._node.log.last_index)
 
     def has_caught_up(self, member: MemberId) -> bool:
         """Return whether this leader has evidence that a member is current."""
@@ -230,10 +300,7 @@ class CatchUp:
         node = self._node
         now_ns = node.clock.monotonic_ns()
         if member == node.me.member_id:
-            if (received := node.receiver.progress()) is None:
-                return self._own_lag.status(now_ns, node.engine.applied_index)
-            size_bytes, moved_ns = received
-            return CatchUpStatus(snapshot_bytes=size_bytes, progressing=now_ns - moved_ns < STALLED_AFTER_NS)
+            return self._own_status(now_ns)
         lag = self._lags.get(member)
         if lag is None or not node.engine.is_connected(member) or not self._is_behind(member):
             return None
@@ -244,6 +311,25 @@ class CatchUp:
             seconds_left=lag.stage.seconds_left(),
             progressing=is_moving and lag.snapshot_count <= SNAPSHOTS_MAX,
         )
+
+    def _own_status(self, now_ns: int) -> CatchUpStatus | None:
+        node = self._node
+        if (received := node.receiver.progress()) is not None:
+            size_bytes, moved_ns = received
+            return CatchUpStatus(snapshot_bytes=size_bytes, progressing=now_ns - moved_ns < STALLED_AFTER_NS)
+        status = self._own_lag.status(now_ns, node.engine.applied_index)
+        if status is None and node.engine.lane_delay_ns >= BEHIND_AFTER_NS:
+            # The delay is measured only while the lane delivers.
+            return CatchUpStatus(progressing=True)
+        return status
+
+    def can_spare_a_voter(self) -> bool:
+        """Return whether a majority would remain without one more of the voters that are connected and not behind."""
+        node = self._node
+        voters = [member.member_id for member in node.members.values() if member.is_voter]
+        present = {node.me.member_id, *node.engine.connected}
+        current_count = sum(voter in present and self.status_of(voter) is None for voter in voters)
+        return current_count - 1 > len(voters) // 2
 
     def indexes_after_snapshots(self) -> Iterator[tuple[MemberId, int]]:
         """Yield each member that advances in a snapshot or in the log after it, and the last index that it has then."""
@@ -301,10 +387,14 @@ class CatchUp:
 
     def _sample_own_lag(self, now_ns: int) -> None:
         engine = self._node.engine
+        arrived_bytes = self._arrived_bytes()
+        frame = _PartialFrame(self._node.log.last_index, arrived_bytes) if arrived_bytes else _PartialFrame()
+        self._own_partial_frame = frame
         if engine.is_leader or engine.leader is None:
             self._own_lag = _OwnLag()
         elif engine.leader_commit_index:
-            self._own_lag.add(now_ns, engine.applied_index, engine.leader_commit_index)
+            partial_bytes = frame.bytes_after(engine.applied_index)
+            self._own_lag.add(now_ns, engine.applied_index, partial_bytes, engine.leader_commit_index)
 
     def _sample_members(self, now_ns: int) -> None:
         node = self._node
@@ -326,7 +416,8 @@ class CatchUp:
                 lag.add(now_ns, transfer.transfer_id, transfer.stored_bytes, transfer.total_bytes, sizes)
             else:
                 index = max(self._index_of(member), lag.snapshot_index)
-                lag.add(now_ns, None, index, node.engine.commit_index, sizes)
+                partial_bytes = self._partial_frames.get(member, _PartialFrame()).bytes_after(index)
+                lag.add(now_ns, None, index, node.engine.commit_index, sizes, partial_bytes)
             # The end of an install reports no progress, and may outlast the transfer. A member that has given up
             # rejects entries instead, and gets a new transfer.
             if node.engine.is_connected(member) and node.engine.match_index(member) < lag.snapshot_index:

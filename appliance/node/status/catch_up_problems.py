@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from appliance.limits import MIB
 from appliance.model import MemberId
 from appliance.node.core import NodeCore
-from appliance.node.membership.catch_up import BEHIND_AFTER_NS
 from appliance.node.status.status import CatchUpStatus, Problem
 from appliance.state.alarms.texts import duration_text
 from appliance.times.nanoseconds import SECOND_NS
@@ -18,12 +17,9 @@ from appliance.times.nanoseconds import SECOND_NS
 def catch_up_status(core: NodeCore, member: MemberId) -> CatchUpStatus | None:
     """Return the progress of a member that is behind, as the status shows it."""
     status = core.catch_up.status_of(member)
-    if status is not None:
-        return replace(status, seconds_left=_seconds_left(core, member, status))
-    if member == core.me.member_id and core.engine.lane_delay_ns >= BEHIND_AFTER_NS:
-        # The delay is measured only while the lane delivers.
-        return CatchUpStatus(progressing=True)
-    return None
+    if status is None:
+        return None
+    return replace(status, seconds_left=_seconds_left(core, member, status))
 
 
 def _seconds_left(core: NodeCore, member: MemberId, status: CatchUpStatus) -> int | None:
@@ -37,14 +33,6 @@ def _seconds_left(core: NodeCore, member: MemberId, status: CatchUpStatus) -> in
     sizes = core.housekeeping.sizes
     log_bytes = sizes.offset_of(core.engine.commit_index) - sizes.offset_of(transfer.position.index)
     return status.seconds_left * (snapshot_left_bytes + log_bytes) // snapshot_left_bytes
-
-
-def _can_spare_a_voter(core: NodeCore) -> bool:
-    """Return whether a majority would remain without one more of the voters that are connected and not behind."""
-    voters = [member.member_id for member in core.members.values() if member.is_voter]
-    present = {core.me.member_id, *core.engine.connected}
-    current_count = sum(voter in present and catch_up_status(core, voter) is None for voter in voters)
-    return current_count - 1 > len(voters) // 2
 
 
 def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
@@ -64,7 +52,7 @@ def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
                 text = f"this node is catching up: {progress}; requests through it wait"
             else:
                 text = f"{member.name} is catching up: {progress}"
-            if not _can_spare_a_voter(core):
+            if not core.catch_up.can_spare_a_voter():
                 text += "; no other node may stop until it is done"
             yield Problem("catching_up", text, node=member.name)
         elif core.replicas.is_behind(member.member_id):

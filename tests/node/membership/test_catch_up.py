@@ -8,10 +8,11 @@ from appliance.consensus import log
 from appliance.node.core import NodeCore
 from appliance.node.options import NodeOptions
 from appliance.node.status.catch_up_problems import catch_up_problems
-from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate, submit
+from appliance.state.alarms.operations import set_alarm_target
+from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 from tests.node.alarms.test_node_problems import told_by_the_leader
-from tests.node.harness import cluster, put
-from tests.node.snapshots.test_resuming import CHUNK_BYTES, returning
+from tests.node.harness import RARE_HEARTBEATS, cluster, put
+from tests.node.snapshots.test_resuming import CHUNK_BYTES, Return, returning
 
 pytestmark = pytest.mark.slow
 
@@ -192,3 +193,86 @@ def test_targets_hear_of_a_voter_that_stays_behind_on_a_link_that_comes_and_goes
             back.made.run_for(40 * SECOND_MS)
         text = f"Node {back.machine.member.name} is far behind: no other node may stop until it has caught up"
         assert told_by_the_leader(back.made) == [(text, True)]
+
+
+@pytest.mark.parametrize(
+    ("absent_count", "warning"), [(0, ""), (1, ": no other node may stop until it has caught up")]
+)
+def test_targets_of_five_voters_are_warned_only_if_none_can_be_spared(
+    absent_count: int, warning: str
+) -> None:
+    with cluster(5, consensus=RARE_HEARTBEATS) as made:
+        made.elect(MINUTE_MS)
+        submit(made, set_alarm_target(PHONE))
+        behind, *others = made.followers
+        for machine in others[:absent_count]:
+            isolate(made, machine)
+        made.refuses = lambda _from, to, frame: (
+            to == behind.member.member_id and bool(frame.append_entries.entries)
+        )
+        submit(made, put())
+        made.run_for(3 * MINUTE_MS)
+        assert (f"Node {behind.member.name} is far behind{warning}", True) in told_by_the_leader(made)
+
+
+def hold_backlog(back: Return) -> None:
+    """Connect the member, but let no frame with entries arrive whole."""
+    back.made.refuses = lambda _from, to, frame: to == back.member and bool(frame.append_entries.entries)
+    back.connect()
+
+
+def trickle(back: Return, duration_s: int) -> None:
+    """Deliver 500 bytes a second that complete no frame."""
+    for _ in range(duration_s):
+        back.machine.core.on_receiving(back.leader.me.member_id, 500)
+        back.made.run_for(SECOND_MS)
+
+
+def test_a_member_progresses_while_one_frame_takes_minutes_to_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log, "LOG_SLICE_ENTRIES_MAX", 40)
+    with returning(NodeOptions()) as back:
+        hold_backlog(back)
+        trickle(back, 100)
+        assert back.machine.core.catch_up.status_of(back.member).progressing
+        status = back.leader.catch_up.status_of(back.member)
+        assert status.progressing
+        assert status.percent == pytest.approx(50, abs=5)
+        assert status.seconds_left == pytest.approx(100, rel=0.25)
+        back.made.run_for(65 * SECOND_MS)
+        assert "gets no further" in said(back.leader)
+        assert "gets no further" in said(back.machine.core)
+
+
+def test_progress_does_not_fall_when_a_frame_was_larger_than_estimated(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(log, "LOG_SLICE_ENTRIES_MAX", 1)
+    with returning(NodeOptions()) as back:
+        reach_index = back.machine.core.log.last_index + 1
+        hold_backlog(back)
+        trickle(back, 40)
+        percent = back.leader.catch_up.status_of(back.member).percent
+        back.made.refuses = lambda _from, to, frame: (
+            to == back.member and frame.append_entries.prev_log_index == reach_index
+        )
+        back.made.run_for(8 * SECOND_MS)
+        assert back.leader.engine.match_index(back.member) == reach_index
+        assert back.leader.catch_up.status_of(back.member).percent >= percent > 10
+
+
+def test_a_frame_that_begins_anew_on_each_link_is_no_progress() -> None:
+    with returning(NodeOptions()) as back:
+        for duration_s in (30, 25, 25, 25):
+            isolate(back.made, back.machine)
+            hold_backlog(back)
+            trickle(back, duration_s)
+        assert "gets no further" in said(back.leader)
+
+
+def test_arriving_bytes_are_no_progress_of_a_member_whose_disk_hangs() -> None:
+    with returning(NodeOptions()) as back:
+        back.machine.workers.is_stalled = True
+        back.connect()
+        trickle(back, 70)
+        assert "gets no further" in said(back.leader)
+        assert "gets no further" in said(back.machine.core)

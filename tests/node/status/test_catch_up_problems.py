@@ -1,4 +1,4 @@
-"""What the status says of a member that is behind: who says it, the time left, and whether another node may stop."""
+"""The status names a member that is behind, estimates the time left, and warns if no other node may stop."""
 
 from __future__ import annotations
 
