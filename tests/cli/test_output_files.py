@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -132,3 +134,26 @@ def test_an_export_keeps_a_backup_under_a_free_name(
 
     assert save(raftberry, "export", tmp_path / name).status == 0
     assert len(list(tmp_path.iterdir())) == 4, "an earlier export is replaced"
+
+
+def test_an_export_replaces_a_file_that_it_may_not_read(raftberry, node, tmp_path, monkeypatch):
+    file = tmp_path / "other-users.csv"
+    file.write_text("old")
+    node.store("machine", "temperature", {1: 2.5})
+    real_open = Path.open
+
+    def open_others(path, *arguments, **options):
+        if path == file:
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
+        return real_open(path, *arguments, **options)
+
+    # A mode would not stop root.
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "open", open_others)
+        assert save(raftberry, "export", file).status == 0
+    assert file.read_bytes() == CSV
+
+
+def test_export_starts_without_loading_the_store():
+    code = "import sys, appliance.cli.data.export_command; sys.exit('appliance.storage.store' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -22,7 +22,7 @@ from appliance.cli.time_options import TimeType, require_order, zone_option
 from appliance.client.texts import require_text
 from appliance.errors import InvalidArgument, NotFound, PermissionDenied
 from appliance.host.whole_file import whole_file
-from appliance.node.recovery.backup_file import MAGIC as BACKUP_MAGIC
+from appliance.node.recovery.backup_magic import is_backup
 from appliance.rpc.methods import LIST_CORRECTIONS, LIST_SERIES, QUERY
 from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadsheet_style
 from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows
@@ -133,11 +133,11 @@ def export_csv(
 
 def _keep_backup(file: Path) -> None:
     """Move a backup that the export would replace to a free name, and tell the user."""
-    if not file.is_file():
-        return
-    with file.open("rb") as opened:
-        if opened.read(len(BACKUP_MAGIC)) != BACKUP_MAGIC:
+    try:
+        if not file.is_file() or not is_backup(file):
             return
+    except PermissionError:
+        return  # replacing a file needs no right to read it
     # The export replaces the target of a link, and not the link.
     backup = file.resolve() if file.is_symlink() else file
     names = (backup.with_name(f"{backup.name}.{number}") for number in count(1))

@@ -15,7 +15,8 @@ from typing import Final
 import click
 from msgspec import Struct
 
-from appliance.tools.importer.backup import is_backup, read_backup
+from appliance.node.recovery.backup_magic import is_backup
+from appliance.tools.importer.backup import read_backup
 from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant import check_is_history, is_sqlite, read_history

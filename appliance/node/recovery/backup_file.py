@@ -25,12 +25,12 @@ from google.protobuf.message import DecodeError
 from appliance.consensus.snapshot_chunks import RecordDecoder, checksum, encode_records
 from appliance.errors import CorruptData
 from appliance.limits import MIB, SNAPSHOT_CHUNK_BYTES
+from appliance.node.recovery.backup_magic import MAGIC
 from appliance.storage.store import TABLES, Record, StoreReader
 from appliance.tsdb.compaction.backup_records import backup_records
 from raftberry.internal.v1 import backup_pb2
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
-MAGIC: Final = b"RAFTBERRYBACKUP\n"
 FORMAT: Final = 1
 SPOOL_FORMAT: Final = 2
 SPOOL_TABLE: Final = "spool"

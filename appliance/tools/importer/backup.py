@@ -18,7 +18,7 @@ import numpy as np
 from appliance.errors import CorruptData, WrittenByNewer
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, row_of
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE, Position
-from appliance.node.recovery.backup_file import MAGIC, BackupReader
+from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.spooled import RestoredSpool, spooled_records
 from appliance.state import StateMachine
 from appliance.storage.lmdb_store import LmdbStore
@@ -29,11 +29,6 @@ from appliance.tools.importer.sorted_runs import temporary_folder
 from appliance.tsdb.corrections import Correction
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
-
-
-def is_backup(path: Path) -> bool:
-    with path.open("rb") as file:
-        return file.read(len(MAGIC)) == MAGIC
 
 
 def read_backup(path: Path, collected: Collected) -> tuple[int, list[Correction]]:
