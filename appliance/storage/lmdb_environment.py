@@ -12,10 +12,12 @@ other process can share it.
 from __future__ import annotations
 
 import errno
+import gc
 import mmap
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -202,16 +204,28 @@ def _open(directory: Path, *, map_bytes: int) -> lmdb.Environment:
             ):
                 lock_path.symlink_to(lock)
             with lmdb_errors(f"opening {directory}"):
-                return lmdb.Environment(
-                    str(directory),
-                    map_size=map_size_bytes(wanted_bytes=map_bytes, file_bytes=file_bytes),
-                    mode=0o600,
-                    sync=True,
-                    metasync=True,
-                    writemap=False,
-                    max_readers=READERS_MAX,
-                    lib_version=LMDB_MAJOR,
-                )
+                return _open_mapped(directory, map_size_bytes(wanted_bytes=map_bytes, file_bytes=file_bytes))
         finally:
             # LMDB holds the file open and no longer needs its name.
             lock_path.unlink(missing_ok=True)
+
+
+def _open_mapped(directory: Path, map_bytes: int) -> lmdb.Environment:
+    open_once = partial(
+        lmdb.Environment,
+        str(directory),
+        map_size=map_bytes,
+        mode=0o600,
+        sync=True,
+        metasync=True,
+        writemap=False,
+        max_readers=READERS_MAX,
+        lib_version=LMDB_MAJOR,
+    )
+    try:
+        return open_once()
+    except lmdb.Error:
+        # A process can have an environment only once, and an earlier one closes with its last reference. That may
+        # be in a reference cycle, such as the traceback of an error that passed a context manager in Python 3.13.
+        gc.collect()
+        return open_once()
