@@ -99,7 +99,8 @@ class NameSelection(Struct, frozen=True):
 class Names:
     """The names of all series.
 
-    They are read again when a series was added or deleted, but not within NAMES_KEPT_S after the last time.
+    They are read again when a series was added or deleted, but not within NAMES_KEPT_S after the last time,
+    unless there were none.
     """
 
     def __init__(self, node: AnyNode) -> None:
@@ -113,7 +114,9 @@ class Names:
         """Return all names, sorted."""
         async with self._sorting:
             version = self._node.state.series_version
-            if version != self._version and time.monotonic() - self._made_s >= NAMES_KEPT_S:
+            # An outdated empty list would make Home say that the cluster has no readings.
+            is_due = not self._all.names.count or time.monotonic() - self._made_s >= NAMES_KEPT_S
+            if version != self._version and is_due:
                 names = await SortedNames.of(self._node.state.series_names(include_text=True))
                 self._all = NameSelection(names, np.arange(names.count, dtype=np.uint32))
                 self._made_s = time.monotonic()

@@ -38,6 +38,13 @@ async def devices(http: httpx.AsyncClient, **parameters: object) -> list[str]:
     return [card["device"] for card in (await get(http, "home", **parameters))["groups"]]
 
 
+async def test_the_first_sensor_is_on_home_at_once(node, http, monkeypatch):
+    assert await devices(http) == []
+    monkeypatch.setattr(names, "NAMES_KEPT_S", 3_600.0)
+    await hear(node, ["shed"], 0)
+    assert await devices(http) == ["shed"]
+
+
 async def test_a_crowd_does_not_push_a_new_sensor_off_home(node, http) -> None:
     cars = [f"cars/{number:02}" for number in range(MANY_IDS + 1)]
     await hear(node, ["cellar", *cars[1:]], 0)
