@@ -218,7 +218,7 @@ class Observing:
         observer = Observer(self._observers.discard, is_paced=is_paced)
         self._observers.add(observer)
         observer.put(self._initial_snapshot())
-        self._ask_peers(wants_past=True)
+        self._ask_peers(wants_past=True, wants_only_status=self._is_catching_up())
         self._run()
         return observer
 

@@ -281,6 +281,7 @@ async def test_a_page_on_a_node_that_catches_up_gets_only_the_statuses_of_its_pe
     world.observing.observe()
     await world.until_sent("observe", 2)
     world.observing.close()
-    answers = await answers_to(world.links.sent[-1][1], World(monkeypatch))
-    assert answers[0].status
-    assert any(answer.events for answer in answers) == gets_events
+    for _, request in world.links.sent:
+        answers = await answers_to(request, World(monkeypatch))
+        assert answers[0].status
+        assert any(answer.events for answer in answers) == gets_events
