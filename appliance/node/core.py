@@ -482,6 +482,7 @@ class NodeCore:
             self.log.remember_peers(self.peer_history.memory())
         if not is_overtaking(frame):
             self.heard_ns[member] = self.clock.monotonic_ns()
+            self.catch_up.on_frame_complete(member)
         elif self._is_live_lane_stuck(member):
             return
         match kind:

@@ -263,6 +263,10 @@ class CatchUp:
                 self._node.log.last_index, self._arrived_bytes() + size_bytes
             )
 
+    def on_frame_complete(self, member: MemberId) -> None:
+        """Start the count anew, so that rejected and duplicate frames do not add up to progress."""
+        self._arriving.pop(member, None)
+
     def on_peer_down(self, member: MemberId) -> None:
         self._arriving.pop(member, None)
         self._partial_frames.pop(member, None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from appliance.consensus import log
+from appliance.consensus.overtaking import is_overtaking
 from appliance.node.core import NodeCore
 from appliance.node.options import NodeOptions
 from appliance.node.status.catch_up_problems import catch_up_problems
@@ -222,10 +223,13 @@ def hold_backlog(back: Return) -> None:
 
 
 def trickle(back: Return, duration_s: int) -> None:
-    """Deliver 500 bytes a second that complete no frame."""
+    """Deliver 500 bytes a second that complete no frame. The rest of the live lane waits behind them."""
+    refuses = back.made.refuses
+    back.made.refuses = lambda _from, to, frame: to == back.member and not is_overtaking(frame)
     for _ in range(duration_s):
         back.machine.core.on_receiving(back.leader.me.member_id, 500)
         back.made.run_for(SECOND_MS)
+    back.made.refuses = refuses
 
 
 def test_a_member_progresses_while_one_frame_takes_minutes_to_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -260,13 +264,25 @@ def test_progress_does_not_fall_when_a_frame_was_larger_than_estimated(
         assert back.leader.catch_up.status_of(back.member).percent >= percent > 10
 
 
-def test_a_frame_that_begins_anew_on_each_link_is_no_progress() -> None:
+def test_a_frame_that_begins_anew_on_each_link_is_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log, "LOG_SLICE_ENTRIES_MAX", 40)
     with returning(NodeOptions()) as back:
         for duration_s in (30, 25, 25, 25):
             isolate(back.made, back.machine)
             hold_backlog(back)
             trickle(back, duration_s)
         assert "gets no further" in said(back.leader)
+
+
+def test_frames_that_add_nothing_to_the_log_are_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log, "LOG_SLICE_ENTRIES_MAX", 40)
+    with returning(NodeOptions()) as back:
+        hold_backlog(back)
+        for _ in range(10):
+            trickle(back, 4)
+            back.made.run_for(4 * SECOND_MS)
+        assert "gets no further" in said(back.leader)
+        assert "gets no further" in said(back.machine.core)
 
 
 def test_arriving_bytes_are_no_progress_of_a_member_whose_disk_hangs() -> None:
