@@ -55,6 +55,10 @@ JOURNAL_AMPLIFICATION_MAX: Final = 2
 SHRINKING_LOG_BYTES: Final = 8 * MIB
 """The log that is kept while the journal must shrink. Without any, a follower that lags would need a snapshot."""
 
+SHRINK_HEADROOM_BYTES: Final = 64 * MIB
+"""The disk's headroom below which a large journal shrinks. Two usual checkpoints fit, so the space is back before the
+store's growth stops writes or drops readings."""
+
 POLICY_AT_WORK: Final = "a policy is at work, and frees the space of old readings step by step"
 
 _DROPPING: Final = "the oldest readings are being dropped, retry later"
@@ -382,7 +386,7 @@ class Space:
         if free_bytes is None or not is_large:
             return False
         copy_bytes = FREE_BYTES_MIN + options.checkpoint_bytes_min
-        return copy_bytes <= free_bytes < options.disk_free_bytes_min + copy_bytes
+        return copy_bytes <= free_bytes and self.disk.is_near_limit(SHRINK_HEADROOM_BYTES)
 
     def log_bytes_max(self) -> int:
         """Return the most log to keep for members that are behind: `journal.size_max`, or what the quota leaves."""
@@ -399,7 +403,11 @@ class Space:
         bytes_max = min(self.log_bytes_max(), self.quota_bytes - full_store_bytes)
         if (shared_bytes := self._shared_disk_bytes()) is None:
             return bytes_max
-        return max(min(bytes_max, self._log_share_bytes(shared_bytes)), 0)
+        # The log ends well before it would make the journal shrink. A file of SPARE_BYTES_MAX never does.
+        lasting_bytes = max(
+            shared_bytes - self.disk.pages.file_bytes - 2 * SHRINK_HEADROOM_BYTES, SPARE_BYTES_MAX
+        )
+        return max(min(bytes_max, lasting_bytes, self._log_share_bytes(shared_bytes)), 0)
 
     def log_room_for_transfer(self) -> LogRoom:
         """Return the most log to keep for a member that goes on from a snapshot. It may pass `journal.size_max`."""

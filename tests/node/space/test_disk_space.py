@@ -263,15 +263,15 @@ def test_a_disk_is_low_between_the_limit_and_the_refusal(free: int, used: int, i
     assert bool(space_with(free=free, file=used, used=used).low_disk_problem()) == is_low
 
 
-def space_beside_journal(options: NodeOptions, *, free: int, journal: int) -> Space:
+def space_beside_journal(options: NodeOptions, *, free: int, journal: int, reusable: int = 0) -> Space:
     """Return the space of a node with a store of 6,000 MiB, and a journal's file of this size. The sizes are in MiB."""
-    space = space_of(options, 6_000 * MIB)
-    space.disk.observe(free * MIB, StorePages(6_000 * MIB, 6_000 * MIB, 0))
+    space = space_of(options, (6_000 - reusable) * MIB)
+    space.disk.observe(free * MIB, StorePages(6_000 * MIB, space.store_bytes, reusable * MIB))
     space.observed_journal_bytes = journal * MIB
     return space
 
 
-@pytest.mark.parametrize("free", [96, 200, 300, 351])
+@pytest.mark.parametrize("free", [96, 200, 300, 319])
 @pytest.mark.parametrize("journal", [385, 1_500])
 @pytest.mark.parametrize(
     "options", [NodeOptions(is_journal_automatic=True), NodeOptions(journal_bytes_max=2_000 * MIB)]
@@ -287,7 +287,22 @@ def test_a_large_journal_on_a_full_disk_keeps_only_a_log_that_can_be_copied(opti
     assert 0 < 2 * log_bytes <= min(free * MIB - FREE_BYTES_MIN, journal * MIB - SPARE_BYTES_MAX)
 
 
-@pytest.mark.parametrize(("free", "journal"), [(95, 1_500), (352, 1_500), (200, 384)])
+@pytest.mark.parametrize(("free", "journal"), [(95, 1_500), (320, 1_500), (200, 384)])
 def test_the_log_for_an_absent_member_is_given_up_only_if_that_frees_needed_space(free, journal):
     space = space_beside_journal(NodeOptions(is_journal_automatic=True), free=free, journal=journal)
     assert space.log_bytes_for_absent() == 256 * MIB
+
+
+@pytest.mark.parametrize("when_full", [REFUSE, DROP_OLDEST])
+@pytest.mark.parametrize("room", [600, 700, 900, 1_100])
+def test_the_log_for_an_absent_member_ends_before_it_would_be_given_up(room, when_full):
+    options = NodeOptions(journal_bytes_max=2_000 * MIB, when_full=when_full)
+    allowed = space_beside_journal(options, free=room, journal=0).log_bytes_for_absent() // MIB
+    space = space_beside_journal(options, free=room - allowed - 8, journal=allowed + 8)
+    assert space.log_bytes_for_absent() == allowed * MIB >= 256 * MIB
+
+
+@pytest.mark.parametrize(("free", "must_shrink"), [(200, False), (128, False), (127, True)])
+def test_a_store_with_free_pages_needs_the_journals_space_only_near_the_floor(free, must_shrink):
+    space = space_beside_journal(NodeOptions(), free=free, journal=1_500, reusable=3_000)
+    assert space.must_shrink_journal == must_shrink
