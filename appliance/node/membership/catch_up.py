@@ -175,7 +175,8 @@ class _Lag:
 class _OwnLag:
     """A follower's own view of its lag. On a link that is full of missed log, the leader's status comes too late."""
 
-    def __init__(self) -> None:
+    def __init__(self, term: int) -> None:
+        self.term = term
         self._leader_commits: deque[tuple[int, int]] = deque()
         self._furthest = (0, 0)
         """The applied index, and the bytes that have arrived of the frame after it."""
@@ -187,6 +188,13 @@ class _OwnLag:
             self._moved_ns = now_ns
         self._furthest = max(self._furthest, (applied_index, partial_bytes))
         _add_sample(self._leader_commits, now_ns, leader_commit_index)
+
+    def note_no_leader(self, now_ns: int) -> None:
+        """Forget the lag, but remember an interrupted frame as long as the leader does: to repeat it is no progress."""
+        self._leader_commits.clear()
+        _, partial_bytes = self._furthest
+        if not partial_bytes or now_ns - self._moved_ns >= GIVE_UP_NS:
+            self._furthest = (0, 0)
 
     def status(self, now_ns: int, applied_index: int) -> CatchUpStatus | None:
         """Judge as the leader does: by the commit of BEHIND_AFTER_NS ago or, just after a return, by the first."""
@@ -219,7 +227,7 @@ class CatchUp:
         self._own_partial_frame = _PartialFrame()
         """That frame at the last sample, so that not each packet causes a report."""
 
-        self._own_lag = _OwnLag()
+        self._own_lag = _OwnLag(term=0)
         self._own_late_index: int | None = None
         """This node's applied index, while it has not applied what it had committed at the sample before."""
 
@@ -394,8 +402,10 @@ class CatchUp:
         arrived_bytes = self._arrived_bytes()
         frame = _PartialFrame(self._node.log.last_index, arrived_bytes) if arrived_bytes else _PartialFrame()
         self._own_partial_frame = frame
+        if engine.term != self._own_lag.term:
+            self._own_lag = _OwnLag(engine.term)
         if engine.is_leader or engine.leader is None:
-            self._own_lag = _OwnLag()
+            self._own_lag.note_no_leader(now_ns)
         elif engine.leader_commit_index:
             partial_bytes = frame.bytes_after(engine.applied_index)
             self._own_lag.add(now_ns, engine.applied_index, partial_bytes, engine.leader_commit_index)

@@ -222,10 +222,14 @@ def hold_backlog(back: Return) -> None:
     back.connect()
 
 
+def hold_live_lane(back: Return) -> None:
+    back.made.refuses = lambda _from, to, frame: to == back.member and not is_overtaking(frame)
+
+
 def trickle(back: Return, duration_s: int) -> None:
     """Deliver 500 bytes a second that complete no frame. The rest of the live lane waits behind them."""
     refuses = back.made.refuses
-    back.made.refuses = lambda _from, to, frame: to == back.member and not is_overtaking(frame)
+    hold_live_lane(back)
     for _ in range(duration_s):
         back.machine.core.on_receiving(back.leader.me.member_id, 500)
         back.made.run_for(SECOND_MS)
@@ -267,11 +271,14 @@ def test_progress_does_not_fall_when_a_frame_was_larger_than_estimated(
 def test_a_frame_that_begins_anew_on_each_link_is_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "LOG_SLICE_ENTRIES_MAX", 40)
     with returning(NodeOptions()) as back:
+        hold_backlog(back)
+        hold_live_lane(back)
         for duration_s in (30, 25, 25, 25):
             isolate(back.made, back.machine)
-            hold_backlog(back)
+            back.connect()
             trickle(back, duration_s)
         assert "gets no further" in said(back.leader)
+        assert "gets no further" in said(back.machine.core)
 
 
 def test_frames_that_add_nothing_to_the_log_are_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
