@@ -361,8 +361,13 @@ class LmdbJournal:
         return write_transaction(self._environment)
 
 
+def shrinkable_log_bytes(file_bytes: int) -> int:
+    """Return the most log with which a file of this size counts as mostly empty. Negative for a small file."""
+    return (file_bytes - SPARE_BYTES_MAX) // 2
+
+
 def _is_worth_shrinking(environment: lmdb.Environment) -> bool:
-    bytes_max = min((allocated_bytes(environment) - SPARE_BYTES_MAX) // 2, SHRINK_BYTES_MAX)
+    bytes_max = min(shrinkable_log_bytes(allocated_bytes(environment)), SHRINK_BYTES_MAX)
     return bytes_max > 0 and _retained_bytes(environment) <= bytes_max
 
 

@@ -16,7 +16,7 @@ from appliance.node.options import DROP_OLDEST, WRITE_LIMIT_PERCENT, NodeOptions
 from appliance.node.space.disk import DiskSpace
 from appliance.node.space.kept_size import KeptSize
 from appliance.state.broker.table import grows
-from appliance.storage.lmdb_journal import SPARE_BYTES_MAX
+from appliance.storage.lmdb_journal import SHRINK_BYTES_MAX, SPARE_BYTES_MAX, shrinkable_log_bytes
 from appliance.storage.lmdb_journal_copy import FREE_BYTES_MIN
 from raftberry.internal.v1 import command_pb2
 
@@ -121,6 +121,9 @@ class Space:
 
         self.observed_journal_bytes = 0
         """Size of the whole log and of the journal's free pages when the disk's free space was last observed."""
+
+        self.tail_bytes = 0
+        """Size in the journal's file of the entries after the checkpoint, which no trim can drop."""
 
         self.disk = DiskSpace(options, self.high_watermark_bytes)
         self.disk_quotas_bytes: Collection[int] = ()
@@ -373,20 +376,37 @@ class Space:
     # the log ---------------------------------------------------------------------------------------------
 
     @property
+    def _needs_journal_space(self) -> bool:
+        """Whether the disk is nearly full, and the journal is far larger than the log for watches makes it."""
+        is_large = self._options().watch_keep_bytes < shrinkable_log_bytes(self.observed_journal_bytes)
+        return is_large and self.disk.is_near_limit(SHRINK_HEADROOM_BYTES)
+
+    def _can_copy_log(self, tail_bytes: int, *, store_growth_bytes: int = 0) -> bool:
+        """Return whether the journal would shrink after a trim that must leave `tail_bytes` of its file in use."""
+        copy_bytes = max(tail_bytes, JOURNAL_AMPLIFICATION_MAX * SHRINKING_LOG_BYTES)
+        room_bytes = (self.disk.free_bytes or 0) - store_growth_bytes - FREE_BYTES_MIN
+        return copy_bytes <= min(
+            room_bytes, shrinkable_log_bytes(self.observed_journal_bytes), SHRINK_BYTES_MAX
+        )
+
+    @property
     def must_shrink_journal(self) -> bool:
-        """Whether the disk is nearly full, and a large journal would give space back if its log were short.
+        """Whether the disk needs the journal's space, and a trim would give it back.
 
         The journal shrinks by a copy of its log. Without room even for the entries after the checkpoint, a trim would
         cost a member its log for nothing.
         """
-        options = self._options()
-        free_bytes = self.disk.free_bytes
-        usual_bytes = max(options.watch_keep_bytes, options.checkpoint_bytes_min)
-        is_large = self.observed_journal_bytes > SPARE_BYTES_MAX + 2 * usual_bytes
-        if free_bytes is None or not is_large:
-            return False
-        copy_bytes = FREE_BYTES_MIN + options.checkpoint_bytes_min
-        return copy_bytes <= free_bytes and self.disk.is_near_limit(SHRINK_HEADROOM_BYTES)
+        return self._needs_journal_space and self._can_copy_log(self.tail_bytes)
+
+    @property
+    def is_tail_too_long(self) -> bool:
+        """Whether only the entries after the checkpoint keep the journal from giving needed space back."""
+        return self._needs_journal_space and self._can_copy_log(0) and not self._can_copy_log(self.tail_bytes)
+
+    def can_shrink_after_checkpoint(self, checkpoint_bytes: int) -> bool:
+        """Return whether a checkpoint of this size leaves the disk room for the journal's copy."""
+        growth_bytes = max(checkpoint_bytes - self.disk.pages.reusable_bytes, 0)
+        return self._can_copy_log(0, store_growth_bytes=growth_bytes)
 
     def log_bytes_max(self) -> int:
         """Return the most log to keep for members that are behind: `journal.size_max`, or what the quota leaves."""

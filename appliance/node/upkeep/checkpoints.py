@@ -1,8 +1,8 @@
 """The node's checkpoints: when one is due, the running one, and the callers that wait for one.
 
 A checkpoint is due after enough log was applied, or so much that a start would take long. It is also due when a nearly
-full store needs the space of deleted data, and when a caller requests one. Time alone never makes one due: an idle node
-writes nothing. Loop thread only.
+full store needs the space of deleted data or of the log, and when a caller requests one. Time alone never makes one
+due: an idle node writes nothing. Loop thread only.
 """
 
 from __future__ import annotations
@@ -294,7 +294,8 @@ class Checkpoints:
     def _begin_next(self, *, is_dropping: bool) -> None:
         """Give the idle writer its next work: a checkpoint that is due, or a step of the work between two."""
         has_deleted = self.needs_deleted_space() and not is_dropping
-        is_needed = bool(self._next_callers) or has_deleted or self._space.log_can_shrink
+        frees_log = self._space.log_can_shrink or self.would_shrink_journal()
+        is_needed = bool(self._next_callers) or has_deleted or frees_log
         if self.compactions.blocks_checkpoint or not (is_needed or self._is_due()):
             self._advance_between()
             return
@@ -313,6 +314,12 @@ class Checkpoints:
             self.compactions.begin_step()
         else:
             self.backfill.begin_step()
+
+    def would_shrink_journal(self) -> bool:
+        """Return whether a new checkpoint would let the journal give its space back to a nearly full disk."""
+        if self.run is not None or not self._space.is_tail_too_long:
+            return False
+        return self._space.can_shrink_after_checkpoint(self._node.state.checkpoint_cost())
 
     def needs_deleted_space(self) -> bool:
         """Return whether the quota or the disk needs the space of data that was deleted since the last checkpoint."""

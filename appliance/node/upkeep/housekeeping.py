@@ -16,7 +16,7 @@ from appliance.node.parts import NodeParts
 from appliance.node.scheduler import Event
 from appliance.node.space.growth import GROWTH_KEY, StoreGrowth
 from appliance.node.space.kept_size import DISK_KEY, KeptSize
-from appliance.node.space.quota import Space, needs_space
+from appliance.node.space.quota import JOURNAL_AMPLIFICATION_MAX, Space, needs_space
 from appliance.node.space.refusals import MembersWithSpace, SpaceRefusals
 from appliance.node.space.share import is_nearly_full
 from appliance.node.upkeep.checkpoints import Checkpoints
@@ -80,6 +80,9 @@ class Housekeeping:
 
         self._announced: object = None
         """The facts at the last Event.SPACE. The job subscribes to it too, so it is emitted only for a change."""
+
+        self._journal_amplification = 1.0
+        """What a byte of log took in the journal's file when the disk was last observed."""
 
         self._is_short = False
         self._next_limit_bytes = 0
@@ -213,6 +216,8 @@ class Housekeeping:
         if not (self._node.receiver.is_receiving or self._node.journal.is_copying()):
             self.space.disk.observe(free_bytes, self._node.store.pages())
             self.space.observed_journal_bytes = self.sizes.total_bytes + self._node.journal.spare_bytes()
+            amplification = self._node.journal.size_bytes() / max(self.sizes.total_bytes, 1)
+            self._journal_amplification = min(max(amplification, 1), JOURNAL_AMPLIFICATION_MAX)
         self.growth.observe(self.checkpoints.store_bytes)
         self._evaluate_space()
 
@@ -259,6 +264,7 @@ class Housekeeping:
             self._is_short,
             self.space.log_bytes_kept(),
             self.space.must_shrink_journal,
+            self.checkpoints.would_shrink_journal(),
             self.space.segment_bytes_max() is None,
             self.space.quota_bytes,
         )
@@ -271,6 +277,8 @@ class Housekeeping:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes - self.trimmer.held_bytes
+        tail_bytes = self.sizes.total_bytes - self.sizes.bytes_between(0, self.checkpoints.latest.index)
+        self.space.tail_bytes = int(tail_bytes * self._journal_amplification)
         self.space.log_may_grow = self._node.state.feature_level >= features.V0_7
         self.space.disk.pages = self._node.store.pages()
         members = self._node.members if self._node.engine.is_leader else {}

@@ -271,10 +271,15 @@ def space_beside_journal(options: NodeOptions, *, free: int, journal: int, reusa
     return space
 
 
-@pytest.mark.parametrize("free", [96, 200, 300, 319])
+@pytest.mark.parametrize("free", [80, 96, 200, 300, 319])
 @pytest.mark.parametrize("journal", [385, 1_500])
 @pytest.mark.parametrize(
-    "options", [NodeOptions(is_journal_automatic=True), NodeOptions(journal_bytes_max=2_000 * MIB)]
+    "options",
+    [
+        NodeOptions(is_journal_automatic=True),
+        NodeOptions(journal_bytes_max=2_000 * MIB),
+        NodeOptions(journal_bytes_max=2_000 * MIB, checkpoint_bytes_min=256 * MIB),
+    ],
 )
 def test_a_large_journal_on_a_full_disk_keeps_only_a_log_that_can_be_copied(options, journal, free):
     space = space_beside_journal(options, free=free, journal=journal)
@@ -287,7 +292,7 @@ def test_a_large_journal_on_a_full_disk_keeps_only_a_log_that_can_be_copied(opti
     assert 0 < 2 * log_bytes <= min(free * MIB - FREE_BYTES_MIN, journal * MIB - SPARE_BYTES_MAX)
 
 
-@pytest.mark.parametrize(("free", "journal"), [(95, 1_500), (320, 1_500), (200, 384)])
+@pytest.mark.parametrize(("free", "journal"), [(79, 1_500), (320, 1_500), (200, 384)])
 def test_the_log_for_an_absent_member_is_given_up_only_if_that_frees_needed_space(free, journal):
     space = space_beside_journal(NodeOptions(is_journal_automatic=True), free=free, journal=journal)
     assert space.log_bytes_for_absent() == 256 * MIB

@@ -6,14 +6,16 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from appliance.errors import CorruptData
+from appliance.errors import CorruptData, Overloaded
 from appliance.limits import GIB, MIB
+from appliance.node.space import quota
 from appliance.state.operations import put_key
-from appliance.storage import lmdb_journal
+from appliance.storage import lmdb_journal, lmdb_journal_copy
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.ring_file import open_journal
 from tests.node import harness
@@ -125,6 +127,47 @@ def test_a_running_node_gives_the_space_back_without_a_write(back, file, monkeyp
     assert file.stat().st_size < size_bytes / 2
     back.write(3)
     back.finish()
+
+
+@pytest.mark.parametrize(
+    ("has_checkpoint", "room_bytes", "does_shrink"),
+    [(True, 100_000, True), (False, 100_000, True), (False, 30_000, False)],
+    ids=["short tail", "long tail", "no room for a checkpoint"],
+)
+def test_a_full_disk_gets_the_journals_space_back_and_takes_writes_again(
+    back, file, monkeypatch, has_checkpoint, room_bytes, does_shrink
+):
+    leader, house = back.leader, back.leader.housekeeping
+    options = replace(OPTIONS, journal_bytes_max=GIB, checkpoint_bytes_min=256 * MIB)
+    leader.reconfigure(replace(options, disk_free_bytes_min=lmdb_journal_copy.FREE_BYTES_MIN + 200_000))
+    for _ in range(6):
+        back.write(25)
+    if has_checkpoint:
+        house.checkpoints.request(lambda _: None)
+        back.made.run_for(SECOND_MS)
+    size_bytes, anchor, checkpoint = file.stat().st_size, leader.log.anchor, house.checkpoints.latest
+
+    def free_bytes() -> int:
+        return lmdb_journal_copy.FREE_BYTES_MIN + room_bytes + size_bytes - file.stat().st_size
+
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=free_bytes()))
+    monkeypatch.setattr(lmdb_journal, "SPARE_BYTES_MAX", 100_000)
+    monkeypatch.setattr(lmdb_journal, "COPY_BYTES_MAX", 4_000)
+    monkeypatch.setattr(quota, "SHRINKING_LOG_BYTES", 4_000)
+    # With so small a disk, the log's share of it would cause a trim too.
+    monkeypatch.setattr(house.space, "log_bytes_for_absent", house.space.log_bytes_max)
+    house.observe_disk(free_bytes())
+    with pytest.raises(Overloaded, match="refusing writes"):
+        house.check_space(put_key("key", b"value"))
+    back.made.run_for(5 * SECOND_MS)
+    if not does_shrink:
+        assert (leader.log.anchor, house.checkpoints.latest) == (anchor, checkpoint)
+        return
+    assert file.stat().st_size < size_bytes / 4
+    house.observe_disk(free_bytes())
+    last_index = leader.log.last_index
+    back.write(3)
+    assert leader.engine.commit_index == last_index + 3
 
 
 def test_a_write_goes_between_the_empty_commits_of_a_copy(back, monkeypatch):
