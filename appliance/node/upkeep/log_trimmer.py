@@ -103,7 +103,8 @@ class LogTrimmer:
     def _begin_trim(self, index: int, on_damage: Callable[[CorruptData], None]) -> None:
         """Trim the log to `index`. If that entry is only on the disk, a thread first reads its term.
 
-        One read runs at a time. Its end wakes the job, which asks again for what was skipped meanwhile.
+        One read runs at a time, and a trim that needs another is skipped. The read's end wakes the job, which repeats
+        its own trim. A trim past damage is repeated only when a read meets that damage again.
         """
         log = self._node.log
         if not log.is_cold(index):
