@@ -54,6 +54,6 @@ def _loss(old: Policy, new: Policy) -> str:
             losses.append(
                 f"{name} {spell_keep(keeps[roll_up.width])} instead of {spell_keep(roll_up.keep_ns)}"
             )
-    if old.stddev and drops_deviations(new.keep_ns, has_stddev=new.stddev):
+    if old.stddev and not new.stddev:
         losses.append("no standard deviations")
     return ", and ".join(losses)
