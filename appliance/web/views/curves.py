@@ -7,6 +7,7 @@ cached (0.8 MB).
 
 from __future__ import annotations
 
+import asyncio
 import math
 import time
 from array import array
@@ -34,6 +35,9 @@ WINDOW_MS: Final = 1_800_000
 KEPT_S: Final = 300.0
 """The time for which a curve is cached. Only its last half-hour window changes meanwhile."""
 CURVES_MAX: Final = 2_000
+READS_AT_ONCE: Final = 4
+"""The most curves that all pages read at once. A query waits for several event-loop iterations, which are long on a
+busy node. With four, the others keep the pool's two slots in use meanwhile."""
 AHEAD_NS: Final = 300 * SECOND_NS
 """The most by which a sensor's clock may be ahead for its readings to count as current."""
 
@@ -116,6 +120,7 @@ class Curves:
     def __init__(self, node: AnyNode, queue: ChartQueue) -> None:
         self._node = node
         self._queue = queue
+        self._readers = asyncio.Semaphore(READS_AT_ONCE)
         self._cached: OrderedDict[Name, Curve] = OrderedDict()
 
     async def find(self, names: Sequence[Name], begin_ms: int, day_ms: int | None = None) -> list[Curve]:
@@ -131,10 +136,8 @@ class Curves:
         if all(found):
             return [curve for curve in found if curve]
         async with self._queue.taken():
-            return [
-                self._current(name, begin_ms, day) or await self._read(name, begin_ms, day)
-                for name, day in asked
-            ]
+            curves = await self._read_concurrently(dict(asked), begin_ms)
+        return [curves[name] for name in names]
 
     def is_constant(self, description: Description, value: object) -> bool:
         """Return whether a series was constant when its cached curve was read, and still has this value.
@@ -154,6 +157,26 @@ class Curves:
             return None
         is_other_day = day_ms is not None and (curve.today is None or curve.today.begin_ms != day_ms)
         return None if is_other_day else curve
+
+    async def _read_concurrently(
+        self, days_ms: Mapping[Name, int | None], begin_ms: int
+    ) -> dict[Name, Curve]:
+        """Return the curve of each series in `days_ms`. Requests take turns at the readers, curve by curve."""
+        curves: dict[Name, Curve] = {}
+        pending = iter(days_ms.items())
+
+        async def read_pending() -> None:
+            for name, day_ms in pending:
+                async with self._readers:
+                    cached = self._current(name, begin_ms, day_ms)
+                    curves[name] = cached or await self._read(name, begin_ms, day_ms)
+
+        # An error waits for the other reads, so that none outlives the request.
+        workers = [read_pending() for _ in range(READS_AT_ONCE)]
+        for error in await asyncio.gather(*workers, return_exceptions=True):
+            if error is not None:
+                raise error
+        return curves
 
     async def _totals(self, name: Name, begin_ms: int, *wanted: Aggregation) -> list[float | None]:
         """Return one value for each aggregation in `wanted`, over the series' readings from `begin_ms` until now."""

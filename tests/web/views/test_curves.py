@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from appliance.errors import Overloaded
 from appliance.web.views import curves as module
 from appliance.web.views.curves import WINDOW_COUNT, WINDOW_MS, Curves
 from appliance.web.views.store_reads import ChartQueue
 from tests.web.web_port import (
+    open_query_count,
     spy_on_queries,
     store,
 )
@@ -35,6 +39,67 @@ async def test_the_curves_read_longest_ago_are_forgotten_first(node, monkeypatch
     for sensor in ("a", "b", "c", "b", "a"):
         await curves.find([(sensor, "m")], BEGIN_MS)
     assert [spec.sensor for spec in specs] == ["a", "b", "c", "a"]
+
+
+def names_of(sensor, count=20):
+    return [(sensor, f"m{number}") for number in range(count)]
+
+
+async def count_iterations(work) -> int:
+    task = asyncio.ensure_future(work)
+    count = 0
+    while not task.done():
+        count += 1
+        await asyncio.sleep(0)
+    task.result()
+    return count
+
+
+async def test_the_curves_of_a_page_share_their_waits_for_the_loop(node, monkeypatch) -> None:
+    monkeypatch.setattr("appliance.node.yielding.SLICE_NS", 0)
+    curves = Curves(node, ChartQueue())
+    for_one = await count_iterations(curves.find(names_of("one", 1), BEGIN_MS))
+    assert await count_iterations(curves.find(names_of("many", 20), BEGIN_MS)) <= 6 * for_one
+
+
+async def test_pages_share_a_few_readers_and_take_turns(node, monkeypatch) -> None:
+    monkeypatch.setattr("appliance.web.views.store_reads.CHARTS_AT_ONCE", 3)
+    curves = Curves(node, ChartQueue())
+    specs = spy_on_queries(node)
+    asked = names_of("first"), names_of("second"), names_of("single", 1)
+    pages = asyncio.gather(*(curves.find(names, BEGIN_MS) for names in asked))
+    open_counts = set()
+    while not pages.done():
+        open_counts.add(open_query_count(node))
+        await asyncio.sleep(0)
+    assert list(map(len, pages.result())) == [20, 20, 1]
+    assert max(open_counts) == 4
+    assert [spec.sensor for spec in specs].index("single") < 12
+
+
+async def test_a_refused_curve_fails_its_page_and_leaves_no_query_open(node) -> None:
+    query = node.query
+
+    async def refuse_one(spec):
+        if spec.metric == "m2":
+            raise Overloaded("32 queries are running")
+        return await query(spec)
+
+    node.query = refuse_one
+    with pytest.raises(Overloaded):
+        await Curves(node, ChartQueue()).find(names_of("s"), BEGIN_MS)
+    assert open_query_count(node) == 0
+
+
+async def test_a_page_that_leaves_ends_the_reading_of_its_curves(node) -> None:
+    specs = spy_on_queries(node)
+    page = asyncio.create_task(Curves(node, ChartQueue()).find(names_of("s"), BEGIN_MS))
+    while not open_query_count(node):
+        await asyncio.sleep(0)
+    page.cancel()
+    await asyncio.wait([page])
+    assert len(specs) <= 4
+    assert open_query_count(node) == 0
 
 
 @pytest.mark.parametrize(
