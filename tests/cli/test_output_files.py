@@ -136,7 +136,7 @@ def test_an_export_keeps_a_backup_under_a_free_name(
     assert len(list(tmp_path.iterdir())) == 4, "an earlier export is replaced"
 
 
-def test_an_export_replaces_a_file_that_it_may_not_read(raftberry, node, tmp_path, monkeypatch):
+def test_an_export_keeps_a_file_that_it_may_not_read(raftberry, node, tmp_path, monkeypatch):
     file = tmp_path / "other-users.csv"
     file.write_text("old")
     node.store("machine", "temperature", {1: 2.5})
@@ -152,6 +152,20 @@ def test_an_export_replaces_a_file_that_it_may_not_read(raftberry, node, tmp_pat
         patch.setattr(Path, "open", open_others)
         assert save(raftberry, "export", file).status == 0
     assert file.read_bytes() == CSV
+    assert (tmp_path / "other-users.csv.1").read_text() == "old"
+
+
+def test_an_export_that_does_not_fit_leaves_a_backup_its_name(raftberry, node, tmp_path, monkeypatch):
+    file = tmp_path / "house.backup"
+    node.store("machine", "temperature", {1: 2.5})
+    assert save(raftberry, "backup", file).status == 0
+
+    def fail(_descriptor):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(os, "fsync", fail)
+    assert save(raftberry, "export", file).status != 0
+    assert list(tmp_path.iterdir()) == [file]
 
 
 def test_export_starts_without_loading_the_store():

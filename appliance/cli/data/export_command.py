@@ -20,8 +20,8 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.data.read_options import raw_option, series_with_text, text_option
 from appliance.cli.time_options import TimeType, require_order, zone_option
 from appliance.client.texts import require_text
-from appliance.errors import InvalidArgument, NotFound, PermissionDenied
-from appliance.host.whole_file import whole_file
+from appliance.errors import NotFound, RaftberryError
+from appliance.host.whole_file import sync_file, whole_file
 from appliance.node.recovery.backup_magic import is_backup
 from appliance.rpc.methods import LIST_CORRECTIONS, LIST_SERIES, QUERY
 from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadsheet_style
@@ -123,7 +123,7 @@ def export_csv(
     else:
         with whole_file(file, encoding="utf-8") as out:
             written = write(out)
-            _keep_backup(file)
+            _keep_backup(file, out)
         note(f"{counted(written.readings)} written to {click.format_filename(file)}")
     if marks and written.rows >= SHEET_ROWS_MAX:
         note(
@@ -131,25 +131,31 @@ def export_csv(
         )
 
 
-def _keep_backup(file: Path) -> None:
+def _keep_backup(file: Path, export: IO[str]) -> None:
     """Move a backup that the export would replace to a free name, and tell the user."""
     try:
         if not file.is_file() or not is_backup(file):
             return
+        reason = "was a backup, which is kept"
     except PermissionError:
-        return  # replacing a file needs no right to read it
+        # Only its owner can read a backup, but replacing a file needs no right to read it.
+        reason = "could not be read and may be a backup, so it is kept"
+    # If the disk is full, the export must fail before the backup has lost its name.
+    sync_file(export)
     # The export replaces the target of a link, and not the link.
     backup = file.resolve() if file.is_symlink() else file
     names = (backup.with_name(f"{backup.name}.{number}") for number in count(1))
     kept = next(name for name in names if not os.path.lexists(name))
     backup.rename(kept)
-    note(f"{click.format_filename(file)} was a backup, which is kept as {click.format_filename(kept)}")
+    note(f"{click.format_filename(file)} {reason} as {click.format_filename(kept)}")
 
 
 def _note_misleading_name(connection: Connection, file: Path, sensor: str) -> None:
     """Tell the user if the file's name promises another format, or is that of a sensor while all are exported."""
     name = click.format_filename(file)
     suffix = file.suffix.lower()
+    if suffix in CSV_SUFFIXES:
+        return
     # A date or a number after the last dot names no format.
     names_a_format = suffix[1:2].isalpha()
     if suffix in WORKBOOK_SUFFIXES:
@@ -159,14 +165,14 @@ def _note_misleading_name(connection: Connection, file: Path, sensor: str) -> No
         note(
             f"{name} is taken as the file's name, and all sensors are exported. To choose a sensor: {command}"
         )
-    elif names_a_format and suffix not in CSV_SUFFIXES:
+    elif names_a_format:
         note(f"{name} will hold plain CSV, whatever its name says")
 
 
 def _sensor_meant(connection: Connection, glob: str) -> str:
     """Return the glob if it matches a sensor, or else a sensor that differs from it only in case, or ""."""
-    # A path need not be a valid name, nor one that the token may read.
-    with suppress(InvalidArgument, PermissionDenied):
+    # A path need not be a valid name, nor one that the token may read. No error of a hint may stop the export.
+    with suppress(RaftberryError):
         request = reading_pb2.QueryRequest(sensor=glob, metric="*", include_text=True, limit=1)
         if any(response.readings for response in connection.collect(QUERY, request)):
             return glob
