@@ -38,6 +38,7 @@ from appliance.rpc.methods import GET_LATEST, LIST_SERIES, QUERY, WATCH, WRITE
 from appliance.times.calendar_windows import Step
 from appliance.times.iso import TIME_UNIX_NANO_MIN
 from appliance.times.text import format_time
+from appliance.tsdb.query.spec import applies_to_text
 from appliance.util.text_cells import TYPE_COLUMN
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
@@ -52,8 +53,6 @@ _TOO_FEW: Final = (
 )
 _WITHOUT_VALUE: Final = "the readings in this span are NaN, which aggregates leave out"
 _ONLY_TEXT: Final = "the readings in this span are text, whose aggregates are first, last and count"
-
-_TEXT_AGGREGATIONS: Final = frozenset({"first", "last", "count"})
 
 _LATER_AGGREGATIONS: Final = ("median", "integral", "time_mean", "rms")
 """The aggregations that older nodes reject as unknown enum values."""
@@ -317,8 +316,7 @@ def query(
     caveats.print_all(connection, request)
     if first is None:
         _explain_empty_result(connection, request)
-    applies_to_text = not aggregations or not _TEXT_AGGREGATIONS.isdisjoint(aggregations)
-    if output == "table" and applies_to_text and not with_text:
+    if output == "table" and applies_to_text(request.aggregations) and not with_text:
         # The query has succeeded, so a hint that fails must not change the exit status.
         with suppress(RaftberryError):
             if left_out := series_with_text(connection, request):

@@ -47,6 +47,7 @@ from appliance.tsdb.query.spec import (
     QueryChunk,
     QuerySpec,
     Report,
+    applies_to_text,
 )
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 from appliance.tsdb.selector import Selector
@@ -234,13 +235,12 @@ def _begin_capture(
         is_wanted = kind == TEXT_KIND or (kind != NO_KIND and spec.include_numbers)
         return series if is_wanted else None
 
-    applies_to_text = not spec.aggregations or not TEXT_AGGREGATIONS.isdisjoint(spec.aggregations)
     return table.begin_matching(
         spec.sensor,
         spec.metric,
         take,
         spec.is_visible,
-        include_text=spec.include_text and applies_to_text,
+        include_text=spec.include_text and applies_to_text(spec.aggregations),
         further_rows=None if copies_all_rows else related_rows,
     )
 

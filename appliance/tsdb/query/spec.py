@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -57,6 +57,11 @@ HELD_AGGREGATIONS: Final = frozenset({Aggregation.INTEGRAL, Aggregation.TIME_MEA
 
 TEXT_AGGREGATIONS: Final = frozenset({Aggregation.FIRST, Aggregation.LAST, Aggregation.COUNT})
 """The aggregations that a series of text has."""
+
+
+def applies_to_text(aggregations: Collection[int]) -> bool:
+    """Return whether a query with these aggregations, or with none, has a result for a series of text."""
+    return not aggregations or not TEXT_AGGREGATIONS.isdisjoint(aggregations)
 
 
 CHART_AGGREGATIONS: Final = HELD_AGGREGATIONS | {
