@@ -94,9 +94,9 @@ async def test_a_refused_curve_fails_its_page_and_leaves_no_query_open(node) -> 
 async def test_a_page_that_leaves_ends_the_reading_of_its_curves(node) -> None:
     specs = spy_on_queries(node)
     page = asyncio.create_task(Curves(node, ChartQueue()).find(names_of("s"), BEGIN_MS))
-    while not open_query_count(node):
+    while not (open_query_count(node) or page.done()):
         await asyncio.sleep(0)
-    page.cancel()
+    assert page.cancel()
     await asyncio.wait([page])
     assert len(specs) <= 4
     assert open_query_count(node) == 0
