@@ -83,10 +83,11 @@ class DiskSpace:
         """Whether deleting readings could end the shortage: the disk would take writes if the store were empty."""
         return not self._missing_bytes(self.pages.file_bytes)
 
-    def is_near_limit(self, headroom_bytes: int) -> bool:
-        """Return whether the loss of so much free space would stop writes, or make `drop_oldest` drop."""
+    @property
+    def headroom_bytes(self) -> int | None:
+        """The free space whose loss would stop writes, or make `drop_oldest` drop. None if it is not known."""
         needed_bytes = max(self._options().disk_free_bytes_min - self.pages.reusable_bytes, self.floor_bytes)
-        return self.free_bytes is not None and self.free_bytes < needed_bytes + headroom_bytes
+        return None if self.free_bytes is None else self.free_bytes - needed_bytes
 
     def _missing_bytes(self, free_page_bytes: int) -> int:
         """Return the bytes to free before writes are accepted, if the store had `free_page_bytes` of reusable pages."""

@@ -122,7 +122,7 @@ class Space:
         self.observed_journal_bytes = 0
         """Size of the whole log and of the journal's free pages when the disk's free space was last observed."""
 
-        self.tail_bytes = 0
+        self.tail_file_bytes = 0
         """Size in the journal's file of the entries after the checkpoint, which no trim can drop."""
 
         self.disk = DiskSpace(options, self.high_watermark_bytes)
@@ -379,7 +379,8 @@ class Space:
     def _needs_journal_space(self) -> bool:
         """Whether the disk is nearly full, and the journal is far larger than the log for watches makes it."""
         is_large = self._options().watch_keep_bytes < shrinkable_log_bytes(self.observed_journal_bytes)
-        return is_large and self.disk.is_near_limit(SHRINK_HEADROOM_BYTES)
+        headroom_bytes = self.disk.headroom_bytes
+        return is_large and headroom_bytes is not None and headroom_bytes < SHRINK_HEADROOM_BYTES
 
     def _can_copy_log(self, tail_bytes: int, *, store_growth_bytes: int = 0) -> bool:
         """Return whether the journal would shrink after a trim that must leave `tail_bytes` of its file in use."""
@@ -396,12 +397,16 @@ class Space:
         The journal shrinks by a copy of its log. Without room even for the entries after the checkpoint, a trim would
         cost a member its log for nothing.
         """
-        return self._needs_journal_space and self._can_copy_log(self.tail_bytes)
+        return self._needs_journal_space and self._can_copy_log(self.tail_file_bytes)
 
     @property
     def is_tail_too_long(self) -> bool:
         """Whether only the entries after the checkpoint keep the journal from giving needed space back."""
-        return self._needs_journal_space and self._can_copy_log(0) and not self._can_copy_log(self.tail_bytes)
+        return (
+            self._needs_journal_space
+            and self._can_copy_log(0)
+            and not self._can_copy_log(self.tail_file_bytes)
+        )
 
     def can_shrink_after_checkpoint(self, checkpoint_bytes: int) -> bool:
         """Return whether a checkpoint of this size leaves the disk room for the journal's copy."""
@@ -421,13 +426,14 @@ class Space:
             self._quota_limit_bytes() if self.drops_oldest else self.limit_bytes - self.usual_log_bytes()
         )
         bytes_max = min(self.log_bytes_max(), self.quota_bytes - full_store_bytes)
-        if (shared_bytes := self._shared_disk_bytes()) is None:
+        shared_bytes, headroom_bytes = self._shared_disk_bytes(), self.disk.headroom_bytes
+        if shared_bytes is None or headroom_bytes is None:
             return bytes_max
         # The log ends well before it would make the journal shrink. A file of SPARE_BYTES_MAX never does.
-        lasting_bytes = max(
-            shared_bytes - self.disk.pages.file_bytes - 2 * SHRINK_HEADROOM_BYTES, SPARE_BYTES_MAX
+        below_shrink_bytes = max(
+            self.observed_journal_bytes + headroom_bytes - 2 * SHRINK_HEADROOM_BYTES, SPARE_BYTES_MAX
         )
-        return max(min(bytes_max, lasting_bytes, self._log_share_bytes(shared_bytes)), 0)
+        return max(min(bytes_max, below_shrink_bytes, self._log_share_bytes(shared_bytes)), 0)
 
     def log_room_for_transfer(self) -> LogRoom:
         """Return the most log to keep for a member that goes on from a snapshot. It may pass `journal.size_max`."""

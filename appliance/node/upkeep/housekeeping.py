@@ -278,7 +278,9 @@ class Housekeeping:
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes - self.trimmer.held_bytes
         tail_bytes = self.sizes.total_bytes - self.sizes.bytes_between(0, self.checkpoints.latest.index)
-        self.space.tail_bytes = int(tail_bytes * self._journal_amplification)
+        # The sizes of the entries that a start has found are estimates, but their replay has counted them.
+        tail_bytes = max(tail_bytes, self.checkpoints.applied_bytes)
+        self.space.tail_file_bytes = int(tail_bytes * self._journal_amplification)
         self.space.log_may_grow = self._node.state.feature_level >= features.V0_7
         self.space.disk.pages = self._node.store.pages()
         members = self._node.members if self._node.engine.is_leader else {}

@@ -307,6 +307,13 @@ def test_the_log_for_an_absent_member_ends_before_it_would_be_given_up(room, whe
     assert space.log_bytes_for_absent() == allowed * MIB >= 256 * MIB
 
 
+def test_a_store_with_free_pages_leaves_an_absent_member_its_whole_share_of_the_disk():
+    options = NodeOptions(journal_bytes_max=2_000 * MIB)
+    for free, journal in ((1_100, 0), (250, 850)):
+        space = space_beside_journal(options, free=free, journal=journal, reusable=3_000)
+        assert space.log_bytes_for_absent() == 844 * MIB
+
+
 @pytest.mark.parametrize(("free", "must_shrink"), [(200, False), (128, False), (127, True)])
 def test_a_store_with_free_pages_needs_the_journals_space_only_near_the_floor(free, must_shrink):
     space = space_beside_journal(NodeOptions(), free=free, journal=1_500, reusable=3_000)

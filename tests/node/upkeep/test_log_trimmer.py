@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 from msgspec.structs import replace
 
@@ -13,7 +15,8 @@ from appliance.node.options import NodeOptions
 from appliance.node.upkeep.log_trimmer import LogTrimmer
 from appliance.node.upkeep.watch_history import history_record
 from appliance.storage.store import StorePages
-from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate
+from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate, submit
+from tests.node.harness import put
 from tests.node.membership.test_catch_up import said
 from tests.node.snapshots.test_resuming import OPTIONS, Return, returning
 from tests.node.space.test_disk_space import space_of
@@ -97,6 +100,20 @@ def test_the_long_log_keeps_no_outcomes_and_no_watch_resumes_in_it_after_a_resta
             indexes = [int.from_bytes(key) for key in reader.keys("outcomes")]
         assert len(indexes) < 20 < core.log.last_index - core.log.anchor.index
         assert core.housekeeping.trimmer.history_index == indexes[0] - 1
+
+
+@pytest.mark.slow
+def test_a_restart_does_not_take_a_few_large_entries_after_many_small_ones_for_a_short_tail():
+    with returning(NodeOptions()) as back:
+        back.finish()
+        back.leader.checkpoint(lambda _: None)
+        back.made.settle()
+        submit(back.made, put("large", Random(0).randbytes(60_000)))
+        house = back.made.restart(back.leader.me.member_id).core.housekeeping
+        back.connect()
+        back.made.run_for(MINUTE_MS)
+        house.observe_disk(1_000 * MIB)
+        assert house.space.tail_file_bytes >= 60_000
 
 
 def test_the_record_of_the_history_has_these_bytes():
