@@ -136,23 +136,15 @@ def test_an_export_keeps_a_backup_under_a_free_name(
     assert len(list(tmp_path.iterdir())) == 4, "an earlier export is replaced"
 
 
-def test_an_export_keeps_a_file_that_it_may_not_read(raftberry, node, tmp_path, monkeypatch):
-    file = tmp_path / "other-users.csv"
+def test_an_export_refuses_a_file_that_it_may_not_read(raftberry, node, tmp_path, monkeypatch):
+    file = tmp_path / "other-users.backup"
     file.write_text("old")
     node.store("machine", "temperature", {1: 2.5})
-    real_open = Path.open
-
-    def open_others(path, *arguments, **options):
-        if path == file:
-            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
-        return real_open(path, *arguments, **options)
-
+    real_access = os.access
     # A mode would not stop root.
-    with monkeypatch.context() as patch:
-        patch.setattr(Path, "open", open_others)
-        assert save(raftberry, "export", file).status == 0
-    assert file.read_bytes() == CSV
-    assert (tmp_path / "other-users.csv.1").read_text() == "old"
+    monkeypatch.setattr(os, "access", lambda path, mode: path != str(file) and real_access(path, mode))
+    assert save(raftberry, "export", file).status == 2
+    assert file.read_text() == "old"
 
 
 def test_an_export_that_does_not_fit_leaves_a_backup_its_name(raftberry, node, tmp_path, monkeypatch):

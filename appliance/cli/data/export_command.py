@@ -133,13 +133,8 @@ def export_csv(
 
 def _keep_backup(file: Path, export: IO[str]) -> None:
     """Move a backup that the export would replace to a free name, and tell the user."""
-    try:
-        if not file.is_file() or not is_backup(file):
-            return
-        reason = "was a backup, which is kept"
-    except PermissionError:
-        # Only its owner can read a backup, but replacing a file needs no right to read it.
-        reason = "could not be read and may be a backup, so it is kept"
+    if not file.is_file() or not is_backup(file):
+        return
     # If the disk is full, the export must fail before the backup has lost its name.
     sync_file(export)
     # The export replaces the target of a link, and not the link.
@@ -147,7 +142,7 @@ def _keep_backup(file: Path, export: IO[str]) -> None:
     names = (backup.with_name(f"{backup.name}.{number}") for number in count(1))
     kept = next(name for name in names if not os.path.lexists(name))
     backup.rename(kept)
-    note(f"{click.format_filename(file)} {reason} as {click.format_filename(kept)}")
+    note(f"{click.format_filename(file)} was a backup, which is kept as {click.format_filename(kept)}")
 
 
 def _note_misleading_name(connection: Connection, file: Path, sensor: str) -> None:
