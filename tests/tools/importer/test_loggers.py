@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from appliance.tools.importer.refusal import FileRefused
-from appliance.tools.importer.table import blocks
+from appliance.tools.importer.table import blocks, columns
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.columns import plan_columns
 from appliance.tools.importer.table.layout import Layout
@@ -266,6 +266,22 @@ def test_planning_ten_times_the_columns_takes_far_less_than_a_hundred_times_the_
         return stopwatch.lap_s()
 
     assert cpu_s(20_000) < 30 * cpu_s(2000) + 0.2
+
+
+def test_the_set_of_key_columns_is_not_copied_for_each_column(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class CountingSet(set[int]):
+        copied_count = 0
+
+        def __rsub__(self, keys: set[int]) -> set[int]:
+            self.copied_count += len(keys)
+            return keys.difference(self)
+
+    varied = CountingSet()
+    monkeypatch.setattr(columns, "_varied_numbers", lambda *_: varied)
+    assert read(tmp_path, f"time,t{',host' * 50}\n{TEN},21.5{',pi' * 50}\n") == {("pi", "t"): ONE}
+    assert varied.copied_count < 5 * 50
 
 
 def test_the_gaps_of_the_german_weather_service_are_known_in_tables_of_periods(tmp_path: Path) -> None:

@@ -162,7 +162,8 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
         if naming is Naming.COLUMNS:
             varied = _varied_numbers(folded, table, times, keys - sensors)
         # --metric names the one column of readings, which is another.
-        others = [index for index in free if index not in (keys if options.metric else keys - varied)]
+        excluded = keys if options.metric else keys - varied
+        others = [index for index in free if index not in excluded]
         keys -= varied
         if names[: len(HISTORY_COLUMNS)] == HISTORY_COLUMNS and 1 in others:
             values = _history_columns(layout, table, others, options)
@@ -210,6 +211,18 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
         reasons,
         tuple(index for index in sorted(varied) if folded[index] in SENSOR_NAMES),
     )
+
+
+def declared_columns(layout: Layout, options: ImportOptions) -> set[int]:
+    """Return the columns whose role the format, the header or an option declares, even if they look like times."""
+    names = layout.names
+    folded = [name.casefold() for name in names]
+    is_history = names[: len(HISTORY_COLUMNS)] == HISTORY_COLUMNS
+    is_export = is_history or bool(layout.sensors) or _naming(layout, folded, options) is not Naming.COLUMNS
+    if is_export or options.takes_plain_form(names):
+        return set(range(len(names)))
+    keys = {index for index, name in enumerate(folded) if name in KEY_NAMES}
+    return keys | _named_columns(folded, options.sensor_columns)
 
 
 def split_columns(

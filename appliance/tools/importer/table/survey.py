@@ -42,6 +42,7 @@ from appliance.tools.importer.table.columns import (
     SENSOR_NAMES,
     ColumnPlan,
     ValueColumn,
+    declared_columns,
     plan_columns,
     plan_wide_columns,
     split_columns,
@@ -239,9 +240,9 @@ class Survey:
     def _find_times(self, block: Block) -> None:
         layout, options = self._layout, self._options
         stats, own = self._own_times(block)
-        footers = find_footers(
-            block, {index for indexes in all_time_columns(layout, stats, options) for index in indexes}
-        )
+        time_indexes = {index for indexes in all_time_columns(layout, stats, options) for index in indexes}
+        # A text reading or a sensor's name may follow one that looks like a date.
+        footers = find_footers(block, time_indexes - declared_columns(layout, options))
         if any(index not in own for _, index in footers):
             # If only the footer tells two columns of times apart, the one without it stays the choice.
             with suppress(FileRefused):

@@ -1,9 +1,12 @@
 """Tables whose channels have their own times."""
 
+from unittest.mock import patch
+
 import pytest
 
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks
+from appliance.tools.importer.table.blocks import Block
 from tests.tools.importer.table.test_files import read, read_with_report
 
 A, B, C = "2026-01-13 10:00:00", "2026-01-14 10:00:05", "2026-01-15 10:00:09"
@@ -120,3 +123,33 @@ def test_a_footer_moves_no_reading(tmp_path, header, footer):
 def test_a_damaged_time_gives_its_channel_no_other_times(tmp_path):
     found = metrics(tmp_path, "oven_time,oven,hall_time,hall", f"{A},1,{B},2", f"ERR,3,{C},4")
     assert found == {"oven": [(A, 1)], "hall": [(B, 2), (C, 4)]}
+
+
+@pytest.mark.parametrize(
+    ("header", "row", "options"),
+    [
+        pytest.param("timestamp,value,note,id", "{},1,{},{}", {"sensor": "s", "metric": "m"}, id="plain form"),
+        pytest.param("name,tags,time,status,t", "m,,{},{},{}", {}, id="InfluxDB 1"),
+        pytest.param("_measurement,_field,_time,_value,host", "m,f,{},{},{}", {}, id="InfluxDB 2"),
+        pytest.param("entity_id,state,last_changed,t", "sensor.a,{1},{0},{2}", {}, id="Home Assistant"),
+        pytest.param("time,name,a,b", "{},{},1,{}", {}, id="sensor"),
+        pytest.param("time,batch,a,b", "{},{},1,{}", {"sensor_columns": ("Batch",)}, id="sensor by option"),
+    ],
+)  # fmt: skip
+def test_text_below_a_date_is_no_footer_in_a_column_with_another_role(tmp_path, header, row, options):
+    dated = row.format("2026-01-05T10:00:00Z", "2026-01-01", 7)
+    worded = row.format("2026-01-05T11:00:00Z", "spare", "")
+    found, report = read_with_report(tmp_path, f"{header}\n{dated}\n{worded}\n", **options)
+    expected = read(tmp_path, f"{header}\n{worded}\n{dated}\n", **options)
+    assert found == {series: sorted(readings) for series, readings in expected.items()}
+    assert not any("left out" in note for note in report.notes)
+
+
+def test_a_row_of_footers_is_not_read_again_for_each_channel(tmp_path):
+    def row_reads(count: int) -> int:
+        header = ",".join(f"Time {number},Temp {number}" for number in range(count))
+        with patch.object(Block, "row", autospec=True, side_effect=Block.row) as row:
+            assert len(metrics(tmp_path, header, f"{A},1," * count, "End,," * count)) == count
+        return row.call_count
+
+    assert row_reads(20) == row_reads(2)

@@ -6,6 +6,7 @@ Of several columns of times, one with a text counts as a note. A footer must not
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cache, partial
 
 from msgspec.structs import replace
 
@@ -22,13 +23,14 @@ Footers = dict[tuple[int, int], str]
 def find_footers(block: Block, time_indexes: Iterable[int]) -> Footers:
     """Return the texts after the last time of these columns. One in a full row is a damaged time instead."""
     footers: Footers = {}
+    is_full = cache(partial(_is_full, block))
     for index in time_indexes:
         for row in reversed(range(block.row_count)):
             cell = block.cell(row, index).strip()
             if is_no_reading(cell):
                 continue
             (shape,) = shapes_of([cell])
-            if time_shape(shape) or is_clock(shape) or NUMBER_SHAPE.fullmatch(shape) or _is_full(block, row):
+            if time_shape(shape) or is_clock(shape) or NUMBER_SHAPE.fullmatch(shape) or is_full(row):
                 break
             footers[block.lines[row], index] = cell
     return footers
