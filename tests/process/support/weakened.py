@@ -136,9 +136,9 @@ def remember_tokens_forever(patch: Patch) -> None:
     authorize = Access.authorize
     known: dict[str | None, Caller] = {}
 
-    def remember(access: Access, authorization: str | None) -> Caller:
+    def remember(access: Access, authorization: str | None, **options: bool) -> Caller:
         if authorization not in known:
-            known[authorization] = authorize(access, authorization)
+            known[authorization] = authorize(access, authorization, **options)
         return known[authorization]
 
     patch.setattr(Access, "authorize", remember)
