@@ -26,6 +26,7 @@ from unittest.mock import patch
 from pysyncobj import syncobj
 
 from appliance.config.load import load
+from appliance.consensus.election import ALONE_TIMEOUT_NS_MAX
 from appliance.daemon.assembly import end_process
 from appliance.daemon.serve import serve
 from appliance.host import daemon_threads, filesystem, journald, kernel, machine_id, memory, resources
@@ -95,8 +96,9 @@ class Machine:
         config = load(path=Path(os.devnull), environment=os.environ, flags={})
         self._node = self.loop.create_task(serve(config))
         self.settle()
-        # Ample time to elect itself, and to raise the feature level of a new cluster.
-        self.loop.sleep(2)
+        election_ns = min(config.cluster.election_timeout_max_ns, ALONE_TIMEOUT_NS_MAX)
+        # One more second is ample to raise the feature level of a new cluster.
+        self.loop.sleep(election_ns / SECOND_NS + 1)
 
     def stop(self):
         self.loop.call_soon(self.loop.signal_handlers[signal.SIGTERM])
