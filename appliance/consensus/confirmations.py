@@ -25,12 +25,17 @@ class Confirmations:
         self.outage_ended_ns = 0
         """The first confirmation since this node's start, or since the last outage."""
 
-    def note(self, term: int, confirmed_ns: int) -> None:
-        """Record that a majority confirmed the leader of `term` at the monotonic time `confirmed_ns`."""
+    def note(self, term: int, confirmed_ns: int, *, delay_ns: int = 0) -> None:
+        """Record that a majority confirmed the leader of `term` at the monotonic time `confirmed_ns`.
+
+        delay_ns: how much later the leader got the echoes. After a stalled link they confirm each round of the stall,
+        though nothing could be committed in it. So an outage lasts until they arrive.
+        """
+        arrived_ns = confirmed_ns + delay_ns
         # An idle leader is confirmed at every second heartbeat, however long the owner has made them.
         outage_ns = max(OUTAGE_NS, 3 * self._heartbeat_ns)
-        if self._latest_ns is None or confirmed_ns - self._latest_ns > outage_ns:
-            self.outage_ended_ns = confirmed_ns
+        if self._latest_ns is None or arrived_ns - self._latest_ns > outage_ns:
+            self.outage_ended_ns = arrived_ns
         self._latest_ns = max(confirmed_ns, self._latest_ns or 0)
         self._by_term[term] = max(confirmed_ns, self._by_term.get(term, confirmed_ns))
         if len(self._by_term) > TERMS_KEPT:

@@ -175,7 +175,8 @@ class Reads:
         if before_ns is None or self.confirmed_ns - before_ns > self._replica.options.election_timeout_min_ns:
             self.regained_ns = self.confirmed_ns
         self._confirmed_term = self._term
-        self._replica.confirmations.note(self._term, self.confirmed_ns)
+        delay_ns = self._replica.now_ns() - self.confirmed_ns
+        self._replica.confirmations.note(self._term, self.confirmed_ns, delay_ns=delay_ns)
         self._on_confirmed()
 
     @property

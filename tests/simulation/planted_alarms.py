@@ -6,6 +6,9 @@ import sys
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
+from appliance.consensus.confirmations import Confirmations
 from appliance.node.alarms.interfaces import Message
 from appliance.node.alarms.keeper import AlarmKeeper
 from appliance.node.alarms.notifications import NotificationDelivery
@@ -21,8 +24,8 @@ from tests.simulation.bugs import Bug, Search
 from tests.simulation.household import QUIET
 from tests.simulation.mutation import Patch, mutate
 from tests.simulation.schedule import SECOND_NS
-from tests.simulation.script import calm_world, finish, isolate, leader_of, process_of
-from tests.simulation.world import Mode, Plan
+from tests.simulation.script import NO_KINDS, calm, calm_world, finish, isolate, leader_of, process_of
+from tests.simulation.world import Mode, Plan, World
 
 
 def time_lost_at_a_restart(patch: Patch) -> None:
@@ -101,6 +104,11 @@ def outage_taken_for_silence(patch: Patch) -> None:
     )
 
 
+def late_echoes_hide_an_outage(patch: Patch) -> None:
+    """Measure an outage between the starts of the confirmed rounds, however late their echoes came."""
+    mutate(patch, Confirmations, "note", "confirmed_ns + delay_ns", "confirmed_ns")
+
+
 def timers_stop_during_commits(patch: Patch) -> None:
     """Let a leader count the elapsed time from the end of each commit."""
     mutate(patch, WritePath, "_answer_callers", "applied.term == self._proposed_term", "False")
@@ -170,6 +178,32 @@ def an_outage_and_a_sensor_that_needs_time() -> None:
         finish(world)
 
 
+def a_leader_that_outlasts_an_outage() -> None:
+    """Delay all answers to the leader while a sensor rests. They then confirm every round of the outage."""
+    world = World(Plan(1, Mode.ALARMS, 3, kinds=NO_KINDS, is_tiny=True, operations_per_second=5))
+    for machine in world.machines:
+        patient = replace(machine.cluster.consensus, election_timeout_max_ns=3 * SECOND_NS)
+        machine.cluster = replace(machine.cluster, consensus=patient)
+    with calm(world):
+        world.start()
+        world.phone.is_well = True
+        world.household.phases = ("good",)
+        world.run_until(lambda: world.leader() is not None)
+        world.run_for(4 * SECOND_NS)
+        world.household.is_resting = True
+        # The alarm must not become due in the first election timeout of the outage, when the leader still proposes.
+        world.run_for(QUIET.for_ns // 3)
+        leader = leader_of(world)
+        term = process_of(leader).core.engine.term
+        for machine in world.machines:
+            if machine is not leader:
+                world.network.slow(machine.member_id, leader.member_id, 5 * SECOND_NS)
+        world.run_for(6 * SECOND_NS)
+        assert process_of(leader_of(world)).core.engine.term == term
+        world.household.is_resting = False
+        finish(world)
+
+
 def a_leader_that_hands_over_before_it_is_answered() -> None:
     """Let the phone answer so late that another node leads by then."""
     with calm_world(mode=Mode.ALARMS, operations_per_second=5) as world:
@@ -191,6 +225,7 @@ BUGS: Final = (
     Bug(
         outage_taken_for_silence, an_outage_and_a_sensor_that_needs_time, "outage_is_no_silence", is_long=True
     ),
+    Bug(late_echoes_hide_an_outage, a_leader_that_outlasts_an_outage, "outage_is_no_silence"),
     Bug(timers_stop_during_commits, a_busy_leader, "timers_keep_pace"),
     Bug(timers_count_twice, a_busy_leader, "timers_not_early"),
     Bug(everybody_sends, _SEEDS, "message_once"),
