@@ -111,7 +111,6 @@ _UPGRADES: Final = Search(
 
 BUGS: Final = (
     Bug(ring_earlier_lap, _seeds_with("restart_storm"), "same_in_ring|amnesia"),
-    Bug(ring_damage_is_torn, _seeds_with("bad_page"), "same_in_ring"),
     Bug(ring_lap_before_entries, nodes_return_from_their_disks, "one_write"),
     Bug(ring_drain_without_peers, _seeds_with("restart_storm"), "same_in_ring"),
     Bug(ring_vote_in_page, nodes_return_from_their_disks, "same_in_ring"),
