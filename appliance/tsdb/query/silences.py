@@ -89,7 +89,7 @@ def _use_of_signal(first: int, grid: WindowGrid, lines: ReportingIntervals) -> U
         is_usable: Mask = (rows.begin > first) & in_window.applies(rows) & ~may_hide_pause(rows)
         return is_usable & stand_ins.can_hold_in_bursts(rows, TICK_NS) & lines.have_no_outage(rows)
 
-    return Use(applies, min(in_window.length_ns_max, DAY_NS))
+    return Use(applies, min(in_window.length_ns_max, DAY_NS), needs_interval_before=True)
 
 
 def holding_in_bursts(readings: SeriesReader, first: int, last: int, until: int) -> Iterator[Columns]:

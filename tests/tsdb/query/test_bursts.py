@@ -196,3 +196,19 @@ def test_bursts_that_end_just_after_a_round_time_come_from_summaries(beyond: int
     assert sum(counts) < len(times) / 3
     with without_summaries(node):
         np.testing.assert_allclose(found, node.query(spec)[0].values, rtol=1e-12)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("beyond", [1, 13, 25, 26])
+def test_a_lone_burst_across_the_edge_of_a_row_ends_its_value(beyond: int, is_late: bool) -> None:
+    steady = BEGIN + np.arange(100_000) * SECOND_NS
+    edge = BEGIN + 10 * HOUR_NS
+    burst = edge + np.arange(beyond - 26, beyond) * 1_000
+    node = fill(Cluster(), np.union1d(steady, burst[-beyond:] if is_late else burst))
+    if is_late and beyond < len(burst):
+        fill(node, burst[:-beyond])
+    with counting_decoded() as counts:
+        found = answer_of(node, CHART)
+    assert sum(counts) < len(steady)
+    with without_summaries(node):
+        assert_same(found, answer_of(node, CHART), CHART)

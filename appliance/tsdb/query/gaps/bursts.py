@@ -59,21 +59,20 @@ def have_bursts(rows: Summaries) -> Mask:
 def may_hide_pause(rows: Summaries) -> Mask:
     """Return which of some consecutive rows may have a pause that their `pause_ns` lacks.
 
-    A row cannot judge its first BURST_INTERVALS. They are compared with twice the fastest rate known around them.
+    A row cannot judge its first BURST_INTERVALS. A burst that ends among them includes the interval before the row, so
+    it is at least that long. This holds only if no reading lies between the rows.
     """
-    closings = _closings_ns(rows)
-    fastest = np.minimum(closings, _mean_closings_ns(rows))
+    # Nothing is known of the time before the first row, so its bound is 0.
     before = (rows.begin - np.append(rows.begin[0], rows.end[:-1])).view(np.uint64)
-    # A row of one reading has no rate, but a run of intervals through it has the one after it.
     is_lone = rows.begin == rows.end
-    fastest[1:] = np.minimum(fastest[1:], np.where(is_lone[:-1], before[1:], closings[:-1]))
-    # Nothing is known of the time before the first row.
-    fastest[0] = 0
-    # Short bursts blur these rates. Every run of intervals into a row has the one before it, so that is a safe bound.
-    # For all rows, it would decode too many of a sender whose messages arrive in clumps.
-    fastest = np.where(rows.pause_ns > 0, np.minimum(before, fastest), fastest)
-    longest_ns = np.where(rows.lacks_deviations, rows.longest_ns, rows.opening_ns)
-    may_hide: Mask = ends_burst(longest_ns, fastest // 2) & ~is_lone
+    may_hide = ends_burst(rows.opening_ns, before)
+    if (is_old := rows.lacks_deviations).any():
+        # Format 1 has judged none of its intervals, and gives no bound. Assume twice the fastest rate around it.
+        closings = _closings_ns(rows)
+        previous = np.where(is_lone[:-1], before[1:], closings[:-1])
+        fastest = np.minimum(closings, np.append(before[0], previous))
+        may_hide |= is_old & ends_burst(rows.longest_ns, np.minimum(before, fastest // 2))
+    may_hide[is_lone] = False
     return may_hide
 
 

@@ -49,6 +49,8 @@ class Use(NamedTuple):
 
     applies: Callable[[Summaries], Mask]
     length_ns_max: int = TIME_MAX
+    needs_interval_before: bool = False
+    """`applies` takes the time since the previous row for one interval, so a reading in it rules the row out."""
 
 
 class Summarized(NamedTuple):
@@ -165,6 +167,8 @@ class SummarizedRead:
         is_usable &= rows.begin >= self._store.first_block_time(view.series_ref)
         for dropped in self._store.dropped_spans(view):
             is_usable[rows.meeting(*dropped)] = False
+        if self._use.needs_interval_before:
+            rows = rows._replace(begin=np.append(rows.begin[0], rows.end[:-1] + 1))
         for run in self._other_runs(view, Span(rows.begin.item(0), rows.end.item(-1))):
             self._check()
             # One late reading makes its chunk reach over many rows, so the times themselves decide.
