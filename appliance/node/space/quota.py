@@ -382,9 +382,9 @@ class Space:
         headroom_bytes = self.disk.headroom_bytes
         return is_large and headroom_bytes is not None and headroom_bytes < SHRINK_HEADROOM_BYTES
 
-    def _can_copy_log(self, tail_bytes: int, *, store_growth_bytes: int = 0) -> bool:
-        """Return whether the journal would shrink after a trim that must leave `tail_bytes` of its file in use."""
-        copy_bytes = max(tail_bytes, JOURNAL_AMPLIFICATION_MAX * SHRINKING_LOG_BYTES)
+    def _can_copy_log(self, tail_file_bytes: int, *, store_growth_bytes: int = 0) -> bool:
+        """Return whether the journal would shrink after a trim that must leave `tail_file_bytes` of its file in use."""
+        copy_bytes = max(tail_file_bytes, JOURNAL_AMPLIFICATION_MAX * SHRINKING_LOG_BYTES)
         room_bytes = (self.disk.free_bytes or 0) - store_growth_bytes - FREE_BYTES_MIN
         return copy_bytes <= min(
             room_bytes, shrinkable_log_bytes(self.observed_journal_bytes), SHRINK_BYTES_MAX

@@ -81,6 +81,10 @@ class Housekeeping:
         self._announced: object = None
         """The facts at the last Event.SPACE. The job subscribes to it too, so it is emitted only for a change."""
 
+        self._checkpoint_at_start = checkpoint
+        self._applied_since_start_bytes = 0
+        """The size of the applied entries as the journal holds them, which may be deflated."""
+
         self._journal_amplification = 1.0
         """What a byte of log took in the journal's file when the disk was last observed."""
 
@@ -117,6 +121,7 @@ class Housekeeping:
         """Count an applied entry, and wake the job if a checkpoint, a trim or a limit of space may be due."""
         self.checkpoints.applied(applied, entry)
         self.sizes.added(applied.index, len(entry))
+        self._applied_since_start_bytes += len(entry)
         # A running checkpoint wakes the job with its own steps.
         is_checkpoint_due = self.checkpoints.run is None and self.checkpoints.may_be_due
         if is_checkpoint_due or self.sizes.total_bytes >= self._next_limit_bytes:
@@ -278,8 +283,9 @@ class Housekeeping:
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes - self.trimmer.held_bytes
         tail_bytes = self.sizes.total_bytes - self.sizes.bytes_between(0, self.checkpoints.latest.index)
-        # The sizes of the entries that a start has found are estimates, but their replay has counted them.
-        tail_bytes = max(tail_bytes, self.checkpoints.applied_bytes)
+        if self.checkpoints.latest == self._checkpoint_at_start:
+            # `sizes` has only estimates for the entries that the start has found.
+            tail_bytes = max(tail_bytes, self._applied_since_start_bytes)
         self.space.tail_file_bytes = int(tail_bytes * self._journal_amplification)
         self.space.log_may_grow = self._node.state.feature_level >= features.V0_7
         self.space.disk.pages = self._node.store.pages()

@@ -116,6 +116,19 @@ def test_a_restart_does_not_take_a_few_large_entries_after_many_small_ones_for_a
         assert house.space.tail_file_bytes >= 60_000
 
 
+@pytest.mark.slow
+def test_the_tail_counts_a_deflated_entry_as_the_journal_holds_it():
+    with returning(NodeOptions()) as back:
+        house = back.leader.housekeeping
+        back.leader.checkpoint(lambda _: None)
+        back.made.settle()
+        house.observe_disk(1_000 * MIB)
+        before_bytes = house.space.tail_file_bytes
+        submit(back.made, put("large", bytes(60_000)))
+        house.observe_disk(1_000 * MIB)
+        assert 0 < house.space.tail_file_bytes - before_bytes < 10_000
+
+
 def test_the_record_of_the_history_has_these_bytes():
     assert history_record(258) == ("meta", b"history", bytes.fromhex("01 0000000000000102"))
 
