@@ -128,6 +128,8 @@ class RetentionKeeper:
                 self._job.wake_at(self._next_search_ns, SLACK_NS)
             if (retry_ns := self._urgent.retry_ns) is not None and retry_ns > began_ns:
                 self._job.wake_at(retry_ns)
+            if self._urgent.is_active and self._reclaim.ends_ns > began_ns:
+                self._job.wake_at(self._reclaim.ends_ns)
             if self._space.bytes_to_drop and self._eviction.paused_until_ns > began_ns:
                 self._job.wake_at(self._eviction.paused_until_ns)
 

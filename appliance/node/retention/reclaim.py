@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from appliance.node.parts import NodeParts
+from appliance.node.scheduler import Event
 from appliance.node.space.share import is_nearly_full
 from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.state import Applied
@@ -29,14 +30,14 @@ class EagerReclaim:
     def __init__(self, node: NodeParts, housekeeping: Housekeeping) -> None:
         self._node = node
         self._housekeeping = housekeeping
-        self._ends_ns = 0
+        self.ends_ns = 0
         self._drop_index = 0
         self._checkpoint_ns: int | None = None
         self._job = node.scheduler.add(self._step)
 
     @property
     def is_active(self) -> bool:
-        return self._node.clock.monotonic_ns() < self._ends_ns
+        return self._node.clock.monotonic_ns() < self.ends_ns
 
     @property
     def is_urgent(self) -> bool:
@@ -58,7 +59,7 @@ class EagerReclaim:
         kinds = {operation.WhichOneof("kind") for operation in applied.command.operations}
         begins = not POLICY_CHANGES.isdisjoint(kinds) and self._is_space_short()
         if begins:
-            self._ends_ns = now_ns + ACTIVE_INTERVALS * self._node.options.retention_interval_ns
+            self.ends_ns = now_ns + ACTIVE_INTERVALS * self._node.options.retention_interval_ns
         if "drop_readings" in kinds and self.is_active:
             self._drop_index = applied.index
             self._checkpoint_ns = now_ns + DROPS_END_NS
@@ -82,4 +83,5 @@ class EagerReclaim:
             checkpoints.request(lambda _: None)
         if self._housekeeping.space.drops_oldest:
             # Each further checkpoint could cause an eviction, and that the next checkpoint.
-            self._ends_ns = 0
+            self.ends_ns = 0
+            self._node.scheduler.emit(Event.SPACE)

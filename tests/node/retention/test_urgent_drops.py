@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from appliance.limits import MIB
 from appliance.names.roll_ups import roll_up_metric
-from appliance.node.retention import keeper
+from appliance.node.options import DROP_OLDEST, REFUSE
+from appliance.node.retention import keeper, reclaim
 from appliance.node.upkeep import log_sizes
 from appliance.state import Applied
 from appliance.state.operations import delete_series, set_series
@@ -220,3 +221,20 @@ def test_a_live_sensor_causes_no_retries(made: Cluster) -> None:
         made.run_for(2_000)
     assert not marks
     assert not drops
+
+
+@pytest.mark.parametrize(("when_full", "active_s"), [(DROP_OLDEST, 3_600), (REFUSE, 3)])
+def test_an_urgent_search_ends_with_its_reclaim_and_not_at_its_retry(made, monkeypatch, when_full, active_s):
+    monkeypatch.setattr(reclaim, "ACTIVE_INTERVALS", 1)
+    fill(made, 85, "t")
+    core = made.leader.core
+    core.reconfigure(replace(OPTIONS, when_full=when_full, retention_interval_ns=active_s * SECOND_NS))
+    keep(made, "1d", HOURLY, "*")
+    made.run_for(100)
+    # Neither a regular search nor the reclaim's own checkpoint may wake the job.
+    core.retention._next_search_ns += HOUR_NS
+    core.checkpoint(lambda _: None)
+    made.run_for(100)
+    assert core.housekeeping.space.is_applying_policy
+    made.run_for(4_000)
+    assert not core.housekeeping.space.is_applying_policy
