@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import copy
+import hashlib
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 import pytest
@@ -15,7 +16,7 @@ from appliance.names.to_tags import measurement_and_field
 from appliance.node.budget import Budget
 from appliance.query.influxql.matching import match_of
 from appliance.state.operations import delete_series, set_series
-from appliance.tsdb.index import candidates, postings, shapes, tag_index
+from appliance.tsdb.index import candidates, postings, shapes, tag_index, terms
 from appliance.tsdb.index.candidates import Candidates
 from appliance.tsdb.index.search import Schema, Search
 from appliance.tsdb.index.sources import TagKeepsChanging
@@ -204,8 +205,14 @@ def test_globs_narrow_a_selector() -> None:
 
 
 @pytest.fixture(scope="module")
-def racks() -> Store:
-    return Store(*(f"m,host=h{n},rack=r{n % 100},row=w{n // 300} f=1,g=1" for n in range(3_000)))
+def racks() -> Iterator[Store]:
+    def fixed_hash(value: object) -> int:
+        return int.from_bytes(hashlib.sha256(repr(value).encode()).digest()[:8])
+
+    with pytest.MonkeyPatch.context() as patch:
+        # With Python's hashes, two tag keys share their range of terms in one process of 1,024.
+        patch.setattr(terms, "hash", fixed_hash, raising=False)
+        yield Store(*(f"m,host=h{n},rack=r{n % 100},row=w{n // 300} f=1,g=1" for n in range(3_000)))
 
 
 @pytest.mark.parametrize(
