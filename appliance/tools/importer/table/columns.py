@@ -165,7 +165,7 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
         excluded = keys if options.metric else keys - varied
         others = [index for index in free if index not in excluded]
         keys -= varied
-        if names[: len(HISTORY_COLUMNS)] == HISTORY_COLUMNS and 1 in others:
+        if _is_history(layout) and 1 in others:
             values = _history_columns(layout, table, others, options)
         else:
             values = _value_columns(layout, _value_indexes(layout, table, others, options))
@@ -213,13 +213,17 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
     )
 
 
+def _is_history(layout: Layout) -> bool:
+    """Return whether the header is that of Home Assistant's history."""
+    return layout.names[: len(HISTORY_COLUMNS)] == HISTORY_COLUMNS
+
+
 def declared_columns(layout: Layout, options: ImportOptions) -> set[int]:
     """Return the columns whose role the format, the header or an option declares, even if they look like times."""
     names = layout.names
     folded = [name.casefold() for name in names]
-    is_history = names[: len(HISTORY_COLUMNS)] == HISTORY_COLUMNS
-    is_export = is_history or bool(layout.sensors) or _naming(layout, folded, options) is not Naming.COLUMNS
-    if is_export or options.takes_plain_form(names):
+    names_its_series = bool(layout.sensors) or _naming(layout, folded, options) is not Naming.COLUMNS
+    if names_its_series or _is_history(layout) or options.takes_plain_form(names):
         return set(range(len(names)))
     keys = {index for index, name in enumerate(folded) if name in KEY_NAMES}
     return keys | _named_columns(folded, options.sensor_columns)
