@@ -86,7 +86,7 @@ class Housekeeping:
         """The size of the applied entries as the journal holds them, which may be deflated."""
 
         self._journal_amplification = 1.0
-        """What a byte of log took in the journal's file when the disk was last observed."""
+        """The bytes in the journal's file per byte of log, when the disk was last observed."""
 
         self._is_short = False
         self._next_limit_bytes = 0
