@@ -40,15 +40,13 @@ def _name_of(raw: bytes) -> tuple[str, str]:
         text = raw.decode("utf-8")
     except UnicodeDecodeError:
         return "", "not UTF-8"
-    complaint = _name_complaint(text, len(raw))
+    complaint = _name_complaint(text)
     return ("", complaint) if complaint else (text, "")
 
 
-def _name_complaint(text: str, size_bytes: int) -> str:
+def _name_complaint(text: str) -> str:
     if not text:
         return f"empty; give a name of 1 to {limits.NAME_BYTES_MAX} bytes"
-    if size_bytes > limits.NAME_BYTES_MAX:
-        return f"{size_bytes} bytes long; a name has at most {limits.NAME_BYTES_MAX} bytes of UTF-8"
     if control := CONTROL.search(text):
         return f"control character U+{ord(control[0]):04X} at {control.start()}; names hold none"
     if glob := _GLOB.search(text):
@@ -58,8 +56,12 @@ def _name_complaint(text: str, size_bytes: int) -> str:
 
 def name_bytes(field: str, raw: bytes) -> str:
     """Validate and decode the name of a sensor, metric, key or producer. Raises InvalidArgument for `field`."""
-    # Longer names are not cached, so that the cache's memory is bounded too.
-    text, complaint = _name_of(raw) if len(raw) <= limits.NAME_BYTES_MAX else _name_of.__wrapped__(raw)
+    # A longer name is neither cached nor decoded: as text, it can take four times its size.
+    if len(raw) > limits.NAME_BYTES_MAX:
+        raise InvalidArgument(
+            field, f"{len(raw)} bytes long; a name has at most {limits.NAME_BYTES_MAX} bytes of UTF-8"
+        )
+    text, complaint = _name_of(raw)
     if complaint:
         raise InvalidArgument(field, complaint)
     return text

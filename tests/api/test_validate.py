@@ -12,6 +12,7 @@ from appliance import limits
 from appliance.api import validate
 from appliance.errors import InvalidArgument
 from raftberry.v1 import reading_pb2
+from tests.traced_memory import traced_memory
 
 TOO_LONG = "x" * 300
 
@@ -104,3 +105,10 @@ def test_any_bytes_are_a_name_or_refused(raw: bytes) -> None:
         return
     assert text.encode() == raw
     assert 1 <= len(raw) <= limits.NAME_BYTES_MAX
+
+
+def test_an_oversized_name_is_refused_without_a_copy() -> None:
+    raw = "\N{THERMOMETER}".encode() + b"x" * limits.MIB
+    with traced_memory() as memory, pytest.raises(InvalidArgument, match=f"{len(raw)} bytes long"):
+        validate.name_bytes("sensor", raw)
+    assert memory.peak_bytes < len(raw) / 10
