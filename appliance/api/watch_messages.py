@@ -18,7 +18,7 @@ from appliance.api.columns import MESSAGE_BYTES_TARGET, READINGS_PER_PIECE_MAX, 
 from appliance.limits import KIB, MIB
 from appliance.node.reads.series_search import SeriesFilter
 from appliance.node.reads.watches import AppliedEffects
-from appliance.state.written import WrittenBatch, WrittenRun
+from appliance.state.written import ITEM_BYTES, WrittenBatch, WrittenRun
 from appliance.tsdb.encoding.batch import KIND_MASK
 from appliance.tsdb.encoding.kinds import TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, names_of, number_key, varint
@@ -103,7 +103,7 @@ class WatchMessages:
             if written.texts and not wanted.includes_text:
                 is_wanted &= written.series & KIND_MASK != TEXT_KIND
             parts = np.flatnonzero(is_wanted)
-            self._filtered.put(key, parts, _OVERHEAD_BYTES + sum(map(len, written.identity)) + parts.nbytes)
+            self._filtered.put(key, parts, _OVERHEAD_BYTES + _identity_bytes(written) + parts.nbytes)
         return parts
 
     def _names(self, written: WrittenBatch) -> tuple[list[Names], Parts]:
@@ -111,9 +111,13 @@ class WatchMessages:
         if found is None:
             _, firsts, indexes = np.unique(written.series, return_index=True, return_inverse=True)
             found = [names_of(written.keys[first]) for first in firsts.tolist()], indexes
-            size_bytes = sum(map(len, written.identity)) + _NAMES_BYTES * len(firsts) + indexes.nbytes
+            size_bytes = _identity_bytes(written) + _NAMES_BYTES * len(firsts) + indexes.nbytes
             self._decoded.put(written.identity, found, _OVERHEAD_BYTES + size_bytes)
         return found
+
+
+def _identity_bytes(written: WrittenBatch) -> int:
+    return sum(map(len, written.identity)) + len(written.identity) * ITEM_BYTES
 
 
 def _batch_fields(written: WrittenBatch, parts: Parts, texts: _TextFields) -> list[bytes]:

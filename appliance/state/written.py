@@ -6,6 +6,7 @@ Values stay as the log has them, so a write that no watcher wants is never decom
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 import numpy as np
 from msgspec import Struct
@@ -17,6 +18,11 @@ from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, TEXT_KIND, V
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
 from appliance.util.cached_property import cached_property
 from raftberry.internal.v1 import command_pb2
+
+ITEM_BYTES: Final = 64
+"""About the memory of a part of a batch, or of a bytes object in a list, besides the content."""
+
+_RUN_BYTES: Final = 4 * ITEM_BYTES
 
 
 class WrittenRun(Struct, frozen=True, gc=False):
@@ -93,6 +99,23 @@ class WrittenBatch(Struct, frozen=True, eq=False, dict=True):
 
 
 Written = WrittenRun | WrittenBatch
+
+
+def decoding_overhead_bytes(readings: Sequence[Written]) -> int:
+    """Estimate by how much an entry's readings are larger than its command. With one for each series, five times."""
+    size_bytes = len(readings) * _RUN_BYTES
+    texts: Sequence[bytes] = ()
+    for written in readings:
+        # The runs of one operation share their texts.
+        if written.texts is not texts:
+            texts = written.texts
+            size_bytes += len(texts) * ITEM_BYTES
+        if isinstance(written, WrittenBatch):
+            size_bytes += (len(written.keys) + len(written.identity)) * ITEM_BYTES
+            size_bytes += len(written.long_runs) * _RUN_BYTES
+            # The decoded times are as large as the values.
+            size_bytes += len(written.values)
+    return size_bytes
 
 
 def run_of(columns: command_pb2.SeriesColumns) -> WrittenRun:

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from appliance import features, limits
+from appliance.api import watch_messages
 from appliance.api.columns import MESSAGE_BYTES_TARGET
 from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.node.reads.watches import AppliedEffects
@@ -16,6 +17,7 @@ from appliance.tsdb.encoding.batch_codec import encode_series, encode_times
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1.reading_pb2 import Readings, WatchResponse
 from tests.api.write.writing import WritingNode, random_readings, request_of, rows_of
+from tests.traced_memory import traced_memory
 
 ALL = WantedSeries(lambda *_: True, True, "all")
 
@@ -120,3 +122,16 @@ def test_a_large_entry_is_divided_and_only_its_end_has_the_index(elements):
     assert (set(others), last) == ({0}, entry.index)
     assert rows_of(readings_in(told)) == rows_of(elements)
     assert max(map(len, told)) <= MESSAGE_BYTES_TARGET
+
+
+@pytest.mark.slow
+def test_the_names_of_new_series_count_toward_the_caches(monkeypatch):
+    bytes_max = 200 * limits.KIB
+    monkeypatch.setattr(watch_messages, "FILTERED_BYTES_MAX", bytes_max)
+    monkeypatch.setattr(watch_messages, "DECODED_BYTES_MAX", 0)
+    node, messages = WritingNode(), WatchMessages()
+    indexes = [applied(node, *singles(500, f"m{number}")).index for number in range(20)]
+    with traced_memory() as memory:
+        for index in indexes:
+            messages.of(AppliedEffects(index, node.effects(index)), ALL)
+    assert memory.held_bytes < bytes_max

@@ -20,6 +20,7 @@ from appliance.node.core import NodeCore
 from appliance.node.workers import ThreadWorkers
 from appliance.state import Applied, EntryEffects, effects
 from appliance.state.entry import command_of
+from appliance.state.written import decoding_overhead_bytes
 from appliance.storage.store import StoreReader
 from appliance.util.bounded_cache import BoundedCache
 
@@ -219,10 +220,12 @@ class Watches:
             state = self._core.state
             return effects(command, state.outcome(index, reader), partial(state.find_keys, reader=reader))
 
-    def _keep(self, index: int, found: EntryEffects, size: int) -> None:
+    def _keep(self, index: int, found: EntryEffects, command_bytes: int) -> None:
         """Cache an entry's decoded effects, because every watcher wants them next. The cache evicts the oldest."""
         if self._decoded.get(index) is None:
-            self._decoded.put(index, found, size + _EFFECTS_OVERHEAD)
+            size_bytes = command_bytes + decoding_overhead_bytes(found.readings) + _EFFECTS_OVERHEAD
+            # An entry that is larger than the cache stays in it alone. Otherwise each watcher would decode it.
+            self._decoded.put(index, found, min(size_bytes, WATCH_QUEUE_BYTES_MAX))
 
     def _on_applied(self, applied: Applied) -> None:
         if self.count and applied.command is not None:

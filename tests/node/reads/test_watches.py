@@ -17,9 +17,12 @@ from appliance.node.reads import watches
 from appliance.node.reads.barriers import BarrierDone
 from appliance.node.reads.watches import AppliedEffects
 from appliance.node.upkeep import log_sizes
+from appliance.state.operations import write_readings
 from raftberry.internal.v1 import command_pb2
 from tests.memory_node import MemoryNode, memory_node
 from tests.node.harness import put
+from tests.state.fakes import columns
+from tests.traced_memory import traced_memory
 
 WATCHERS = 1_000
 SLOW = 200
@@ -204,3 +207,35 @@ async def test_a_lagging_node_asks_the_cluster_before_it_refuses_an_index(
     asked[0](None)
     await asyncio.sleep(0)
     assert await write(node, 1) == [last + 3] == await watching
+
+
+def one_reading_of_each(count: int, time: int) -> command_pb2.Operation:
+    return write_readings([columns([time], [1.0], f"sensor{number}") for number in range(count)])
+
+
+@pytest.mark.slow
+async def test_the_decoded_entries_of_a_gateway_stay_within_the_cache(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Decoded, an entry with one reading of each series is several times as large as its command."""
+    monkeypatch.setattr(watches, "WATCH_QUEUE_BYTES_MAX", BOUND_BYTES)
+    async with memory_node() as node:
+        after = node.state.position.index
+        for time in range(ENTRIES):
+            await node.commit(node.state.with_refs(one_reading_of_each(500, time)))
+        watch = node.watches.watch(after)
+        with traced_memory() as memory:
+            await take(watch, ENTRIES)
+        assert memory.held_bytes < BOUND_BYTES
+
+
+async def test_an_entry_that_is_larger_than_the_cache_is_decoded_once_for_all_watchers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(watches, "WATCH_QUEUE_BYTES_MAX", 10 * KIB)
+    async with memory_node() as node:
+        after = node.state.position.index
+        await node.commit(node.state.with_refs(one_reading_of_each(200, 1)))
+        first, second = [await anext(node.watches.watch(after)) for _ in range(2)]
+        assert first.effects.readings
+        assert first.effects is second.effects
