@@ -209,7 +209,7 @@ class SeriesCapture:
             self._segment = segment
 
     def _shared_readings(self) -> Iterator[Readings]:
-        """Yield the new segment's readings in order, in parts, so that few chunks are decoded at a time.
+        """Yield the new segment's readings in order, in parts, so that few are decoded and copied at a time.
 
         Their `refs` hold rows, which sort as the refs do.
         """
@@ -217,14 +217,15 @@ class SeriesCapture:
         is_shared = np.zeros(self._stats.count, np.bool_)
         is_shared[self._changed] = True
         is_shared[self._own_tails] = False
-        counts = self._head.chunked_counts(self._stats.count) * is_shared
-        is_kept = (is_shared & (counts == 0))[found.rows] & ~self._dropped_in_head(found)
+        chunked_counts = self._head.chunked_counts(self._stats.count) * is_shared
+        counts = chunked_counts + np.bincount(found.rows, minlength=self._stats.count) * is_shared
+        is_kept = (is_shared & (chunked_counts == 0))[found.rows] & ~self._dropped_in_head(found)
         singles = Readings(found.rows, found.times, found.bits)
-        singles = singles if is_kept.all() else singles.select(is_kept)
         begins = changes(counts.cumsum() // self._sizes.batch_readings_max).tolist()
         for begin, end in pairwise([*begins, len(counts)]):
-            parts = [singles.part(*singles.refs.searchsorted((begin, end)).tolist())]
-            for row in (begin + np.flatnonzero(counts[begin:end])).tolist():
+            start, stop = found.rows.searchsorted((begin, end)).tolist()
+            parts = [singles.part(start, stop).select(is_kept[start:stop])]
+            for row in (begin + np.flatnonzero(chunked_counts[begin:end])).tolist():
                 parts += self._decoded(Series(self._stats, row))
             if len((readings := join_readings(parts)).refs):
                 yield sort_readings(readings)

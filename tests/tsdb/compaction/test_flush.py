@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from functools import partial
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from appliance import features
-from appliance.state import Applied, EntryOutcome, effects
+from appliance.state import Applied, EntryOutcome, StateOptions, effects
 from appliance.state.operations import decode_columns, delete_series, write_readings
 from appliance.state.retention.policies import drop_readings
+from appliance.tsdb.compaction import flush
 from appliance.tsdb.format.segments import read_segments
+from appliance.tsdb.options import SegmentSizes
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.table import ROWS_PACKED_MIN
@@ -25,7 +28,7 @@ OLD_LEVELS = (features.FIRST, *RELEASED_LEVELS)
 
 @pytest.fixture(autouse=True)
 def small_groups(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make groups small, so that series change while they are captured and are copied out of turn."""
+    """Make groups small, so that series change while they are captured and are copied before the others."""
     monkeypatch.setattr(stats, "GROUP_BITS", 1)
     monkeypatch.setattr(stats.FrozenStats.copy_some, "__defaults__", (1,))
 
@@ -160,3 +163,20 @@ def test_a_checkpoint_follows_the_delete_of_many_series_with_readings_in_memory(
     cluster.reopen()
     chunks = cluster.query(QuerySpec("*", "*"))
     assert [(chunk.sensor, chunk.times.tolist()) for chunk in chunks] == [("kept", list(range(deletes)))]
+
+
+@pytest.mark.slow
+def test_a_checkpoint_encodes_the_readings_of_many_series_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """To encode readings takes several times their size, so a full head must not be encoded at once."""
+    series_count, turns, batch_readings_max = 100, 20, 300
+    node = Cluster(StateOptions(segments=SegmentSizes(batch_readings_max=batch_readings_max)))
+    for turn in range(turns):
+        node.commit(write_readings([columns([turn], [1.0], f"s{number}") for number in range(series_count)]))
+    expected = content(node)
+    cut_row_groups = Mock(wraps=flush.cut_row_groups)
+    monkeypatch.setattr(flush, "cut_row_groups", cut_row_groups)
+    node.reopen()
+    counts = [len(call.args[0].times) for call in cut_row_groups.call_args_list]
+    assert sum(counts) == series_count * turns
+    assert max(counts) <= batch_readings_max + turns
+    assert content(node) == expected
