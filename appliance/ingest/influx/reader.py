@@ -195,9 +195,10 @@ class LineReader:
 
         After a stray quote, a line may end elsewhere than the slice has it. The next lines are then odd too.
         """
-        starts = (lines.line_starts() + self.cursor).tolist()
+        # Memoryviews, because lists would take 40 times the size of a slice of short lines.
+        starts = (lines.line_starts() + self.cursor).data
         numbers: list[int] = []
-        for number in lines.is_odd.nonzero()[0].tolist():
+        for number in lines.is_odd.nonzero()[0].data:
             if starts[number] < self.cursor:
                 continue
             self.cursor = starts[number]

@@ -11,6 +11,7 @@ from appliance.ingest.influx import handler
 from appliance.ingest.left_out import LeftOut
 from tests.ingest.line_port import LinePort
 from tests.memory_node import NOW_NS, until
+from tests.traced_memory import traced_memory
 
 
 @pytest.mark.parametrize("body", ["", "\n", "# nothing"])
@@ -124,3 +125,14 @@ async def test_a_large_body_returns_the_free_heap_to_the_system(port):
         assert not give_back.called
         await port.write(b"#" * 6_000_000)
         await until(lambda: give_back.called)
+
+
+@pytest.mark.slow
+async def test_short_bad_lines_take_no_more_memory_than_comments(port):
+    async def peak_bytes(line, status):
+        with traced_memory() as memory:
+            assert (await port.write(line * 8_000)).status_code == status
+        return memory.peak_bytes
+
+    await port.write("x\na x=1")
+    assert await peak_bytes(b"x\n", 400) < 1.2 * await peak_bytes(b"#\n", 204)
