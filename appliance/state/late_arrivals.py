@@ -33,10 +33,14 @@ _ARRIVAL: Final = np.dtype(
         ("newest", np.int64),  # The time of the newest reading then.
         ("seen", np.int64),  # The last arrival that was a sign of life.
         ("due", np.int64),  # Until then, arrivals are not looked at.
-        ("waits", np.float64, 1 + RECURRENCES),  # For batches: the latest, then the longest of the week.
-        ("wait_ends", np.int64, 1 + RECURRENCES),
     ]
 )
+
+_WAITS: Final = np.dtype([("lengths", np.float64, 1 + RECURRENCES), ("ends", np.int64, 1 + RECURRENCES)])
+"""The waits for a sender's batches: the latest, then the longest of the week.
+
+They have an array of their own, whose pages an import of old readings leaves untouched.
+"""
 
 
 class LateWrite(NamedTuple):
@@ -52,6 +56,7 @@ class LateArrivals:
         self._series = series
         self._keys = series.stats.keys
         self._by_row = np.zeros(0, _ARRIVAL)
+        self._waits = np.zeros(0, _WAITS)
         self._due = self._by_row["due"]
         self._since_ns = TIME_MAX
         """When the first write came. What arrived before a restart or a snapshot is not known."""
@@ -72,7 +77,7 @@ class LateArrivals:
         logged_ns: what was known before a restart or a snapshot. It holds until this node has observed enough.
         """
         self._fit_table()
-        waits, ends = self._by_row["waits"][row], self._by_row["wait_ends"][row]
+        waits, ends = self._waits["lengths"][row], self._waits["ends"][row]
         interval_ns = sorted(np.where(ends + LEARNED_NS > seen_ns, waits, 0).tolist())[-RECURRENCES]
         # A sender that goes on after its backlog had an outage, and no habit.
         if seen_ns - ends.item(0) <= waits.item(0) / TIMER_INTERVALS:
@@ -159,10 +164,10 @@ class LateArrivals:
 
     def _add_waits(self, rows: Rows, latest: Floats, now_ns: int) -> None:
         """Give each series its latest wait, in place of the shortest or of one that is too old."""
-        ends = self._by_row["wait_ends"][rows]
-        waits = np.where(now_ns - ends < LEARNED_NS, self._by_row["waits"][rows], 0)
+        ends = self._waits["ends"][rows]
+        waits = np.where(now_ns - ends < LEARNED_NS, self._waits["lengths"][rows], 0)
         shortest = np.lexsort((ends, waits))[:, 0]
-        for column, new in ((self._by_row["waits"], latest), (self._by_row["wait_ends"], now_ns)):
+        for column, new in ((self._waits["lengths"], latest), (self._waits["ends"], now_ns)):
             column[rows, shortest] = column[rows, 0]
             column[rows, 0] = new
 
@@ -177,11 +182,14 @@ class LateArrivals:
         stats = self._series.stats
         if self._keys is stats.keys and len(self._by_row) >= stats.count:
             return
-        refs = stats.array[REF, : stats.count]
-        known = self._by_row[self._by_row["at"] != 0]
-        known = known[np.isin(known["ref"], refs)]
+        arrivals, waits = self._by_row, self._waits
+        new_rows, exists = stats.rows_of(arrivals["ref"])
+        has_arrived = exists & (arrivals["at"] != 0)
+        has_waited = has_arrived & (waits["ends"][:, 0] != 0)
         self._keys = stats.keys
         # Pages of zeros take no memory until a late series writes to them.
         self._by_row = np.zeros(stats.array.shape[1], _ARRIVAL)
-        self._by_row[refs.searchsorted(known["ref"])] = known
+        self._by_row[new_rows[has_arrived]] = arrivals[has_arrived]
+        self._waits = np.zeros(stats.array.shape[1], _WAITS)
+        self._waits[new_rows[has_waited]] = waits[has_waited]
         self._due = self._by_row["due"]

@@ -7,8 +7,10 @@ import pytest
 
 from appliance.model import IMPORT_PRODUCER_PREFIX
 from appliance.state.late_arrivals import LateArrivals
+from appliance.state.operations import delete_series, write_readings
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
-from tests.state.fakes import Cluster, write
+from appliance.tsdb.series.table import ROWS_PACKED_MIN
+from tests.state.fakes import Cluster, columns, write
 
 STEPS_NS = (0, SECOND_NS // 100, SECOND_NS, 40 * SECOND_NS, 180 * SECOND_NS, HOUR_NS, 3 * DAY_NS, -HOUR_NS)
 
@@ -52,3 +54,27 @@ def test_a_leader_whose_clock_is_at_the_end_of_time_stores_late_readings(count, 
         node.unix_ns = TIME_MAX - seconds * SECOND_NS
         node.commit(write([day * DAY_NS + one for one in range(count)], [1.0] * count))
     assert len(node.readings()) == len(left_s) * count
+
+
+def test_arrivals_stay_with_their_series_when_the_table_grows_and_is_packed():
+    node = Cluster()
+    others = [columns([1], [1.0], f"gone{number}") for number in range(ROWS_PACKED_MIN)]
+    node.commit(write_readings(others[:3]))
+    for _ in range(5):
+        times = list(range(node.unix_ns, node.unix_ns + HOUR_NS, 60 * SECOND_NS))
+        node.commit(write(times, [1.0] * len(times), "logger"), elapsed_ns=HOUR_NS)
+
+    def known():
+        row, late = node.state.find_series("logger", "m").row, node.state.late_arrivals
+        return row, late.seen_ns(row), late.upload_interval_ns(row, node.unix_ns, 0)
+
+    row, seen_ns, interval_ns = known()
+    assert (row, seen_ns) == (3, node.unix_ns)
+    assert interval_ns == pytest.approx(HOUR_NS, rel=0.05)
+    node.commit(write_readings(others))
+    assert known() == (row, seen_ns, interval_ns)
+    node.commit(delete_series("gone*", "*"))
+    node.state.free_deleted_series()
+    node.checkpoint()
+    node.state.free_deleted_series()
+    assert known() == (0, seen_ns, interval_ns)
