@@ -238,12 +238,14 @@ class StoredInput:
             with self._workspace.budget.reservation() as memory:
                 memory.add(size_bytes(count) + count * WORK_BYTES)
                 readings = {name: self._readings(name, pieces.pop(name), rows) for name in fields}
-                if len(points := rows.joined(readings, wanted, names, memory.add)):
+                points = rows.joined(readings, wanted, names, memory.add)
+                del readings
+                if len(points):
                     # The join is done, and the caller reserves for its own work.
                     memory.add(-count * WORK_BYTES)
                     yield points
                 # Otherwise they would stay beside the next batch, without a reservation.
-                del readings, points
+                del points
 
     def _new_meters(self, fields: _Fields) -> dict[tuple[Name, int], list[int]]:
         """Return the times of the new meters of the levelled fields, by field and index of the series."""
