@@ -366,8 +366,13 @@ def shrinkable_log_bytes(file_bytes: int) -> int:
     return (file_bytes - SPARE_BYTES_MAX) // 2
 
 
+def copied_log_bytes_max(file_bytes: int) -> int:
+    """Return the most log that is copied to shrink a file of this size."""
+    return min(shrinkable_log_bytes(file_bytes), SHRINK_BYTES_MAX)
+
+
 def _is_worth_shrinking(environment: lmdb.Environment) -> bool:
-    bytes_max = min(shrinkable_log_bytes(allocated_bytes(environment)), SHRINK_BYTES_MAX)
+    bytes_max = copied_log_bytes_max(allocated_bytes(environment))
     return bytes_max > 0 and _retained_bytes(environment) <= bytes_max
 
 

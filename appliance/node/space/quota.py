@@ -16,7 +16,7 @@ from appliance.node.options import DROP_OLDEST, WRITE_LIMIT_PERCENT, NodeOptions
 from appliance.node.space.disk import DiskSpace
 from appliance.node.space.kept_size import KeptSize
 from appliance.state.broker.table import grows
-from appliance.storage.lmdb_journal import SHRINK_BYTES_MAX, SPARE_BYTES_MAX, shrinkable_log_bytes
+from appliance.storage.lmdb_journal import SPARE_BYTES_MAX, copied_log_bytes_max, shrinkable_log_bytes
 from appliance.storage.lmdb_journal_copy import FREE_BYTES_MIN
 from raftberry.internal.v1 import command_pb2
 
@@ -386,9 +386,7 @@ class Space:
         """Return whether the journal would shrink after a trim that must leave `tail_file_bytes` of its file in use."""
         copy_bytes = max(tail_file_bytes, JOURNAL_AMPLIFICATION_MAX * SHRINKING_LOG_BYTES)
         room_bytes = (self.disk.free_bytes or 0) - store_growth_bytes - FREE_BYTES_MIN
-        return copy_bytes <= min(
-            room_bytes, shrinkable_log_bytes(self.observed_journal_bytes), SHRINK_BYTES_MAX
-        )
+        return copy_bytes <= min(room_bytes, copied_log_bytes_max(self.observed_journal_bytes))
 
     @property
     def must_shrink_journal(self) -> bool:
