@@ -39,7 +39,7 @@ def test_every_reading_arrives_though_each_part_dies_once(cluster: Cluster) -> N
         assert len(stored) >= writer.acknowledged
 
 
-def test_a_lasting_run_repeats_what_a_single_run_left_unsettled(node: Node) -> None:
+def test_a_lasting_run_repeats_what_a_single_run_left_unconfirmed(node: Node) -> None:
     write(node, "hall", "temperature", [21.5])
     with ExitStack() as ends:
         receiver = LineReceiver()

@@ -30,15 +30,15 @@ class Position(msgspec.Struct, frozen=True):
     """A place in the log of one cluster.
 
     All entries up to `after_index` were sent, unless `sensor` is set. Then stored readings are still being sent, and
-    `sensor` is the last finished sensor. `start_ns` is the earliest time to send, if the user named one. `settled`
-    is set by a run that ended before its last readings were durable: it is the position before those.
+    `sensor` is the last finished sensor. `start_ns` is the earliest time to send, if the user named one.
+    `last_durable` is set by a run that ended before its last readings were durable: it is the position before those.
     """
 
     cluster_id: str
     after_index: int
     sensor: str | None = None
     start_ns: int | None = None
-    settled: Position | None = None
+    last_durable: Position | None = msgspec.field(default=None, name="settled")
 
 
 class SentTimes:

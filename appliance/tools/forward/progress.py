@@ -36,7 +36,7 @@ class Progress:
     """The progress of one run, from the position `start` on."""
 
     def __init__(self, start: Position, times: SentTimes, now_s: float) -> None:
-        self.durable = replace(start, settled=None)
+        self.durable = replace(start, last_durable=None)
         self.durable_times = times
         self.taken_times = times.copy()
         self.durable_count = 0
@@ -45,7 +45,7 @@ class Progress:
         self._checkpoints: deque[_Checkpoint] = deque()
         self._since_checkpoint: dict[SeriesName, int] = {}
         self._began_s = now_s
-        self._before_start = start.settled
+        self._before_start = start.last_durable
         """The durable position of the run before, which ended without waiting."""
 
     @property
@@ -98,5 +98,5 @@ class Progress:
         fallback.
         """
         if not self._checkpoints:
-            return replace(self.durable, settled=self._before_start)
-        return replace(self._checkpoints[-1].position, settled=self.durable)
+            return replace(self.durable, last_durable=self._before_start)
+        return replace(self._checkpoints[-1].position, last_durable=self.durable)

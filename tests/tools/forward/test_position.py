@@ -1,12 +1,13 @@
-"""The times that are remembered of the readings that were sent."""
+"""What `forward` stores: its position in the log, and the times of the readings that were sent."""
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from appliance import limits
 from appliance.times.nanoseconds import HOUR_NS
-from appliance.tools.forward.position import SentTimes
+from appliance.tools.forward.position import Position, SentTimes
 
 
 def test_the_last_hour_of_each_series_is_remembered():
@@ -34,3 +35,13 @@ def test_many_series_are_divided_over_keys():
     for content in reversed(parts):
         again.decode(content)
     assert all(again.last_hour_ns(f"s{number}", "m") == number * HOUR_NS for number in range(30_000))
+
+
+def test_a_position_keeps_its_stored_form():
+    stored = (
+        b'{"cluster_id":"c","after_index":9,"sensor":null,"start_ns":null,"settled":'
+        b'{"cluster_id":"c","after_index":7,"sensor":"hall","start_ns":5,"settled":null}}'
+    )
+    position = Position("c", 9, last_durable=Position("c", 7, "hall", 5))
+    assert msgspec.json.encode(position) == stored
+    assert msgspec.json.decode(stored, type=Position) == position
