@@ -203,7 +203,8 @@ def measure_elections(programs: Sequence[Program], folder: Path, seconds: float)
     for board in (PI_4, PI_3):
         # --endpoint splits at spaces, so the path of a node's socket must have none.
         counts = [
-            count_elections(one, board, Path(tempfile.mkdtemp(dir=folder)), seconds) for one in programs
+            count_elections(program, board, Path(tempfile.mkdtemp(dir=folder)), seconds)
+            for program in programs
         ]
         yield f"Elections in {seconds:g} s as a {board.name} (goal: 0)", counts
 
@@ -234,7 +235,7 @@ def main() -> None:
         print(f"\n| | {' | '.join(program.name for program in programs)} |\n|---|{'--:|' * len(programs)}")
         for part in options.only:
             for title, figures in parts[part]:
-                print(f"| {title} | {' | '.join(f'{one:.3g}' for one in figures)} |", flush=True)
+                print(f"| {title} | {' | '.join(f'{figure:.3g}' for figure in figures)} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -193,7 +193,7 @@ def measure_house(programs: Sequence[Program], folder: Path, rounds: int, table:
                 found = defaultdict(list)
                 for _, (name, node) in in_turns(list(nodes.items()), rounds):
                     found[name].append(cpu_ms(node.pid, partial(ask, node)))
-                medians = {name: statistics.median(some) for name, some in found.items()}
+                medians = {name: statistics.median(runs_ms) for name, runs_ms in found.items()}
                 table[f"a {span} of a house's series, {kind}, ms"] = medians
     shutil.rmtree(folder)
 
@@ -242,8 +242,8 @@ def measure_victoriametrics(folder: Path, options: argparse.Namespace, table: Ta
     system = VictoriaMetrics(folder, ["-search.maxSamplesPerSeries=0", "-search.maxQueryDuration=15m"])
     try:
         system.start()
-        for some in batched(batches(start, end), 100):
-            lines = b"\n".join(starmap(_json_line, some))
+        for request_batches in batched(batches(start, end), 100):
+            lines = b"\n".join(starmap(_json_line, request_batches))
             urlopen(f"http://{system.address}/api/v1/import", lines, TIMEOUT_S).close()
         system.flush()
         query = f'aggr_over_time(("avg_over_time", "max_over_time"), {METRIC}[{width_s}s])'

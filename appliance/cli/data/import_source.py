@@ -92,7 +92,7 @@ def read_source(
         if isinstance(source, Database):
             return _read_influxdb(source, collected, options, policy)
         summary = _read_file(source.named, source.path, collected, options, policy)
-        bad = next((one for one in summary.bad if one.count), None)
+        bad = next((cells for cells in summary.bad if cells.count), None)
         if bad and collected.understood_count == count:
             raise NoTable(f"none of its rows can be read: {bad.listed[0]}", *bad.remedies)
     except FileRefused as error:
@@ -231,7 +231,7 @@ def _read_workbook(
         rows,
         tuple(describe_workbook(name, report)),
         plans,
-        tuple(bad for one in report.tables.values() for bad in (one.bad, *one.bad_channel_times)),
+        tuple(bad for table in report.tables.values() for bad in (table.bad, *table.bad_channel_times)),
     )
 
 

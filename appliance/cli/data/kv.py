@@ -188,7 +188,7 @@ def list_keys(connection: Connection, prefix: str, limit: int, consistency: str,
     request = key_value_pb2.ListRequest(prefix=prefix, limit=limit, consistency=CONSISTENCIES[consistency])
     with _suggesting_prefix(prefix):
         responses = connection.collect(LIST, request)
-    emit((_row(one) for response in responses for one in response.key_values), COLUMNS, output)
+    emit((_row(pair) for response in responses for pair in response.key_values), COLUMNS, output)
 
 
 @kv.command("watch")

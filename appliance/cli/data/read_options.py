@@ -28,7 +28,7 @@ def no_series(connection: Connection, sensor: str, metric: str, *, with_text: bo
         sensor=sensor, metric=metric, include_text=True, consistency=reading_pb2.CONSISTENCY_LOCAL
     )
     if with_text or not any(
-        one.text for part in connection.stream(LIST_SERIES, request) for one in part.series
+        series.text for part in connection.stream(LIST_SERIES, request) for series in part.series
     ):
         return NotFound(message + two_words_advice(connection, sensor, metric))
     return NotFound(f"{message}, except series of text: --text shows them")

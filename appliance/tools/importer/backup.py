@@ -36,9 +36,11 @@ def read_backup(path: Path, collected: Collected) -> tuple[int, list[Correction]
     try:
         with _unpacked(path) as (reader, spool):
             state = StateMachine.restore(reader)
-            waiting = (each for each in spool if each.number > state.broker.cursors.of(each.writer))
+            waiting = (record for record in spool if record.number > state.broker.cursors.of(record.writer))
             corrections = [
-                one for series in state.corrections.present.by_names.values() for one in series.corrections
+                correction
+                for series in state.corrections.present.by_names.values()
+                for correction in series.corrections
             ]
             return _collect(state, reader, collected) + _collect_spooled(waiting, collected), corrections
     except (CorruptData, WrittenByNewer) as error:

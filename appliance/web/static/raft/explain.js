@@ -251,7 +251,7 @@ const CAMPAIGN_KINDS = ["started_pre_vote", "became_candidate", "became_leader"]
 function isLateVote({ kind, peer, at_ms }) {
   if (kind !== "granted_pre_vote" && kind !== "granted_vote") return false;
   const latest = live.events.findLast(
-    (each) => each.node === peer && each.at_ms <= at_ms + CLOCK_MARGIN_MS && CAMPAIGN_KINDS.includes(each.kind),
+    (event) => event.node === peer && event.at_ms <= at_ms + CLOCK_MARGIN_MS && CAMPAIGN_KINDS.includes(event.kind),
   );
   return latest?.kind === "became_leader" && latest.at_ms < at_ms - CLOCK_MARGIN_MS;
 }
