@@ -102,7 +102,10 @@ Written = WrittenRun | WrittenBatch
 
 
 def decoding_overhead_bytes(readings: Sequence[Written]) -> int:
-    """Estimate by how much an entry's readings are larger than its command. With one for each series, five times."""
+    """Estimate by how much an entry's decoded readings are larger than its command.
+
+    An entry with one reading of each series takes five times the size of its command.
+    """
     size_bytes = len(readings) * _RUN_BYTES
     texts: Sequence[bytes] = ()
     for written in readings:

@@ -35,6 +35,14 @@ class BoundedCache(Generic[Key, Value]):
             _, (_, dropped_bytes) = self._kept.popitem(last=False)
             self.size_bytes -= dropped_bytes
 
+    def put_even_if_oversized(self, key: Key, value: Value, size_bytes: int) -> None:
+        """Insert a value that many readers want next, and that each would otherwise make for itself.
+
+        It counts as at most three quarters of the limit. So the cache holds only one such value, and the next small
+        ones do not evict it.
+        """
+        self.put(key, value, min(size_bytes, self._bytes_max * 3 // 4))
+
     def clear(self) -> None:
         self._kept.clear()
         self.size_bytes = 0

@@ -22,3 +22,12 @@ def test_a_replaced_value_counts_no_more():
     cache.put("key", 1, 8)
     cache.put("key", 2, 3)
     assert (cache.get("key"), cache.size_bytes) == (2, 3)
+
+
+def test_one_oversized_value_stays_beside_small_ones():
+    cache = BoundedCache(12)
+    cache.put_even_if_oversized("first", 1, 100)
+    cache.put_even_if_oversized("small", 2, 3)
+    assert (cache.get("first"), cache.get("small")) == (1, 2)
+    cache.put_even_if_oversized("second", 3, 100)
+    assert (cache.get("first"), cache.get("second")) == (None, 3)

@@ -48,10 +48,21 @@ class AppliedEffects(Struct, frozen=True):
     effects: EntryEffects
 
 
-class _WorkDone(Struct):
-    """The bytes that were decoded for one watcher since it last yielded to the event loop."""
+class _Decoded(Struct, frozen=True):
+    effects: EntryEffects
+    size_bytes: int
 
-    size_bytes: int = 0
+
+class _WorkDone(Struct):
+    """What one watcher has read since it last yielded to the event loop."""
+
+    decoded_bytes: int = 0
+    cached_bytes: int = 0
+
+    def must_yield(self) -> bool:
+        # A watcher that ran far ahead of the others would evict the entries that they have yet to read.
+        is_far_ahead = self.cached_bytes >= WATCH_QUEUE_BYTES_MAX // 4
+        return is_far_ahead or self.decoded_bytes >= HOT_BYTES_PER_ITERATION
 
 
 class Watches:
@@ -66,7 +77,7 @@ class Watches:
         self._pausing: deque[asyncio.Future[None]] = deque()
         """The watchers that have yielded. One of them continues in each event-loop iteration."""
 
-        self._decoded: BoundedCache[int, EntryEffects] = BoundedCache(WATCH_QUEUE_BYTES_MAX)
+        self._decoded: BoundedCache[int, _Decoded] = BoundedCache(WATCH_QUEUE_BYTES_MAX)
         self.count = 0
         core.applied_listeners.append(self._on_applied)
         core.interruption_listeners.append(self._wake_all)
@@ -91,12 +102,12 @@ class Watches:
             await self._check_reached(position)
             ahead: deque[Entry] = deque()
             # All clients may resume at once, so each begins by yielding.
-            work_done = _WorkDone(HOT_BYTES_PER_ITERATION)
+            work_done = _WorkDone(decoded_bytes=HOT_BYTES_PER_ITERATION)
             while True:
                 if await self._wait_for(position + 1):
-                    work_done.size_bytes = 0
-                if work_done.size_bytes >= HOT_BYTES_PER_ITERATION:
-                    work_done.size_bytes = 0
+                    work_done = _WorkDone()
+                if work_done.must_yield():
+                    work_done = _WorkDone()
                     await self._yield_round_robin()
                 if not ahead:
                     ahead.extend(await self._entries(position + 1))
@@ -202,17 +213,16 @@ class Watches:
         # Outcomes are trimmed with the log. Without its outcome, a refused write would look like one that
         # took effect.
         self._check_kept(index)
-        work_done.size_bytes += _EFFECTS_OVERHEAD
-        kept = self._decoded.get(index)
-        if kept is not None:
-            return kept
-        command = command_of(index, encoded)
-        if not command:
-            return EntryEffects()
-        work_done.size_bytes += len(command)
-        found = self._decode(index, command)
-        self._keep(index, found, len(command))
-        return found
+        work_done.decoded_bytes += _EFFECTS_OVERHEAD
+        decoded = self._decoded.get(index)
+        if decoded is None:
+            command = command_of(index, encoded)
+            if not command:
+                return EntryEffects()
+            work_done.decoded_bytes += len(command)
+            decoded = self._keep(index, self._decode(index, command), len(command))
+        work_done.cached_bytes += decoded.size_bytes
+        return decoded.effects
 
     def _decode(self, index: int, command: bytes) -> EntryEffects:
         reader: StoreReader
@@ -220,12 +230,11 @@ class Watches:
             state = self._core.state
             return effects(command, state.outcome(index, reader), partial(state.find_keys, reader=reader))
 
-    def _keep(self, index: int, found: EntryEffects, command_bytes: int) -> None:
+    def _keep(self, index: int, found: EntryEffects, command_bytes: int) -> _Decoded:
         """Cache an entry's decoded effects, because every watcher wants them next. The cache evicts the oldest."""
-        if self._decoded.get(index) is None:
-            size_bytes = command_bytes + decoding_overhead_bytes(found.readings) + _EFFECTS_OVERHEAD
-            # An entry that is larger than the cache stays in it alone. Otherwise each watcher would decode it.
-            self._decoded.put(index, found, min(size_bytes, WATCH_QUEUE_BYTES_MAX))
+        decoded = _Decoded(found, command_bytes + decoding_overhead_bytes(found.readings) + _EFFECTS_OVERHEAD)
+        self._decoded.put_even_if_oversized(index, decoded, decoded.size_bytes)
+        return decoded
 
     def _on_applied(self, applied: Applied) -> None:
         if self.count and applied.command is not None:

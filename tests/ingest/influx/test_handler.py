@@ -1,6 +1,5 @@
 """The write routes where a scenario cannot follow them: failures of the node, the devices' port, and the log."""
 
-import tracemalloc
 from codecs import BOM_UTF8
 from unittest.mock import Mock, patch
 
@@ -110,12 +109,9 @@ async def test_every_database_that_a_client_asks_for_exists_on_a_port_without_qu
 @pytest.mark.parametrize("lines", [b'a x=1,t="%b"', b"a x=1\n%b x=1", BOM_UTF8 + b"a x=1\n#%b"])
 async def test_a_large_body_is_in_memory_once(port, lines):
     body = lines % (b"m" * 4_000_000)
-    tracemalloc.start()
-    try:
+    with traced_memory() as memory:
         await port.write(body)
-        assert tracemalloc.get_traced_memory()[1] < 1.5 * len(body)
-    finally:
-        tracemalloc.stop()
+    assert memory.peak_bytes < 1.5 * len(body)
     assert await port.node.readings("a", "x") == {NOW_NS: 1}
 
 

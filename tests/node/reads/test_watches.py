@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-import tracemalloc
 from collections.abc import AsyncIterator
+from unittest.mock import Mock
 
 import pytest
 
@@ -115,11 +115,9 @@ async def test_a_watcher_whose_client_takes_nothing_holds_a_few_kib(
     await node.checkpoint()
     let_entries_leave_memory(node)
     stalled = [node.watches.watch(first - 1) for _ in range(STALLED)]
-    tracemalloc.start()
-    assert await asyncio.gather(*(take(watch, 1) for watch in stalled)) == [[first]] * STALLED
-    held_bytes, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-    assert held_bytes < STALLED * 10 * KIB
+    with traced_memory() as memory:
+        assert await asyncio.gather(*(take(watch, 1) for watch in stalled)) == [[first]] * STALLED
+    assert memory.held_bytes < STALLED * 10 * KIB
     assert await take(stalled[0], 100) == list(range(first + 1, first + 101))
 
 
@@ -229,13 +227,32 @@ async def test_the_decoded_entries_of_a_gateway_stay_within_the_cache(
         assert memory.held_bytes < BOUND_BYTES
 
 
-async def test_an_entry_that_is_larger_than_the_cache_is_decoded_once_for_all_watchers(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize(
+    "series_counts",
+    [pytest.param([2_000, 1], id="above the cache"), pytest.param([900, 900], id="together above it")],
+)
+async def test_large_entries_are_decoded_once_for_watchers_that_resume_together(
+    monkeypatch: pytest.MonkeyPatch, series_counts: list[int]
 ) -> None:
-    monkeypatch.setattr(watches, "WATCH_QUEUE_BYTES_MAX", 10 * KIB)
+    monkeypatch.setattr(watches, "WATCH_QUEUE_BYTES_MAX", BOUND_BYTES)
     async with memory_node() as node:
         after = node.state.position.index
-        await node.commit(node.state.with_refs(one_reading_of_each(200, 1)))
-        first, second = [await anext(node.watches.watch(after)) for _ in range(2)]
-        assert first.effects.readings
-        assert first.effects is second.effects
+        for time, count in enumerate(series_counts):
+            await node.commit(node.state.with_refs(one_reading_of_each(count, time)))
+        decode = Mock(wraps=watches.effects)
+        monkeypatch.setattr(watches, "effects", decode)
+        await asyncio.gather(*(take(node.watches.watch(after), 2) for _ in range(20)))
+        assert decode.call_count == 2
+
+
+async def test_a_small_write_does_not_evict_a_large_entry_that_a_watcher_has_yet_to_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(watches, "WATCH_QUEUE_BYTES_MAX", BOUND_BYTES)
+    async with memory_node() as node:
+        after = node.state.position.index
+        await node.commit(node.state.with_refs(one_reading_of_each(2_000, 1)))
+        fast, slow = node.watches.watch(after), node.watches.watch(after)
+        large = await anext(fast)
+        await node.commit(put())
+        assert (await anext(slow)).effects is large.effects
