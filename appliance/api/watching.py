@@ -41,7 +41,7 @@ matches."""
 
 FAN_OUT_BYTES_MAX: Final = 4 * MIB
 """The size of the cache of encoded messages. A watcher that lags further behind encodes its own."""
-_KEPT_OVERHEAD: Final = 200
+_KEPT_OVERHEAD: Final = 400
 """The estimated bytes of the Python objects of one cache entry."""
 
 Progress = Callable[[int], Message]
@@ -64,7 +64,8 @@ class FanOut:
             found = self._kept.get((key, applied.index))
             if found is None:
                 found = tuple(make(applied))
-                self._kept.put((key, applied.index), found, _KEPT_OVERHEAD + sum(map(len, found)))
+                size_bytes = _KEPT_OVERHEAD + sum(map(len, found))
+                self._kept.put_even_if_oversized((key, applied.index), found, size_bytes)
             return found
 
         return responses

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from typing import Any, cast
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -27,6 +28,7 @@ from raftberry.v1 import key_value_pb2, reading_pb2
 from tests.api.harness import Api
 from tests.memory_node import until
 from tests.node.harness import put
+from tests.traced_memory import traced_memory
 
 START = 7
 
@@ -327,3 +329,21 @@ async def test_a_watch_that_ends_leaves_no_timer(api: Api, monkeypatch: pytest.M
     call.cancel()
     await until(lambda: api.node.live_watches.count == 0)
     assert [outbox._timer.cancelled() for outbox in made] == [True]
+
+
+def test_messages_above_the_size_of_the_cache_are_encoded_once_for_all_watchers() -> None:
+    encode = Mock(return_value=[bytes(watching.FAN_OUT_BYTES_MAX), b"more"])
+    fan_out = watching.FanOut()
+    first, second = (fan_out.shared("all", encode)(AppliedEffects(1, EntryEffects())) for _ in range(2))
+    assert first is second
+    encode.assert_called_once()
+
+
+@pytest.mark.slow
+def test_small_messages_stay_within_the_size_of_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watching, "FAN_OUT_BYTES_MAX", 100_000)
+    responses = watching.FanOut().shared("all", lambda applied: [b"%50d" % applied.index])
+    with traced_memory() as memory:
+        for index in range(1_000, 3_000):
+            responses(AppliedEffects(index, EntryEffects()))
+    assert memory.held_bytes < 100_000
