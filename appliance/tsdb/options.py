@@ -30,7 +30,9 @@ class SegmentSizes(Struct, frozen=True):
     """Segments of one level that are compacted into one of the next. More means less rewriting, and slower queries."""
 
     batch_readings_max: int = 1 << 17
-    """The readings in one transaction of a compaction. It bounds the memory, and the time for which the disk is busy.
+    """The readings in one transaction of a compaction, and those that a checkpoint encodes at once.
+
+    It bounds the memory, and the time for which a compaction keeps the disk busy.
     """
 
     slice_bytes: int = 512 * KIB

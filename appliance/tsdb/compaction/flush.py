@@ -217,8 +217,9 @@ class SeriesCapture:
         is_shared = np.zeros(self._stats.count, np.bool_)
         is_shared[self._changed] = True
         is_shared[self._own_tails] = False
-        chunked_counts = self._head.chunked_counts(self._stats.count) * is_shared
-        counts = chunked_counts + np.bincount(found.rows, minlength=self._stats.count) * is_shared
+        counts, chunked_counts = self._head_counts()
+        counts *= is_shared
+        chunked_counts *= is_shared
         is_kept = (is_shared & (chunked_counts == 0))[found.rows] & ~self._dropped_in_head(found)
         singles = Readings(found.rows, found.times, found.bits)
         begins = changes(counts.cumsum() // self._sizes.batch_readings_max).tolist()
@@ -229,6 +230,12 @@ class SeriesCapture:
                 parts += self._decoded(Series(self._stats, row))
             if len((readings := join_readings(parts)).refs):
                 yield sort_readings(readings)
+
+    def _head_counts(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+        """Count each row's readings in the head: all of them, and those in chunks."""
+        chunked_counts = self._head.chunked_counts(self._stats.count)
+        single_counts = np.bincount(self._head.sorted().rows, minlength=self._stats.count)
+        return chunked_counts + single_counts, chunked_counts
 
     def _decoded(self, series: Series) -> Iterator[Readings]:
         """Yield a series' readings in the head, in the order of writing, with its row in place of its ref."""
@@ -256,8 +263,7 @@ class SeriesCapture:
         if not self._is_segmented:
             return self._changed
         array = self._stats.array
-        chunked_counts = self._head.chunked_counts(self._stats.count)
-        counts = chunked_counts + np.bincount(self._head.sorted().rows, minlength=self._stats.count)
+        counts, chunked_counts = self._head_counts()
         is_own = (counts >= self._sizes.own_tail_readings_min) | (chunked_counts > 0)
         rows = np.flatnonzero(is_own)
         rewritten_bytes = array[WAITING_BYTES, rows] + READING_BYTES * array[SEGMENT_COUNT, rows]
