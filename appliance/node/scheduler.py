@@ -52,7 +52,10 @@ class Event(IntEnum):
     """A checkpoint, a compaction, an eviction or the transfer of a snapshot has made a step."""
 
     SPACE = auto()
-    """A limit of space has changed, or whether this node refuses writes, needs a drop, or needs deleted space."""
+    """A limit of space has changed, or whether this node refuses writes, needs a drop, or needs deleted space.
+
+    It also marks the end of an eager reclaim, for which retention waits.
+    """
 
 
 class Priority(IntEnum):
