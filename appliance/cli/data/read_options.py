@@ -6,6 +6,7 @@ from typing import Final
 
 import click
 
+from appliance.cli.common import note
 from appliance.cli.series_globs import two_words_advice
 from appliance.errors import NotFound
 from appliance.rpc.methods import LIST_SERIES, QUERY
@@ -32,6 +33,11 @@ def no_series(connection: Connection, sensor: str, metric: str, *, with_text: bo
     ):
         return NotFound(message + two_words_advice(connection, sensor, metric))
     return NotFound(f"{message}, except series of text: --text shows them")
+
+
+def note_hidden_text(series_count: int) -> None:
+    if series_count:
+        note(f"--text also shows {series_count} series of text")
 
 
 def series_with_text(connection: Connection, asked: reading_pb2.QueryRequest) -> list[str]:

@@ -26,7 +26,13 @@ from appliance.cli.common import (
 )
 from appliance.cli.connecting import pass_connection
 from appliance.cli.data.descriptions import search_filter, search_option
-from appliance.cli.data.read_options import no_series, raw_option, series_with_text, text_option
+from appliance.cli.data.read_options import (
+    no_series,
+    note_hidden_text,
+    raw_option,
+    series_with_text,
+    text_option,
+)
 from appliance.cli.output import Row, emit, emit_forever, emit_one, reading_rows
 from appliance.cli.retention_warning import warn_if_dropped
 from appliance.cli.time_options import TimeType, parse_step_or_zero, zone_option
@@ -171,8 +177,8 @@ def latest(
     shown = [readings for readings in found if with_text or not readings.text_value]
     rows = [row for readings in shown for row in reading_rows(readings, with_type=with_text)]
     emit(rows, _with_type(COLUMNS, with_text), output)
-    if len(shown) < len(found) and (rows or search):
-        note(f"--text also shows {len(found) - len(shown)} series of text")
+    if rows or search:
+        note_hidden_text(len(found) - len(shown))
     if not rows and search:
         raise NotFound(f"no series with a reading matches {sensor!r} {metric!r} and has the words {search!r}")
     if not rows and not is_raw:
@@ -319,8 +325,7 @@ def query(
     if output == "table" and applies_to_text(request.aggregations) and not with_text:
         # The query has succeeded, so a hint that fails must not change the exit status.
         with suppress(RaftberryError):
-            if left_out := series_with_text(connection, request):
-                note(f"--text also shows {len(left_out)} series of text")
+            note_hidden_text(len(series_with_text(connection, request)))
 
 
 @click.command()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
 from typing import Final
 
 import click
@@ -11,7 +10,7 @@ from appliance.api.warnings.forecasts import only_copy_warnings
 from appliance.cli.common import CONSISTENCIES, consistency_option, note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.data.descriptions import search_filter, search_option
-from appliance.cli.data.read_options import text_option
+from appliance.cli.data.read_options import note_hidden_text, text_option
 from appliance.cli.data.series_descriptions import describe_series, set_series
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
@@ -91,14 +90,27 @@ def list_series(
         sensor=sensor,
         metric=metric,
         consistency=CONSISTENCIES[consistency],
-        include_text=with_text,
+        # A table says how many series of text it leaves out.
+        include_text=with_text or output == "table",
         include_origins=with_origins,
     )
     columns = [*COLUMNS, *([TYPE_COLUMN] if with_text else []), *(["origins"] if with_origins else [])]
     if with_text or with_origins:
         require_text(connection, "--text" if with_text else "--origins", say=note)
     is_found = search_filter(connection, sensor, metric, search, consistency)
-    emit(_rows(connection.collect(LIST_SERIES, request), request, is_found, output), columns, output)
+    found = [
+        info
+        for response in connection.collect(LIST_SERIES, request)
+        for info in response.series
+        if is_found(info.sensor, info.metric)
+    ]
+    shown = [info for info in found if with_text or not info.text]
+    emit(
+        (_row(info, output, with_text=with_text, with_origins=with_origins) for info in shown),
+        columns,
+        output,
+    )
+    note_hidden_text(len(found) - len(shown))
 
 
 series.add_command(describe_series)
@@ -201,36 +213,25 @@ def _delete_readings(
         raise NotFound(f"no series that matches {sensor!r} {metric!r} has a reading in this time")
 
 
-def _rows(
-    responses: list[reading_pb2.ListSeriesResponse],
-    asked: reading_pb2.ListSeriesRequest,
-    is_found: Callable[[str, str], bool],
-    output: str,
-) -> Iterator[Row]:
-    describe = _origin_line if output == "table" else _origin_fields
-    for response in responses:
-        for info in response.series:
-            if not is_found(info.sensor, info.metric):
-                continue
-            has_times = info.reading_count > 0
-            row: Row = {
-                "sensor": info.sensor,
-                "metric": info.metric,
-                "reading_count": info.reading_count,
-                "first_time": Instant(info.first_time_unix_nano) if has_times else None,
-                "last_time": Instant(info.last_time_unix_nano) if has_times else None,
-                "size_bytes": info.size_bytes,
-                "unit": info.unit,
-                "labels": dict(sorted(info.labels.items())),
-                "integer": info.integer,
-            }
-            if asked.include_text:
-                row[TYPE_COLUMN] = (
-                    TEXT_TYPE if info.text else INTEGER_TYPE if info.integer else FLOAT_TYPE
-                ).value
-            if asked.include_origins:
-                row["origins"] = [describe(origin) for origin in info.origins]
-            yield row
+def _row(info: reading_pb2.Series, output: str, *, with_text: bool, with_origins: bool) -> Row:
+    has_times = info.reading_count > 0
+    row: Row = {
+        "sensor": info.sensor,
+        "metric": info.metric,
+        "reading_count": info.reading_count,
+        "first_time": Instant(info.first_time_unix_nano) if has_times else None,
+        "last_time": Instant(info.last_time_unix_nano) if has_times else None,
+        "size_bytes": info.size_bytes,
+        "unit": info.unit,
+        "labels": dict(sorted(info.labels.items())),
+        "integer": info.integer,
+    }
+    if with_text:
+        row[TYPE_COLUMN] = (TEXT_TYPE if info.text else INTEGER_TYPE if info.integer else FLOAT_TYPE).value
+    if with_origins:
+        describe = _origin_line if output == "table" else _origin_fields
+        row["origins"] = [describe(origin) for origin in info.origins]
+    return row
 
 
 def _origin_fields(origin: reading_pb2.Origin) -> object:
