@@ -171,6 +171,21 @@ def test_bad_arguments_raise_at_the_call_and_queue_nothing(arguments):
 
 
 @pytest.mark.parametrize(
+    ("name", "complaint"),
+    [
+        ("\N{THERMOMETER}" * 51, "has 204 bytes"),
+        ("", "has 0 bytes"),
+        ("k\udcfcche", "is not valid Unicode"),
+        ("pump[1]", r"has '\['"),
+        (7, "is of the type int"),
+    ],
+)
+def test_the_refusal_of_a_name_says_what_is_wrong_with_it(name, complaint):
+    with Client(NOWHERE) as client, pytest.raises(ValueError, match=f"this one {complaint}"):
+        client.write(name, {"bar": 1})
+
+
+@pytest.mark.parametrize(
     "arguments", [([],), ("http://pi-1",), ("pi-1:x",), ("a..b",), (NOWHERE, "rbt1_cut")]
 )
 def test_bad_nodes_and_tokens_raise_at_once(arguments):

@@ -30,17 +30,28 @@ class NoZone(TypeError, ValueError):
     """A datetime without a zone. Programs catch it as either: pandas' times raise one, and other types the other."""
 
 
+def _name_complaint(name: object) -> str:
+    if not isinstance(name, str):
+        return f"is of the type {type(name).__name__}"
+    try:
+        size_bytes = len(name.encode())
+    except UnicodeEncodeError:
+        return "is not valid Unicode, as when a file's name is not UTF-8"
+    if not 0 < size_bytes <= NAME_BYTES_MAX:
+        return f"has {size_bytes} bytes of UTF-8"
+    if forbidden := _NOT_IN_NAMES.search(name):
+        return f"has {forbidden[0]!r}"
+    return ""
+
+
 @functools.lru_cache(maxsize=10_000)
 def checked_series(sensor: str, metric: str) -> bytes:
     """Return the name of a series in the outbox."""
     for name in (sensor, metric):
-        if (
-            not isinstance(name, str)
-            or not 0 < len(name.encode()) <= NAME_BYTES_MAX
-            or _NOT_IN_NAMES.search(name)
-        ):
+        if complaint := _name_complaint(name):
             raise ValueError(
-                f"{name!r}: a name is a text of 1 to {NAME_BYTES_MAX} bytes, without * ? [ or controls"
+                f"{name!r}: a name is a text of 1 to {NAME_BYTES_MAX} bytes, without * ? [ or controls; "
+                f"this one {complaint}"
             )
     try:
         return base.series_of(sensor, metric)
