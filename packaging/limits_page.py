@@ -67,7 +67,10 @@ ROWS: Final = (
         "as many as fit in `storage.size_max`. "
         "See [the size of a reading](../performance.md#disk-and-memory)",
     ),
-    ("Name of a sensor, metric, key or producer", f"{limits.NAME_BYTES_MAX} bytes"),
+    (
+        "Name of a sensor, metric, key or producer",
+        f"{limits.NAME_BYTES_MAX} bytes. [Line protocol](../http-api.md) cuts a longer name, and adds a digest",
+    ),
     ("Unit of a series", f"{limits.UNIT_BYTES_MAX} bytes"),
     (
         "Labels of a series",
