@@ -289,7 +289,8 @@ in columns. An entry is always applied whole.
 """
 
 WATCH_QUEUE_BYTES_MAX: Final = 4 * MIB
-"""The size of the decoded entries kept in memory for watchers. A slower watcher reads from the journal."""
+"""The size of the decoded entries kept in memory for watchers, which one entry may exceed. A slower watcher reads
+from the journal."""
 
 WATCHERS_MAX: Final = 2_000
 

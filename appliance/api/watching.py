@@ -40,7 +40,8 @@ Responses = Callable[[AppliedEffects], Sequence[bytes]]
 matches."""
 
 FAN_OUT_BYTES_MAX: Final = 4 * MIB
-"""The size of the cache of encoded messages. A watcher that lags further behind encodes its own."""
+"""The size of the cache of encoded messages, which one entry's may exceed. A watcher that lags further behind encodes
+its own."""
 _KEPT_OVERHEAD: Final = 400
 """The estimated bytes of the Python objects of one cache entry."""
 

@@ -56,13 +56,14 @@ class _Decoded(Struct, frozen=True):
 class _WorkDone(Struct):
     """What one watcher has read since it last yielded to the event loop."""
 
-    decoded_bytes: int = 0
-    cached_bytes: int = 0
+    work_bytes: int = 0
+    effects_bytes: int = 0
 
     def must_yield(self) -> bool:
-        # A watcher that ran far ahead of the others would evict the entries that they have yet to read.
-        is_far_ahead = self.cached_bytes >= WATCH_QUEUE_BYTES_MAX // 4
-        return is_far_ahead or self.decoded_bytes >= HOT_BYTES_PER_ITERATION
+        # Otherwise a watcher would evict the entries that the others have yet to read. A quarter of the cache is
+        # what an oversized entry leaves free.
+        may_evict = self.effects_bytes >= WATCH_QUEUE_BYTES_MAX // 4
+        return may_evict or self.work_bytes >= HOT_BYTES_PER_ITERATION
 
 
 class Watches:
@@ -102,7 +103,7 @@ class Watches:
             await self._check_reached(position)
             ahead: deque[Entry] = deque()
             # All clients may resume at once, so each begins by yielding.
-            work_done = _WorkDone(decoded_bytes=HOT_BYTES_PER_ITERATION)
+            work_done = _WorkDone(work_bytes=HOT_BYTES_PER_ITERATION)
             while True:
                 if await self._wait_for(position + 1):
                     work_done = _WorkDone()
@@ -213,15 +214,15 @@ class Watches:
         # Outcomes are trimmed with the log. Without its outcome, a refused write would look like one that
         # took effect.
         self._check_kept(index)
-        work_done.decoded_bytes += _EFFECTS_OVERHEAD
+        work_done.work_bytes += _EFFECTS_OVERHEAD
         decoded = self._decoded.get(index)
         if decoded is None:
             command = command_of(index, encoded)
             if not command:
                 return EntryEffects()
-            work_done.decoded_bytes += len(command)
+            work_done.work_bytes += len(command)
             decoded = self._keep(index, self._decode(index, command), len(command))
-        work_done.cached_bytes += decoded.size_bytes
+        work_done.effects_bytes += decoded.size_bytes
         return decoded.effects
 
     def _decode(self, index: int, command: bytes) -> EntryEffects:
