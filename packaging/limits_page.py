@@ -10,6 +10,7 @@ from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.mqtt.broker.server.strangers import STRANGERS_MAX
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX
 from appliance.mqtt.broker.sessions.subscriptions import SHARED_MAX, WILDCARD_MAX
+from appliance.names.from_tags import METRIC_BYTES_MAX
 from appliance.node.space.quota import QUOTA_BYTES_MAX, QUOTA_BYTES_MIN
 from appliance.state.broker.bounds import DELIVERY_BYTES, SUBSCRIPTIONS_MAX, WILL_BYTES_MAX, WILLS_MAX
 
@@ -69,7 +70,8 @@ ROWS: Final = (
     ),
     (
         "Name of a sensor, metric, key or producer",
-        f"{limits.NAME_BYTES_MAX} bytes. [Line protocol](../http-api.md) cuts a longer name, and adds a digest",
+        f"{limits.NAME_BYTES_MAX} bytes. [Line protocol](../http-api.md) cuts a sensor's name there, "
+        f"and a metric's at {METRIC_BYTES_MAX}, and adds a digest",
     ),
     ("Unit of a series", f"{limits.UNIT_BYTES_MAX} bytes"),
     (
