@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import tracemalloc
 from collections.abc import AsyncIterator
 from unittest.mock import Mock
 
@@ -115,9 +116,11 @@ async def test_a_watcher_whose_client_takes_nothing_holds_a_few_kib(
     await node.checkpoint()
     let_entries_leave_memory(node)
     stalled = [node.watches.watch(first - 1) for _ in range(STALLED)]
-    with traced_memory() as memory:
-        assert await asyncio.gather(*(take(watch, 1) for watch in stalled)) == [[first]] * STALLED
-    assert memory.held_bytes < STALLED * 10 * KIB
+    tracemalloc.start()
+    assert await asyncio.gather(*(take(watch, 1) for watch in stalled)) == [[first]] * STALLED
+    held_bytes, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert held_bytes < STALLED * 10 * KIB
     assert await take(stalled[0], 100) == list(range(first + 1, first + 101))
 
 
