@@ -54,7 +54,7 @@ class _Decoded(Struct, frozen=True):
 
 
 class _WorkDone(Struct):
-    """What one watcher has read since it last yielded to the event loop."""
+    """The bytes that one watcher has read since it last yielded to the event loop."""
 
     work_bytes: int = 0
     effects_bytes: int = 0

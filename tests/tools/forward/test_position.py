@@ -1,4 +1,4 @@
-"""What `forward` stores: its position in the log, and the times of the readings that were sent."""
+"""The stored position of `forward` in the log, and the times of the readings that were sent."""
 
 from __future__ import annotations
 
