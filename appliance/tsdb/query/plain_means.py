@@ -15,6 +15,7 @@ import numpy as np
 
 from appliance.times.nanoseconds import HOUR_NS, TIME_MAX
 from appliance.tsdb.encoding.columns import Columns
+from appliance.tsdb.format.summaries import Lengths, Mask
 from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.gaps.bursts import BURST_INTERVALS, INSTANT_NS, ends_burst
 from appliance.tsdb.query.gaps.intervals import STREAM_NS, TICK_NS
@@ -22,6 +23,7 @@ from appliance.tsdb.query.gaps.reporting_intervals import ReportingIntervals
 from appliance.tsdb.query.held import intervals_ns
 from appliance.tsdb.query.history import History, reading_count
 from appliance.tsdb.query.iterator import overlapping
+from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.silences import held_in_history
 from appliance.tsdb.query.summaries import stand_ins
@@ -36,6 +38,12 @@ They are uneven, because even steps through a round range may all meet the same 
 
 PROBED_READINGS: Final = 2 * BURST_INTERVALS + 1
 """So many readings hold BURST_INTERVALS of one burst, wherever they begin."""
+
+TIMED_READINGS: Final = 6 * BURST_INTERVALS
+"""So many readings hold four whole runs that are too short to count as bursts by themselves."""
+
+TIMER_JITTER: Final = 0.1
+"""The share by which a timer's periods, and the lengths of its bursts, may differ from their median."""
 
 STREAM_SHARE: Final = 0.98
 """A stream has at least this share of the readings that its rate would give."""
@@ -77,18 +85,50 @@ def _fast_run(readings: SeriesReader, time: int) -> float | None:
 
     A few quick ones are not enough: a sensor that reports only changes repeats a message, or follows a dimmer.
     """
-    times = readings.first_from(time, PROBED_READINGS).times
-    if len(times) < PROBED_READINGS:
-        times = readings.last_before(TIME_MAX + 1, PROBED_READINGS).times
+    times = _probe(readings, time, PROBED_READINGS).times
     lengths_ns = (times[BURST_INTERVALS:] - times[:-BURST_INTERVALS]).view(np.uint64)
-    if not (lengths_ns < BURST_INTERVALS * STREAM_NS).any():
-        return None
     intervals = np.diff(times).view(np.uint64)
+    if not (lengths_ns < BURST_INTERVALS * STREAM_NS).any():
+        is_mostly_quick = _is_usual(intervals < STREAM_NS)
+        if is_mostly_quick and _are_timed_bursts(_probe(readings, time, TIMED_READINGS)):
+            return float(np.median(intervals))
+        return None
     # Two pauses in a row show heartbeats, which a plain mean would drown. Weights fit if such pauses end a burst.
     is_pause = (intervals >= STREAM_NS) & ends_burst(intervals, lengths_ns.min(keepdims=True))
     if (is_pause[:-1] & is_pause[1:]).any():
         return None
     return float(np.median(intervals))
+
+
+def _probe(readings: SeriesReader, time: int, count: int) -> Columns:
+    """Return `count` readings from a time on, or the series' last ones if fewer follow."""
+    found = readings.first_from(time, count)
+    return found if len(found.times) == count else readings.last_before(TIME_MAX + 1, count)
+
+
+def _are_timed_bursts(readings: Columns) -> bool:
+    """Return whether short runs of quick readings are samples: a timer starts and ends them, and they oscillate.
+
+    A timer may also switch a lamp. But its ramp, a pulse and a repeated message go in one direction only.
+    """
+    starts = np.flatnonzero(np.diff(readings.times).view(np.uint64) >= STREAM_NS) + 1
+    runs = np.split(readings.values, starts)[1:-1]
+    # Fewer periods than three are often equal by chance.
+    if len(runs) < 3:
+        return False
+    periods_ns = np.diff(readings.times[starts]).view(np.uint64)
+    oscillates = np.array([(run[1:] > run[:-1]).any() and (run[1:] < run[:-1]).any() for run in runs])
+    return _is_usual(_is_near_median(periods_ns) & _is_near_median(np.diff(starts)) & oscillates)
+
+
+def _is_near_median(numbers: Lengths | Indexes) -> Mask:
+    median = np.median(numbers)
+    is_near: Mask = np.abs(numbers - median) <= TIMER_JITTER * median
+    return is_near
+
+
+def _is_usual(is_true: Mask) -> bool:
+    return 2 * int(np.count_nonzero(is_true)) > len(is_true)
 
 
 def as_held(means: Columns, grid: WindowGrid, first: int, last: int) -> Columns:

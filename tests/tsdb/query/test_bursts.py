@@ -98,6 +98,54 @@ def test_a_sensor_that_reports_only_changes_keeps_its_weights(size: int) -> None
     assert node.query(replace(CHART, end=begins.item(-2)))[0].values[0] == pytest.approx(1)
 
 
+def mean_of_runs(starts_s: Sequence[float], runs: Sequence[Sequence[float]], rate_hz: int = 10) -> float:
+    """Return a chart's mean of runs of quick readings, from the first start to the last."""
+    times = [
+        BEGIN + int(start_s * SECOND_NS) + np.arange(len(run)) * (SECOND_NS // rate_hz)
+        for start_s, run in zip(starts_s, runs, strict=True)
+    ]
+    node = Cluster()
+    node.apply(write(np.concatenate(times), np.concatenate(runs).astype(float)))
+    return node.query(replace(CHART, start=times[0].item(0), end=times[-1].item(0)))[-1].report.time_mean
+
+
+@pytest.mark.parametrize("count", [8, 200])
+@pytest.mark.parametrize(
+    ("rate_hz", "size", "period_s"), [(3, 3, 2), (5, 10, 30), (10, 20, 60), (400, 16, 1), (1_000, 25, 3_600)]
+)
+def test_short_bursts_by_a_timer_get_the_plain_mean(
+    rate_hz: int, size: int, period_s: int, count: int
+) -> None:
+    starts_s = np.arange(count) * period_s + np.random.default_rng(1).uniform(0, period_s / 100, count)
+    run = [1.0, 1.0 + 2 * size, *[1.0] * (size - 3), 1.0 - size]
+    assert mean_of_runs(starts_s, [run] * count, rate_hz) == pytest.approx(2)
+
+
+def test_short_bursts_keep_the_plain_mean_if_one_is_missing() -> None:
+    starts_s = [60 * number for number in range(40) if number % 9]
+    assert mean_of_runs(starts_s, [[0, 20, *[0] * 18]] * len(starts_s)) == pytest.approx(1)
+
+
+@pytest.mark.parametrize(
+    "runs",
+    [
+        pytest.param([[10, 0]] * 61, id="a pulse"),
+        pytest.param([[10, 10, 10], [0, 0, 0]] * 30 + [[0]], id="a repeated message"),
+        pytest.param([range(1, 21), range(19, -1, -1)] * 30 + [[0]], id="a dimmer"),
+        pytest.param([[8, *[9, 7] * (1 + size % 7), 0] for size in range(61)], id="doses of several lengths"),
+    ],
+)
+def test_changes_that_a_timer_causes_keep_their_weights(runs: list) -> None:
+    held = np.mean([run[-1] for run in runs[:-1]])
+    assert mean_of_runs(np.arange(61) * 600, runs) == pytest.approx(held, abs=0.05)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_short_runs_of_changes_at_any_time_keep_their_weights(seed: int) -> None:
+    starts_s = np.cumsum(5 + np.random.default_rng(seed).exponential(600, 60))
+    assert mean_of_runs(starts_s, [[8, 9, 7, 8, 0]] * 60) < 0.05
+
+
 def test_a_sensor_that_changed_from_slow_readings_to_bursts_keeps_both_means() -> None:
     slow = np.arange(BEGIN - DAY_NS, BEGIN, 60 * SECOND_NS)
     node = Cluster()
