@@ -36,7 +36,7 @@ from appliance.replication.retention.roll_ups import (
     prepare_comparison,
 )
 from appliance.replication.retention.urgent_search import UrgentSearch
-from appliance.replication.retention.watched_roll_ups import WatchedRollUps
+from appliance.replication.retention.watched_roll_ups import WatchedRollUps, rules_on_roll_ups
 from appliance.replication.retention.zone_rules import amended
 from appliance.replication.scheduler import SLACK_NS, Event
 from appliance.replication.space.monitor import SpaceMonitor
@@ -67,7 +67,7 @@ WATCHED_AT_ONCE: Final = 100
 """Series that alarms watch, for one mark. Each mostly has one window, and a thousand must not take 80 entries."""
 
 STRETCH_READINGS: Final = 4_000_000
-"""Readings of one round of an urgent search. They take seconds, and free enough to be worth a checkpoint."""
+"""Readings of one round while a full store or an alarm waits. They take seconds, and free enough for a checkpoint."""
 
 RELEASE_POLL_NS: Final = 10_000_000_000
 """No event announces a warning about space, which ends the wait for `auto-forward`."""
@@ -276,11 +276,10 @@ class RetentionKeeper:
                 list(dict.fromkeys(self._to_roll_up)),
                 limit_ns,
                 now,
+                self._stretch_readings(),
                 drops=self._postponed,
                 rewound=self._rewound,
             )
-            if self._urgent.is_active and self._node.state.feature_level >= features.V0_4:
-                job.stretch_readings = STRETCH_READINGS
             self._rewound = set()
             self._to_roll_up = []
             self._postponed = []
@@ -302,9 +301,17 @@ class RetentionKeeper:
             rewound = self._rewound.intersection(names)
             self._rewound -= rewound
             now = retention_now_ns(self._node)
-            self._roll_up = RollUpJob(names, limit_ns, now, rewound=rewound, is_watched=True)
+            self._roll_up = RollUpJob(
+                names, limit_ns, now, self._stretch_readings(), rewound=rewound, is_watched=True
+            )
             self._mark(self._roll_up)
         self._job.wake()
+
+    def _stretch_readings(self) -> int:
+        """Return the limit of a round's readings, or 0. The first roll-up of a long history would take many minutes."""
+        state = self._node.state
+        is_awaited = self._urgent.is_active or bool(rules_on_roll_ups(state))
+        return STRETCH_READINGS if is_awaited and state.feature_level >= features.V0_4 else 0
 
     @property
     def _is_round_full(self) -> bool:
@@ -474,12 +481,14 @@ class RetentionKeeper:
         self._release(job, [drop for drop in job.drops if not self._awaits_stretch(job, drop)])
         if self._urgent.is_active:
             self._drop_rolled_up(job)
-        for name in job.again:
-            if job.stretch_readings and self._is_set_back(job, name):
-                # While late readings keep coming, the same stretch would be computed without a pause.
+        # While late readings keep coming, the same stretch would be computed without end.
+        set_back = [name for name in job.again if job.stretch_readings and self._is_set_back(job, name)]
+        self._to_roll_up += [name for name in job.again if name not in set_back]
+        if self._urgent.is_active:
+            for name in set_back:
                 self._urgent.watch(name, TIME_MAX)
-            else:
-                self._to_roll_up.append(name)
+        elif set_back:
+            self._roll_up = RollUpJob(set_back, job.limit_ns, job.retention_ns, phase=RollUpPhase.COMPARED)
         if self._to_roll_up or self._postponed:
             self._search_keys = self._search_keys or iter(())
         self._job.wake()

@@ -163,6 +163,62 @@ def test_watched_rounds_that_outlast_their_minute_leave_time_for_the_search(
     assert 9 <= round_count <= 12
 
 
+def write_history(made: Cluster, sensor: str, count: int) -> list[int]:
+    times = [minute(made, 5 + count) + number * MINUTE_NS for number in range(count)]
+    submit(made, made.leader, write(times, [1.0] * count, sensor, "m"))
+    return times
+
+
+def window_count(made: Cluster, sensor: str) -> int:
+    means = made.leader.core.state.find_series(sensor, "m@1m.mean")
+    return (means.last_time - means.first_time) // MINUTE_NS + 1 if means else 0
+
+
+@pytest.mark.parametrize("sensor", ["other", "s-watched"])
+def test_a_long_first_computation_does_not_delay_a_watched_window(
+    made: Cluster, monkeypatch, sensor: str
+) -> None:
+    monkeypatch.setattr(keeper, "STRETCH_READINGS", 20)
+    begin(made)
+    roll_up(made, minute(made, 5), [1.0])
+    first = write_history(made, sensor, 600)[0]
+    counts_before_firing = []
+
+    def compute_slowly(job, prepared):
+        """Take a second for each reading of the history. The excess comes as its first round begins."""
+        operations = roll_ups.compute(job, prepared)
+        if history := [task for task in prepared if task.name == (sensor, "m")]:
+            if not counts_before_firing:
+                made.leader.core.writes.propose_own([write([minute(made)], [9.0], "s", "m")])
+            if not fired(made):
+                counts_before_firing.append((history[0].rolled.rolled_to_unix_nano - first) // MINUTE_NS)
+            made.clock.now_ns += history[0].reading_count * SECOND_NS
+        return operations
+
+    monkeypatch.setattr(keeper, "compute", compute_slowly)
+    made.run_for(1_500_000)
+    # The excess's window ends within a minute, and is evaluated within two more.
+    assert counts_before_firing[-1] <= 180
+    assert (fired(made), window_count(made, sensor)) == ([9], 600)
+
+
+def test_late_readings_do_not_keep_a_long_computation_from_its_end(made: Cluster, monkeypatch) -> None:
+    monkeypatch.setattr(keeper, "STRETCH_READINGS", 20)
+    begin(made)
+    times = write_history(made, "other", 600)
+    round_count = 0
+
+    def compute_beside_a_late_reading(job, prepared):
+        nonlocal round_count
+        round_count += 1
+        made.leader.core.writes.propose_own([write([times[0] + round_count], [1.0], "other", "m")])
+        return roll_ups.compute(job, prepared)
+
+    monkeypatch.setattr(keeper, "compute", compute_beside_a_late_reading)
+    made.run_for(660_000)
+    assert (window_count(made, "other"), round_count) == (600, 2)
+
+
 def test_an_idle_cluster_writes_nothing(made: Cluster) -> None:
     begin(made)
     roll_up(made, minute(made, 5), [1.0])
