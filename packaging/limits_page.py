@@ -6,13 +6,14 @@ from typing import Final
 
 from appliance import limits
 from appliance.api.calls import REQUEST_BYTES_MAX
-from appliance.config.load import DEFAULT_PORTS, Config
+from appliance.config.load import Config
 from appliance.mqtt.broker.server.strangers import STRANGERS_MAX
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX
 from appliance.mqtt.broker.sessions.subscriptions import SHARED_MAX, WILDCARD_MAX
 from appliance.names.from_tags import METRIC_BYTES_MAX
 from appliance.replication.space.quota import QUOTA_BYTES_MAX, QUOTA_BYTES_MIN
 from appliance.state.broker.bounds import DELIVERY_BYTES, SUBSCRIPTIONS_MAX, WILL_BYTES_MAX, WILLS_MAX
+from appliance.util.addresses import DEFAULT_PORTS
 
 LEAD: Final = """\
 # Limits and defaults

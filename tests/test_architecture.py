@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
+import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
@@ -110,6 +111,40 @@ HANDED_IN = {
     "threading", "time", "queue",
 }  # fmt: skip
 """The modules that simulated code may not use: threads, sockets, sleep, clocks. From `random` it may use the type."""
+
+WORKING_COMMANDS = {
+    "serve": "is the node",
+    "join": "writes to the data directory of a stopped node",
+    "recover": "rewrites a data directory",
+    "backup": "checks each record, and reads data directories",
+    "check-host-backup": "checks each record",
+    "restore": "makes a data directory",
+    "doctor": "examines the files of LMDB",
+    "import": "converts readings as columns",
+    "export": "formats readings as columns",
+    "mqtt preview": "parses messages as a node does",
+}
+"""The commands that do more than call a node, and so may import what NODE_MODULES lists."""
+
+NODE_MODULES = ("numpy", "lmdb", "appliance.state")
+
+FIND_HEAVY_COMMAND = """
+import sys, click
+from appliance.cli.main import HIDDEN_COMMANDS, cli
+
+def load(group, path, names):
+    for name in names:
+        words = [*path, name]
+        if " ".join(words) not in {working!r}:
+            command = group.get_command(None, name)
+            if heavy := [module for module in {modules!r} if module in sys.modules]:
+                sys.exit(f"{{words}} imports {{heavy}}")
+            print(*words)
+            if isinstance(command, click.Group):
+                load(command, words, command.list_commands(None))
+
+load(cli, [], [*cli.list_commands(None), *HIDDEN_COMMANDS])
+"""
 
 
 class Import(Struct, frozen=True):
@@ -262,6 +297,16 @@ def test_the_tools_know_nothing_of_the_command_line() -> None:
         if is_allowed_outside(found.module, {"click", "rich", "appliance.cli"})
     ]
     assert wrong == []
+
+
+def test_a_command_that_only_calls_a_node_imports_neither_numpy_lmdb_nor_the_state_machine() -> None:
+    """They would double its time, to about two seconds on a Raspberry Pi 4."""
+    program = FIND_HEAVY_COMMAND.format(working=list(WORKING_COMMANDS), modules=NODE_MODULES)
+    ended = subprocess.run(
+        [sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+    assert (ended.returncode, ended.stderr) == (0, "")
+    assert {"write", "status", "kv get", "mqtt user add"} <= set(ended.stdout.splitlines())
 
 
 def test_no_folder_has_more_modules_than_one_can_look_over() -> None:

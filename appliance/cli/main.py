@@ -71,7 +71,7 @@ COMMANDS: Final = {
         "Show or set the cluster's shared IP address.",
     ),
     "invite": (
-        "appliance.cli.cluster.forming:invite",
+        "appliance.cli.cluster.invite:invite",
         "Let another machine join; prints what to type there.",
     ),
     "join": ("appliance.cli.cluster.forming:join", "Join this machine to a cluster."),
@@ -138,6 +138,21 @@ Nodes are named with --endpoint HOST:PORT (repeatable) or RAFTBERRY_ENDPOINTS=HO
 """
 
 
+def load_command(location: str) -> click.Command:
+    """Import the command at `MODULE:NAME`."""
+    module_name, _, attribute = location.partition(":")
+    # Imported modules are never garbage. Collecting during the import would cost 5% of a node's start, and each
+    # of three later passes over them another 5%.
+    gc.disable()
+    try:
+        command = getattr(importlib.import_module(module_name), attribute)
+    finally:
+        gc.freeze()
+        gc.enable()
+    assert isinstance(command, click.Command)
+    return command
+
+
 class LazyGroup(click.Group):
     """A group whose commands live in modules that are imported on use."""
 
@@ -146,19 +161,7 @@ class LazyGroup(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         location = COMMANDS[cmd_name][0] if cmd_name in COMMANDS else HIDDEN_COMMANDS.get(cmd_name)
-        if location is None:
-            return None
-        module_name, _, attribute = location.partition(":")
-        # Imported modules are never garbage. Collecting during the import would cost 5% of a node's start, and each
-        # of three later passes over them another 5%.
-        gc.disable()
-        try:
-            command = getattr(importlib.import_module(module_name), attribute)
-        finally:
-            gc.freeze()
-            gc.enable()
-        assert isinstance(command, click.Command)
-        return command
+        return None if location is None else load_command(location)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -41,8 +41,16 @@ from appliance.config.sections import (
 )
 from appliance.errors import ConfigurationError
 from appliance.host.machine_id import host_name
-from appliance.storage.directory import stored_name
-from appliance.util.addresses import is_loopback, join_address, parse_members, public_url, split_address
+from appliance.storage.identity import stored_name
+from appliance.util.addresses import (
+    DEFAULT_PORTS,
+    SOCKET_NAME,
+    is_loopback,
+    join_address,
+    parse_members,
+    public_url,
+    split_address,
+)
 from appliance.util.mqtt_address import check_topics, parse_broker
 from appliance.util.shell import shell_command
 from appliance.util.units import Size, parse_duration, parse_size
@@ -52,10 +60,8 @@ ENVIRONMENT_PREFIX: Final = "RAFTBERRY_"
 RUNTIME_DIRECTORY: Final = "RUNTIME_DIRECTORY"
 """The variable in which systemd names the runtime directory of a service."""
 
-SOCKET_NAME: Final = "raftberry.sock"
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
 
-DEFAULT_PORTS: Final = {"client": 7440, "peer": 7441, "web": 7442}
 BROKER_PORTS: Final = {"address": 1883, "tls_address": 8883}
 
 NEAREST_KEYS: Final = 3

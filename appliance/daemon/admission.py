@@ -15,7 +15,7 @@ from zlib import crc32
 
 from appliance import features
 from appliance.api.services.join import Applicant, Welcome, welcome_message
-from appliance.config.load import DEFAULT_PORTS, Config
+from appliance.config.load import Config
 from appliance.daemon.port_security import Trust
 from appliance.errors import ConditionFailed, InvalidArgument, NoLeader, NotFound, RaftberryError
 from appliance.model import MemberId, Position, hex_id
@@ -38,7 +38,7 @@ from appliance.state.membership import (
 from appliance.state.term_ends import lacks
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.util.addresses import join_address, read_address, split_address
+from appliance.util.addresses import DEFAULT_PORTS, join_address, read_address, split_address
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from raftberry.internal.v1.command_pb2 import InviteRecord
 from raftberry.v1 import access_pb2, reading_pb2

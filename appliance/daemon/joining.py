@@ -36,8 +36,9 @@ from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import SECURITY_DIRECTORY, Authority, Keyring
 from appliance.security.proof import JoinClaim, invite_public_key, make_request, sign_claim
-from appliance.storage.directory import DataDirectory, discard, discarded_name, stored_name
+from appliance.storage.directory import DataDirectory, discard, discarded_name
 from appliance.storage.files import make_directory, remove, write_file
+from appliance.storage.identity import stored_name
 from appliance.times.retry_delay import RetryDelay
 from appliance.tools.calls import joining as exchange
 from appliance.util.addresses import join_address, split_address

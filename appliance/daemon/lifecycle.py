@@ -18,7 +18,7 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from appliance.api.services.local import JoinProgress
-from appliance.config.load import DEFAULT_PORTS, Config
+from appliance.config.load import Config
 from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.data_files.maps import lowered_size_problems
 from appliance.daemon.founding.by_secret import SecretJoiner, cluster_at, is_member_in
@@ -67,7 +67,7 @@ from appliance.storage.lmdb_journal import DAMAGED_FILE
 from appliance.storage.replacement import BUILDING
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.util.addresses import check_host, is_loopback, split_address
+from appliance.util.addresses import DEFAULT_PORTS, check_host, is_loopback, split_address
 from appliance.util.shell import shell_command, shell_word
 
 log = logging.getLogger(__name__)

@@ -90,7 +90,8 @@ from appliance.peers.server import PeerServer
 from appliance.replication.advice import salvage_advice
 from appliance.replication.options import NodeOptions
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import DataDirectory, finish_restore, stored_name
+from appliance.storage.directory import DataDirectory, finish_restore
+from appliance.storage.identity import stored_name
 from appliance.storage.lmdb_files import CheckDepth
 from appliance.times.clock import system_clock, system_random
 from appliance.web.devices_port import open_devices

@@ -14,8 +14,7 @@ from appliance.alarms.notify.sender import are_on_one_machine, webhook_sender
 from appliance.errors import Fatal
 from appliance.node.salvage.targets import readable_targets
 from appliance.state.alarms.rules import Target
-from appliance.storage.directory import IDENTITY_FILE
-from appliance.storage.identity import decode_identity
+from appliance.storage.identity import IDENTITY_FILE, decode_identity
 from appliance.times.clock import system_clock
 
 log = logging.getLogger(__name__)

@@ -74,3 +74,9 @@ class GlobIndex(Generic[Value]):
         for of_sensor, of_metric in self._prefix_lengths:
             if of_sensor <= len(sensor) and of_metric <= len(metric):
                 yield from self._by_prefix.get((sensor[:of_sensor], metric[:of_metric]), ())
+
+
+def glob_precedence(globs: Globs) -> tuple[int, str, str]:
+    """Return the sort key among the globs that match a series. The longest come first."""
+    sensor, metric = globs
+    return -len(sensor + metric), sensor, metric

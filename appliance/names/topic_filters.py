@@ -11,6 +11,11 @@ from typing import Final
 
 from appliance import limits
 
+HOME_ASSISTANT_PREFIX: Final = "homeassistant"
+TASMOTA_PREFIX: Final = "tasmota/discovery"
+FIXED_DISCOVERY_PREFIXES: Final = (HOME_ASSISTANT_PREFIX, TASMOTA_PREFIX)
+"""The prefixes of discovery topics that are read whatever the setting says."""
+
 WILDCARDS: Final = ("+", "#")
 
 

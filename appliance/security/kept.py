@@ -10,7 +10,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 
 from appliance.model import ClusterId
 from appliance.security.keyring import AUTHORITY_FILE, SECURITY_DIRECTORY, Authority
-from appliance.storage.directory import stored_identity
+from appliance.storage.identity import stored_identity
 from appliance.util.shell import shell_command
 
 

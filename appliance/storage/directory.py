@@ -45,7 +45,14 @@ from appliance.model import (
     hex_id,
 )
 from appliance.storage.files import make_directory, remove, write_file
-from appliance.storage.identity import RING_FORMAT, Identity, decode_identity, encode_identity
+from appliance.storage.identity import (
+    CREATING_FILE,
+    IDENTITY_FILE,
+    RING_FORMAT,
+    Identity,
+    decode_identity,
+    encode_identity,
+)
 from appliance.storage.lmdb_files import DATA_FILE, CheckDepth, FileCheck, is_large, page_bytes_of_file
 from appliance.storage.lmdb_journal import JOURNAL_MAP_BYTES, LmdbJournal
 from appliance.storage.lmdb_store import CURRENT_FILE, STORE_MAP_BYTES, LmdbStore
@@ -61,9 +68,7 @@ from appliance.storage.replacement import (
 from appliance.storage.ring_file import open_journal
 from appliance.storage.ring_journal import RingJournal
 
-IDENTITY_FILE: Final = "identity"
 JOURNAL_DIRECTORY: Final = "journal"
-CREATING_FILE: Final = "CREATING"
 QUARANTINE_FILE: Final = "QUARANTINED"
 DIVERGED_FILE: Final = "DIVERGED"
 REMOVED_FILE: Final = "REMOVED"
@@ -479,24 +484,6 @@ def mark_diverged(path: Path, reason: str) -> None:
 def has_left_cluster(path: Path) -> bool:
     """Return whether the directory is marked as quarantined, diverged or removed."""
     return any((path / name).exists() for name in (QUARANTINE_FILE, DIVERGED_FILE, REMOVED_FILE))
-
-
-def stored_identity(path: Path) -> Identity | None:
-    """Return a data directory's identity, or None if it has none, was discarded, or cannot be read."""
-    try:
-        if (restored := pending_replacement(path)) and (restored / IDENTITY_FILE).exists():
-            path = restored
-        if (path / CREATING_FILE).exists():
-            return None
-        return decode_identity((path / IDENTITY_FILE).read_bytes())
-    except (OSError, CorruptData, DataDirectoryRefused):
-        # `open` says what is wrong with it.
-        return None
-
-
-def stored_name(path: Path) -> str:
-    """Return the node name of `stored_identity`, or ""."""
-    return identity.name if (identity := stored_identity(path)) else ""
 
 
 def page_sizes(path: Path) -> dict[str, int]:

@@ -1,21 +1,26 @@
 """The identity record: which node this data directory belongs to, and to which cluster.
 
 Layout: records.py's envelope (key "identity") around JSON with sorted keys, ids as 16 hex digits; `format` is the
-format of the whole directory. Pure functions.
+format of the whole directory. Commands read it for the node's name, so this module does without LMDB.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from appliance.errors import CorruptData, WrittenByNewer
+from appliance.errors import CorruptData, DataDirectoryRefused, WrittenByNewer
 from appliance.model import ClusterId, Inheritance, Member, MemberId, Ownership, ReturnedMember, hex_id
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record
+from appliance.storage.replacement import pending_replacement
+
+IDENTITY_FILE: Final = "identity"
+CREATING_FILE: Final = "CREATING"
 
 FIRST_FORMAT: Final = 1
 """The format of a new directory, which every release opens."""
@@ -222,3 +227,21 @@ def _member(fields: dict[str, Any]) -> Member:
         peer_address=fields["peer_address"],
         is_voter=fields["is_voter"],
     )
+
+
+def stored_identity(path: Path) -> Identity | None:
+    """Return a data directory's identity, or None if it has none, was discarded, or cannot be read."""
+    try:
+        if (restored := pending_replacement(path)) and (restored / IDENTITY_FILE).exists():
+            path = restored
+        if (path / CREATING_FILE).exists():
+            return None
+        return decode_identity((path / IDENTITY_FILE).read_bytes())
+    except (OSError, CorruptData, DataDirectoryRefused):
+        # `DataDirectory.open` says what is wrong with it.
+        return None
+
+
+def stored_name(path: Path) -> str:
+    """Return the node name of `stored_identity`, or ""."""
+    return identity.name if (identity := stored_identity(path)) else ""

@@ -12,6 +12,8 @@ from appliance.errors import ConfigurationError, InvalidArgument
 URL_CHARACTERS_MAX: Final = 200
 """The longest public URL. It must leave room in a QR code and in a notification."""
 
+SOCKET_NAME: Final = "raftberry.sock"
+DEFAULT_PORTS: Final = {"client": 7440, "peer": 7441, "web": 7442}
 SCHEME_PORTS: Final = {"http": 80, "https": 443}
 
 _PUBLIC_URL: Final = re.compile(r"(?ai)https?://([\w.-]+|\[[0-9a-f:]+\])(:[1-9]\d*)?(/[\w.~%/-]*)?")

@@ -102,7 +102,7 @@ def test_a_yes_beside_another_cluster_joins_only_at_a_terminal(
     monkeypatch.setattr(Connection, "call", lambda *_: login_pb2.GetDashboardResponse(can_open=True))
     monkeypatch.setattr(login, "other_cluster", lambda _: "192.0.2.2")
     monkeypatch.setattr(login, "is_at_terminal", lambda: is_terminal)
-    monkeypatch.setattr(login, "join", lambda **_: done.append("joined"))
+    monkeypatch.setattr(login, "load_command", lambda _: lambda **_: done.append("joined"))
     monkeypatch.setattr(login, "open_to_network", lambda *_: done.append("opened"))
     monkeypatch.setattr(login, "print_link", lambda *_: None)
     monkeypatch.setattr("sys.stdin", io.StringIO("y\nrbj1_x\n"))

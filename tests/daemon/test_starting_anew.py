@@ -20,7 +20,8 @@ from appliance.security.keyring import Keyring
 from appliance.state.membership import AddLearner, RemoveMember
 from appliance.state.operations import delete_key, put_key
 from appliance.storage.batch import Append, SetHardState, TrimTo
-from appliance.storage.directory import DataDirectory, stored_name
+from appliance.storage.directory import DataDirectory
+from appliance.storage.identity import stored_name
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.memory_node import MemoryNode, memory_node
 

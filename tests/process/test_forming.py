@@ -11,8 +11,7 @@ from appliance.daemon.joining import JOIN_FILE
 from appliance.model import Member, MemberId
 from appliance.node.access.tokens import SECRET_BYTES, format_invite, parse_invite
 from appliance.security.keyring import SECURITY_DIRECTORY
-from appliance.storage.directory import IDENTITY_FILE
-from appliance.storage.identity import decode_identity, encode_identity
+from appliance.storage.identity import IDENTITY_FILE, decode_identity, encode_identity
 from raftberry.v1 import cluster_pb2
 from tests.process.support.client import values_of
 from tests.process.support.nodes import Node, raftberry, wait_for

@@ -11,8 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.errors import Quarantined
-from appliance.storage.directory import IDENTITY_FILE
-from appliance.storage.identity import decode_identity, encode_identity
+from appliance.storage.identity import IDENTITY_FILE, decode_identity, encode_identity
 from appliance.storage.spool_file import SPOOL_FILE
 from appliance.storage.spool_frames import encode_frames
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from appliance.storage.directory import IDENTITY_FILE, mark_diverged
-from appliance.storage.identity import decode_identity, encode_identity
+from appliance.storage.directory import mark_diverged
+from appliance.storage.identity import IDENTITY_FILE, decode_identity, encode_identity
 from raftberry.v1 import cluster_pb2
 from tests.process.support.network import SUBNET, in_network, make_pi
 from tests.process.support.nodes import Cluster, Command, Node, raftberry, wait_for

@@ -17,7 +17,6 @@ from appliance.model import ClusterId, Configuration, Member, MemberId, Position
 from appliance.storage.batch import Append
 from appliance.storage.directory import (
     CURRENT_FILE,
-    IDENTITY_FILE,
     JOURNAL_DIRECTORY,
     DataDirectory,
     StorageOptions,
@@ -26,7 +25,7 @@ from appliance.storage.directory import (
     discarded_name,
 )
 from appliance.storage.files import remove, write_file
-from appliance.storage.identity import encode_identity
+from appliance.storage.identity import IDENTITY_FILE, encode_identity
 from appliance.storage.replacement import LOCK_FILE
 from appliance.storage.store import StoreBatch
 

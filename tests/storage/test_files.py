@@ -14,15 +14,8 @@ from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, Storage
 from appliance.model import Inheritance, Member, Ownership, Position, ReturnedMember
 from appliance.storage import files, layout, lmdb_files
 from appliance.storage.batch import Append, JournalState
-from appliance.storage.directory import (
-    DataDirectory,
-    discard,
-    kept_from_others,
-    mark_diverged,
-    page_sizes,
-    stored_name,
-)
-from appliance.storage.identity import Identity
+from appliance.storage.directory import DataDirectory, discard, kept_from_others, mark_diverged, page_sizes
+from appliance.storage.identity import Identity, stored_name
 from appliance.storage.lmdb_environment import create_environment
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_store import POSITION_KEY, LmdbStore, decode_position

@@ -15,7 +15,8 @@ from appliance.errors import DataDirectoryRefused
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.jump import JUMP_MIN
 from appliance.node.recovery.restoring import restore
-from appliance.storage.directory import DataDirectory, discard, stored_name
+from appliance.storage.directory import DataDirectory, discard
+from appliance.storage.identity import stored_name
 from appliance.storage.remains.at_rest import at_rest
 from appliance.storage.replacement import pending_replacement
 from tests.node.recovery.test_backup_file import a_backup, a_node, a_state

@@ -22,6 +22,7 @@ from appliance.devices.discovered import discovery_operations
 from appliance.devices.former import FORMER_PREFIX
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, NotFound, OutcomeUnknown
 from appliance.model import MemberId
+from appliance.names.topic_filters import FIXED_DISCOVERY_PREFIXES, HOME_ASSISTANT_PREFIX
 from appliance.node.access.passwords import PASSWORD_BYTES_MAX, hash_password, parse_hash
 from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode
@@ -31,13 +32,7 @@ from appliance.replication.serving.inheritance import client_id_of
 from appliance.rpc import methods
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
-from appliance.state.settings.values import (
-    FIXED_DISCOVERY_PREFIXES,
-    HOME_ASSISTANT_PREFIX,
-    MqttUser,
-    StoredSource,
-    check_discovery_prefix,
-)
+from appliance.state.settings.values import MqttUser, StoredSource, check_discovery_prefix
 from appliance.util.mqtt_address import check_topics, parse_broker, without_login
 from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches

@@ -45,8 +45,8 @@ from appliance.security.cluster_secret import is_from_secret
 from appliance.security.kept import folder_with_authority, readable_authority
 from appliance.security.keyring import AUTHORITY_FILE, SECURITY_DIRECTORY, Authority, Keyring
 from appliance.state.alarms.urls import shown
-from appliance.storage.directory import discarded_name, finish_restore, stored_identity
-from appliance.storage.identity import Identity
+from appliance.storage.directory import discarded_name, finish_restore
+from appliance.storage.identity import Identity, stored_identity
 from appliance.storage.replacement import content_of
 from appliance.storage.spool_file import SPOOL_FILE
 from appliance.times.clock import system_random

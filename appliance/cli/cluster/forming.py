@@ -1,4 +1,4 @@
-"""invite and join: commands that make one cluster of several machines, each of which runs a node alone."""
+"""join: makes this machine, which runs a node alone, a member of the cluster that has invited it."""
 
 from __future__ import annotations
 
@@ -9,34 +9,27 @@ from typing import Final
 import click
 
 from appliance import errors
+from appliance.cli.cluster.invite import PAUSE_S
 from appliance.cli.cluster.own_service import START_TIMEOUT_S, service_config
 from appliance.cli.cluster.stopped_join import asks_own_service, stopped_directory, store_join
 from appliance.cli.cluster.survey import Answer, catch_up_of, copy_line, role_name
-from appliance.cli.common import DurationType, note, whole_seconds
+from appliance.cli.common import DurationType, note
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_OK
-from appliance.config.load import DEFAULT_PORTS
 from appliance.host import discovery, service
-from appliance.host.machine_id import primary_address
-from appliance.limits import INVITE_TTL_S_MAX
 from appliance.node.access.tokens import INVITE_PREFIX, parse_invite
 from appliance.node.status.catch_up_problems import progress_text
 from appliance.node.status.report import TWO_VOTERS
 from appliance.replication.status import CatchUpStatus
-from appliance.rpc.methods import CANCEL_JOIN, CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
-from appliance.util.addresses import split_address
-from appliance.util.shell import shell_command
+from appliance.rpc.methods import CANCEL_JOIN, GET_JOIN, GET_STATUS, START_JOIN
 from appliance.util.units import Duration
-from raftberry.v1 import access_pb2, cluster_pb2, local_pb2
+from raftberry.v1 import cluster_pb2, local_pb2
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.endpoints import UNIX_PREFIX
 from raftberry_grpc.failures import Unreachable
 
 DISCOVERY_S: Final = 15.0
 """How long to look for the cluster by mDNS. A node answers within a second, but Wi-Fi loses some packets."""
-
-PAUSE_S: Final = 0.2
-"""The polling interval while a node restarts its ports or joins."""
 
 PATIENCE_S: Final = 600.0
 """How long `join` waits without progress. A node that reports none gets this time in all."""
@@ -82,78 +75,6 @@ class _Deadline:
         if time.monotonic() > self._end_s:
             raise _StillJoining(f"{state}; it goes on by itself: look with `raftberry status`")
         time.sleep(PAUSE_S)
-
-
-@click.command()
-@click.option(
-    "--copy",
-    is_flag=True,
-    help="The machine joins as a replica: it gets all data, but no vote. Best for a second machine.",
-)
-@click.option(
-    "--replace",
-    default="",
-    metavar="MEMBER",
-    help="The machine takes the place of this dead member, which is removed when it joins.",
-)
-@click.option(
-    "--uses",
-    type=click.IntRange(min=1, max=100),
-    default=1,
-    show_default=True,
-    help="Number of machines that may use the invite.",
-)
-@click.option(
-    "--ttl", type=DurationType(), default="1h", show_default=True, help="How long the invite is valid."
-)
-@click.option(
-    "--host", default="", help="Name or address at which the others reach this machine.  [default: detected]"
-)
-@click.option(
-    "--discover",
-    is_flag=True,
-    help="Let `join --discover` find this machine in the local network, until ctrl-C.",
-)
-@pass_connection
-def invite(
-    connection: Connection, copy: bool, replace: str, uses: int, ttl: Duration, host: str, discover: bool
-) -> None:
-    """Let another machine join this cluster: prints the line to type there.
-
-    The first invite opens this node to the network, with encryption, on the ports 7440, 7441 and 7442.
-
-    Two machines that both vote stop when either does. With --copy, the first goes on while the second is off. A
-    reading is then acknowledged when it is on one disk, and the replica follows closely.
-
-    \b
-    Example: raftberry invite
-             raftberry invite --copy
-             raftberry invite --replace pi-2
-    """
-    ttl_seconds = whole_seconds("--ttl", ttl)
-    if ttl_seconds > INVITE_TTL_S_MAX:
-        # Refuse before the node is opened to the network: that would lock out clients without encryption.
-        raise click.UsageError("--ttl is at most 7d. Nothing was changed.")
-    if replace and (copy or uses > 1):
-        raise click.UsageError(
-            "--replace is for one machine, which votes if MEMBER did: no --copy, no --uses."
-        )
-    if replace:
-        _check_replaceable(connection)
-    own_host = open_to_network(connection, host)
-    request = access_pb2.CreateInviteRequest(uses=uses, ttl_seconds=ttl_seconds, copy=copy, replace=replace)
-    made = connection.call(CREATE_INVITE, request, is_repeatable=False)
-    if (copy and not made.copy) or (replace and not made.replaced_name):
-        raise errors.ConditionFailed("this node's version knows neither --copy nor --replace: upgrade it")
-    if replace:
-        note(f"{made.replaced_name} stays a member until the new machine joins, which may have its name")
-    times = "once" if uses == 1 else f"{uses} times"
-    note(f"on the other machine, within {_format_ttl(ttl_seconds)}, {times}:")
-    if not discover:
-        click.echo(shell_command("sudo raftberry join", made.host, made.invite))
-        return
-    click.echo(shell_command("sudo raftberry join --discover", made.invite))
-    _advertise(own_host, made, ttl)
 
 
 @click.command()
@@ -282,42 +203,6 @@ def _report_join(connection: Connection, deadline: _Deadline) -> None:
         note(f"warning: {TWO_VOTERS}")
 
 
-def open_to_network(connection: Connection, host: str) -> str:
-    """Make the node listen on the network with TLS, and wait until it has restarted. Return its advertised host."""
-    boots_before = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest()).boot_count
-    opened = connection.call(OPEN, local_pb2.OpenRequest(host=host))
-    if not opened.was_open:
-        note(f"this node listens for other machines from now on, encrypted, as {opened.host}")
-    if opened.remark:
-        note(opened.remark)
-    deadline_s = time.monotonic() + connection.timeout_s
-    _await_secured(connection, deadline_s, boots=boots_before if opened.was_open else boots_before + 1)
-    return opened.host
-
-
-def _check_replaceable(connection: Connection) -> None:
-    """Reject --replace in a cluster of one, before the node is opened to the network."""
-    status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
-    if len(status.peers) == 1:
-        raise errors.ConditionFailed(
-            f"{status.name} is the only member: nothing was changed; type this on a working member of the cluster "
-            "that has lost a machine, or leave out --replace"
-        )
-
-
-def _advertise(host: str, made: access_pb2.CreateInviteResponse, ttl: Duration) -> None:
-    """Announce the invite by mDNS until Ctrl-C, or until it expires."""
-    fingerprint = parse_invite(made.invite).fingerprint
-    try:
-        _, own_port = split_address(made.host, what="the node's address")
-    except errors.ConfigurationError:
-        # The node leaves out the default port.
-        own_port = DEFAULT_PORTS["client"]
-    with discovery.advertised(host.partition(".")[0], [primary_address()], own_port, fingerprint):
-        note("others in this network find this machine until ctrl-C")
-        time.sleep(ttl / 1e9)
-
-
 def _discover_host(invite: str) -> str:
     note("looking for the cluster in this network")
     found = discovery.discover(parse_invite(invite).fingerprint, timeout_s=DISCOVERY_S)
@@ -328,23 +213,6 @@ def _discover_host(invite: str) -> str:
         )
     note(f"found {found}")
     return found
-
-
-def _await_secured(connection: Connection, deadline_s: float, *, boots: int) -> None:
-    """Poll until the node reports at least `boots` starts, TLS and a quorum. Raise the last error at the deadline."""
-    while True:
-        try:
-            status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
-            if status.boot_count >= boots and status.secured and status.has_quorum:
-                return
-            problem: errors.RaftberryError = errors.NoLeader(
-                "this node has no majority; see `raftberry status`"
-            )
-        except (errors.NoLeader, errors.OutcomeUnknown) as error:
-            problem = error
-        if time.monotonic() > deadline_s:
-            raise problem
-        time.sleep(PAUSE_S)
 
 
 def _check_joining(connection: Connection, deadline: _Deadline) -> None:
@@ -464,10 +332,3 @@ def _has_joined(status: cluster_pb2.GetStatusResponse) -> bool:
     if status.role == cluster_pb2.ROLE_LEARNER:
         return not own.promote and status.applied_index >= status.commit_index
     return status.role in _MEMBER_ROLES and own.voter
-
-
-def _format_ttl(seconds: int) -> str:
-    for unit, name in ((3600, "h"), (60, "min")):
-        if seconds % unit == 0:
-            return f"{seconds // unit} {name}"
-    return f"{seconds} s"

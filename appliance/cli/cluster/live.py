@@ -5,23 +5,19 @@ On a terminal it redraws in place. Elsewhere it prints a plain snapshot every fe
 
 from __future__ import annotations
 
+import importlib
 import sys
 import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
 import click
-from rich.console import Console, Group
-from rich.live import Live
-from rich.table import Table
-from rich.text import Text
 
 from appliance import errors
 from appliance.cli.cluster import survey
 from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
 from appliance.cli.output import Row, reading_rows
-from appliance.cli.standard_streams import unescaped_output
-from appliance.cli.tables import human_size, readable, render_table
+from appliance.cli.tables import readable, render_table
 from appliance.problems import Severity
 from appliance.rpc.methods import GET_LATEST
 from appliance.util.plural import counted
@@ -48,7 +44,6 @@ NODE_COLUMNS: Final = (
     "stored_bytes",
 )
 VALUE_COLUMNS: Final = ("sensor", "metric", "value", "time")
-ROLE_STYLES: Final = {"leader": "bold green", "unreachable": "bold red", "quarantined": "bold red"}
 
 
 class View:
@@ -85,26 +80,6 @@ class View:
             parts.append(render_table(self.values[:SNAPSHOT_VALUES_MAX], VALUE_COLUMNS))
         return "\n".join([*parts, *(f"alarm: {readable('alarm', alarm)}" for alarm in self.alarms)]) + "\n"
 
-    def as_renderable(self, console: Console) -> Group:
-        """Render the view with Rich. Only as many latest values are shown as fit, so that nothing scrolls."""
-        cluster = Group(
-            Text(self.headline, style="bold"),
-            _node_table(self.nodes),
-            *(
-                Text(
-                    f"problem: {readable('alarm', alarm)}",
-                    style="" if alarm.endswith(self.hints) else "bold red",
-                )
-                for alarm in self.alarms
-            ),
-        )
-        # Beside the values stand an empty line, their table's header and the last line.
-        fitting = max(0, console.height - len(console.render_lines(cluster)) - 3)
-        hidden = len(self.values) - fitting
-        more = f"{hidden:,} more: raftberry latest. " if hidden > 0 else ""
-        ending = Text(f"{more}Ctrl-C to quit", style="dim")
-        return Group(cluster, Text(), _value_table(self.values[:fitting]), ending)
-
 
 def show(connection: Connection, *, interval: Duration, duration: Duration | None) -> int:
     """Refresh the live view until `duration` is over or Ctrl-C. Return exit status 3 if the last one had no quorum."""
@@ -121,10 +96,9 @@ def show(connection: Connection, *, interval: Duration, duration: Duration | Non
 
         try:
             if is_terminal:
-                with Live(
-                    console=Console(file=unescaped_output()), auto_refresh=False, screen=False
-                ) as display:
-                    return _repeat(poll, lambda view: _draw(display, view), pause_s, deadline)
+                # Imported only here: Rich's console would add a tenth to the time of a plain `status`.
+                with importlib.import_module("appliance.cli.cluster.live_screen").screen() as draw:
+                    return _repeat(poll, draw, pause_s, deadline)
             return _repeat(poll, lambda view: click.echo(view.as_text()), pause_s, deadline)
         except KeyboardInterrupt:
             return EXIT_OK
@@ -138,10 +112,6 @@ def _repeat(poll: Callable[[], View], draw: Callable[[View], None], pause_s: flo
             time.sleep(max(0.0, deadline - time.monotonic()))
             return EXIT_OK if view.has_quorum else EXIT_NO_QUORUM
         time.sleep(pause_s)
-
-
-def _draw(display: Live, view: View) -> None:
-    display.update(view.as_renderable(display.console), refresh=True)
 
 
 def _latest_values(connection: Connection) -> list[Row]:
@@ -160,32 +130,3 @@ def _latest_values(connection: Connection) -> list[Row]:
 def _as_int(value: object) -> int:
     assert isinstance(value, int)
     return value
-
-
-def _node_table(nodes: Sequence[Row]) -> Table:
-    table = Table(expand=True, box=None)
-    for title in ("node", "role", "term", "applied", "lag", "readings/s", "stored"):
-        table.add_column(title, justify="left" if title in ("node", "role") else "right", no_wrap=True)
-    for row in nodes:
-        size = row["stored_bytes"]
-        rate = row["readings_per_second"]
-        role = str(row["role"])
-        cells = [
-            str(row["name"]),
-            role,
-            *("-" if row[key] is None else f"{row[key]:,}" for key in ("term", "applied_index", "lag")),
-            f"{rate:,.1f}" if isinstance(rate, float) else "-",
-            human_size(size) if isinstance(size, int) else "-",
-        ]
-        table.add_row(*cells, style=ROLE_STYLES.get(role, ""))
-    return table
-
-
-def _value_table(values: Sequence[Row]) -> Table:
-    table = Table(expand=True, box=None)
-    for title in VALUE_COLUMNS:
-        # Rich narrows the columns that may wrap first. No cell does wrap: each value has one line.
-        table.add_column(title, justify="right" if title == "value" else "left", no_wrap=title == "time")
-    for row in values:
-        table.add_row(*(Text(readable(column, row[column]), no_wrap=True) for column in VALUE_COLUMNS))
-    return table

@@ -12,9 +12,10 @@ from typing import Final
 
 import click
 
-from appliance.cli.cluster.forming import join, open_to_network
+from appliance.cli.cluster.invite import open_to_network
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
+from appliance.cli.main import COMMANDS, load_command
 from appliance.cli.output import Row, emit
 from appliance.cli.qr_code import qr_lines, with_text_beside
 from appliance.cli.questions import ask, is_at_terminal
@@ -94,7 +95,8 @@ def login(connection: Connection, read_only: bool, name: str, host: str, yes: bo
             member, invite = asks_for_invite(other)
             context = click.get_current_context()
             context.invoke(
-                join,
+                # Imported only here, because `join` can also write to a data directory.
+                load_command(COMMANDS["join"][0]),
                 host=member,
                 invite=invite,
                 endpoints=connection.endpoints,

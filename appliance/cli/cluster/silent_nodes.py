@@ -9,9 +9,8 @@ from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Final
 
-from appliance.config.load import DEFAULT_PORTS, SOCKET_NAME
 from appliance.errors import ConfigurationError
-from appliance.util.addresses import split_address
+from appliance.util.addresses import DEFAULT_PORTS, SOCKET_NAME, split_address
 from raftberry.v1 import cluster_pb2
 
 PORT_DISTANCE: Final = DEFAULT_PORTS["peer"] - DEFAULT_PORTS["client"]

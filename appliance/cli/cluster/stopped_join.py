@@ -9,15 +9,15 @@ from click.core import ParameterSource
 from msgspec.structs import asdict, replace
 
 from appliance.cli.cluster.own_service import service_config
-from appliance.config.load import DEFAULT_PORTS
 from appliance.daemon.joining import endpoint_of, new_intent, read_intent, write_intent
 from appliance.host import service
 from appliance.node.access.tokens import parse_invite
 from appliance.node.recovery.restoring import give, owner_of
 from appliance.security.keyring import SECURITY_DIRECTORY, Keyring
-from appliance.storage.directory import finish_restore, kept_from_others, stored_name
+from appliance.storage.directory import finish_restore, kept_from_others
+from appliance.storage.identity import stored_name
 from appliance.times.clock import system_random
-from appliance.util.addresses import check_host
+from appliance.util.addresses import DEFAULT_PORTS, check_host
 from raftberry.v1 import local_pb2
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.endpoints import UNIX_PREFIX

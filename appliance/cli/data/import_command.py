@@ -23,7 +23,7 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.data.import_advice import Adviser
 from appliance.cli.data.import_channels import Parsed, resolving_channels
 from appliance.cli.data.import_options import reading_options
-from appliance.cli.data.import_retention import RollUpCheck, add_zones, find_dropped, zones_of
+from appliance.cli.data.import_retention import RollUpCheck, add_zones, find_dropped, read_policies, zones_of
 from appliance.cli.data.import_source import (
     ImportSource,
     OpenSource,
@@ -33,7 +33,6 @@ from appliance.cli.data.import_source import (
     source_name,
 )
 from appliance.cli.questions import confirm
-from appliance.cli.retention_warning import read_policies
 from appliance.cli.time_options import TimeType
 from appliance.errors import PermissionDenied, RaftberryError, SeriesLimitReached
 from appliance.names.buckets import Separated

@@ -11,11 +11,11 @@ from zoneinfo import ZoneInfo
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.cli.retention_warning import keep_ns_of, read_policies
+from appliance.cli.retention_warning import KeepTimes, known_zones, width_of
 from appliance.errors import NotApplied
 from appliance.names.roll_ups import CalendarWidth, Width, roll_up_metric, rolled_from
-from appliance.rpc.methods import ADD_TIME_ZONE, QUERY
-from appliance.state.retention.policies import PolicyTable, RollUp
+from appliance.rpc.methods import ADD_TIME_ZONE, LIST_POLICIES, QUERY
+from appliance.state.retention.policies import Policy, PolicyTable, RollUp
 from appliance.state.retention.roll_up_windows import FixedWindows, RollUpWindows, ZonedWindows
 from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
@@ -27,6 +27,18 @@ from raftberry_grpc.connection import Connection
 _FOR_EVER: Final = -(1 << 63)
 
 
+def read_policies(connection: Connection) -> PolicyTable:
+    """Fetch the cluster's retention policies. Their time zones have no offsets, which matching series does not need."""
+    policies = PolicyTable()
+    response = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest())
+    for zone in known_zones(response):
+        policies.set_zone(ZoneOffsets(zone))
+    for one in response.policies:
+        roll_ups = tuple(RollUp(width_of(each, one.time_zone), each.keep_nano) for each in one.roll_ups)
+        policies.set(Policy(one.sensor, one.metric, one.keep_nano, roll_ups))
+    return policies
+
+
 def find_dropped(
     connection: Connection, collected: Collected, now_unix_nano: int, zones: Iterable[str]
 ) -> list[tuple[CollectedSeries, int]]:
@@ -34,12 +46,10 @@ def find_dropped(
 
     `zones` are time zones to treat as known to the cluster, besides those of its policies.
     """
-    policies = read_policies(connection)
-    for zone in zones:
-        policies.set_zone(ZoneOffsets(zone))
+    keep_times = KeepTimes(connection, zones)
     kept_from = np.full(len(collected.series), _FOR_EVER, np.int64)
     for number, series in enumerate(collected.series):
-        keep_ns = keep_ns_of(policies, series.sensor, series.metric)
+        keep_ns = keep_times.keep_ns_of(series.sensor, series.metric)
         if keep_ns and series.count and series.first_unix_nano < now_unix_nano - keep_ns:
             kept_from[number] = now_unix_nano - keep_ns
     if (kept_from == _FOR_EVER).all():

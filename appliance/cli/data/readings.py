@@ -44,7 +44,6 @@ from appliance.times.calendar_windows import Step
 from appliance.times.iso import TIME_UNIX_NANO_MIN
 from appliance.times.text import format_time
 from appliance.tools.calls.texts import require_text
-from appliance.tsdb.query.spec import applies_to_text
 from appliance.util.text_cells import TYPE_COLUMN
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
@@ -59,6 +58,9 @@ _TOO_FEW: Final = (
 )
 _WITHOUT_VALUE: Final = "the readings in this span are NaN, which aggregates leave out"
 _ONLY_TEXT: Final = "the readings in this span are text, whose aggregates are first, last and count"
+
+TEXT_AGGREGATIONS: Final = frozenset({"first", "last", "count"})
+"""The aggregates that a series of text has."""
 
 _LATER_AGGREGATIONS: Final = ("median", "integral", "time_mean", "rms")
 """The aggregations that older nodes reject as unknown enum values."""
@@ -322,7 +324,8 @@ def query(
     caveats.print_all(connection, request)
     if first is None:
         _explain_empty_result(connection, request)
-    if output == "table" and applies_to_text(request.aggregations) and not with_text:
+    applies_to_text = not aggregations or not TEXT_AGGREGATIONS.isdisjoint(aggregations)
+    if output == "table" and applies_to_text and not with_text:
         # The query has succeeded, so a hint that fails must not change the exit status.
         with suppress(RaftberryError):
             note_hidden_text(len(series_with_text(connection, request)))

@@ -13,7 +13,6 @@ from pathlib import Path
 import click
 
 from appliance.cli.common import note
-from appliance.config.load import SOCKET_NAME
 from appliance.errors import ConfigurationError, RaftberryError
 from appliance.host.listening import listening_sockets
 from appliance.host.processor.libraries import require_library
@@ -26,6 +25,7 @@ from appliance.tools.supervisor import (
     own_executable,
     plan_nodes,
 )
+from appliance.util.addresses import SOCKET_NAME
 from appliance.util.plural import counted
 from appliance.util.shell import shell_word
 from raftberry.v1 import login_pb2

@@ -32,7 +32,7 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.narrow import emit_fitted
 from appliance.cli.output import Row
-from appliance.config.load import CONFIGURATION_DIRECTORY, DEFAULT_PORTS, SECTIONS, Config, load
+from appliance.config.load import CONFIGURATION_DIRECTORY, SECTIONS, Config, load
 from appliance.errors import ConfigurationError, RaftberryError
 from appliance.host import container, manual
 from appliance.host.checkup import Finding, Harm, check_certificate, check_machine, check_port
@@ -41,7 +41,7 @@ from appliance.host.shared_name import find_foreign
 from appliance.node.access.tokens import INVITE_PREFIX, TOKEN_PREFIX
 from appliance.problems import Severity
 from appliance.rpc.methods import GET_STATUS, LIST_MEMBERS
-from appliance.util.addresses import split_address
+from appliance.util.addresses import DEFAULT_PORTS, split_address
 from appliance.util.mqtt_address import parse_broker, without_login
 from appliance.util.shell import shell_command
 from raftberry.v1 import cluster_pb2

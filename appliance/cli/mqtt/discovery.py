@@ -7,8 +7,8 @@ import click
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, changed_field, emit_one
+from appliance.names.topic_filters import FIXED_DISCOVERY_PREFIXES
 from appliance.rpc.methods import GET_DISCOVERY_PREFIX, SET_DISCOVERY_PREFIX
-from appliance.state.settings.values import FIXED_DISCOVERY_PREFIXES
 from raftberry.v1 import mqtt_pb2
 from raftberry_grpc.connection import Connection
 

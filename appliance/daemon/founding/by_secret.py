@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from appliance import features
 from appliance.api.services.join import Welcome, welcome_message
-from appliance.config.load import DEFAULT_PORTS, Config
+from appliance.config.load import Config
 from appliance.daemon.assembly import addresses_of
 from appliance.daemon.founding.preparing import secret_authority
 from appliance.daemon.joining import Intent, Joiner
@@ -30,10 +30,10 @@ from appliance.peers.server import PeerServer
 from appliance.security.keyring import Authority
 from appliance.security.profile import pem_of
 from appliance.security.proof import key_of_request, make_request
-from appliance.storage.directory import has_left_cluster, stored_identity
-from appliance.storage.identity import Identity
+from appliance.storage.directory import has_left_cluster
+from appliance.storage.identity import Identity, stored_identity
 from appliance.tools.calls.joining import peer_address_of
-from appliance.util.addresses import join_address, read_address
+from appliance.util.addresses import DEFAULT_PORTS, join_address, read_address
 from raftberry.internal.v1 import peer_pb2
 from raftberry_grpc.authority import WrongAuthority
 

@@ -18,8 +18,8 @@ from appliance.model import Member
 from appliance.replication.status import Problem
 from appliance.security.cluster_secret import is_from_secret, load_authority
 from appliance.security.keyring import Authority, Keyring
-from appliance.storage.directory import DataDirectory, discard, stored_identity, stored_name
-from appliance.storage.identity import Identity
+from appliance.storage.directory import DataDirectory, discard
+from appliance.storage.identity import Identity, stored_identity, stored_name
 from appliance.storage.lmdb_files import CheckDepth
 from appliance.util.shell import shell_command
 

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from appliance.limits import KIB
-from appliance.state.settings.values import HOME_ASSISTANT_PREFIX, TASMOTA_PREFIX
+from appliance.names.topic_filters import HOME_ASSISTANT_PREFIX, TASMOTA_PREFIX
 
 PREFIX: Final = f"{HOME_ASSISTANT_PREFIX}/"
 PAYLOAD_BYTES_MAX: Final = 256 * KIB

@@ -11,8 +11,8 @@ from pathlib import Path
 from urllib.parse import quote, unquote_to_bytes
 
 from appliance.errors import StorageFailed
-from appliance.storage.directory import REMOVED_FILE, DataDirectory, stored_identity
-from appliance.storage.identity import Identity
+from appliance.storage.directory import REMOVED_FILE, DataDirectory
+from appliance.storage.identity import Identity, stored_identity
 from appliance.storage.replacement import LOCK_FILE
 
 

@@ -33,9 +33,9 @@ from appliance.state.logins import LOGIN_KEY
 from appliance.state.settings.forwarding import StoredReceiver
 from appliance.state.settings.table import LAST_BACKUP_KEY
 from appliance.storage.batch import LOG_START
-from appliance.storage.directory import DataDirectory, ensure_directory, kept_from_others, stored_identity
+from appliance.storage.directory import DataDirectory, ensure_directory, kept_from_others
 from appliance.storage.files import file_errors, make_directory, remove
-from appliance.storage.identity import Identity
+from appliance.storage.identity import Identity, stored_identity
 from appliance.storage.lmdb_store import LmdbInstaller
 from appliance.storage.replacement import (
     BUILDING,

@@ -21,8 +21,8 @@ from appliance.node.salvage.logged import logged_batches
 from appliance.node.salvage.replay import Gap, Replay
 from appliance.node.salvage.tables import SETTINGS, other_records
 from appliance.storage.batch import LOG_START
-from appliance.storage.directory import IDENTITY_FILE, JOURNAL_DIRECTORY
-from appliance.storage.identity import decode_identity
+from appliance.storage.directory import JOURNAL_DIRECTORY
+from appliance.storage.identity import IDENTITY_FILE, decode_identity
 from appliance.storage.overlay import Overlay
 from appliance.storage.remains.at_rest import at_rest
 from appliance.storage.remains.indexed_store import temporary_store

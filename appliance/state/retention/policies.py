@@ -33,7 +33,7 @@ from appliance.errors import (
     limit_reached,
 )
 from appliance.model import FLOAT_TYPE, ValueType
-from appliance.names.glob_index import GlobIndex
+from appliance.names.glob_index import GlobIndex, glob_precedence
 from appliance.names.globs import check_pattern
 from appliance.names.roll_ups import (
     INCREASE_ENDINGS,
@@ -231,7 +231,7 @@ def glob_length(policy: Policy) -> int:
 
 def precedence(policy: Policy) -> tuple[int, str, str]:
     """Return the sort key among the policies that match a series. The longest globs come first, and win."""
-    return -glob_length(policy), policy.sensor, policy.metric
+    return glob_precedence((policy.sensor, policy.metric))
 
 
 class Retention:

@@ -14,15 +14,10 @@ from msgspec import Struct
 
 from appliance.errors import InvalidArgument
 from appliance.limits import MQTT_CA_BYTES_MAX, MQTT_FILTERS_MAX, MQTT_TEXT_BYTES_MAX, NAME_BYTES_MAX
-from appliance.names.topic_filters import overlap
+from appliance.names.topic_filters import FIXED_DISCOVERY_PREFIXES, overlap
 from appliance.state.record_format import copy_of
 from raftberry.internal.v1 import settings_pb2
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
-
-HOME_ASSISTANT_PREFIX: Final = "homeassistant"
-TASMOTA_PREFIX: Final = "tasmota/discovery"
-FIXED_DISCOVERY_PREFIXES: Final = (HOME_ASSISTANT_PREFIX, TASMOTA_PREFIX)
-"""The prefixes of discovery topics that are read whatever the setting says."""
 
 _NOT_IN_PREFIX: Final = re.compile(r"[+#\x00-\x1f\x7f-\x9f]")
 

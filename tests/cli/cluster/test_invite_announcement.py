@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from appliance.cli.cluster import forming
+from appliance.cli.cluster import invite
 from appliance.util.units import Duration
 from raftberry.v1 import access_pb2
 
@@ -18,7 +18,7 @@ from raftberry.v1 import access_pb2
 def test_the_end_of_an_ipv6_address_is_not_taken_for_a_port(host: str, port: int) -> None:
     discovery = mock.MagicMock()
     with mock.patch.multiple(
-        forming, discovery=discovery, parse_invite=mock.Mock(), primary_address=mock.Mock()
+        invite, discovery=discovery, parse_invite=mock.Mock(), primary_address=mock.Mock()
     ):
-        forming._advertise(host, access_pb2.CreateInviteResponse(host=host), Duration(0))
+        invite._advertise(host, access_pb2.CreateInviteResponse(host=host), Duration(0))
     assert discovery.advertised.call_args.args[2] == port

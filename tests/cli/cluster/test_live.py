@@ -4,6 +4,7 @@ import pytest
 from rich.console import Console
 
 from appliance.cli.cluster.live import View
+from appliance.cli.cluster.live_screen import renderable
 from appliance.cli.cluster.survey import Answer
 from appliance.times.text import Instant
 from raftberry.v1 import cluster_pb2
@@ -15,7 +16,7 @@ def test_the_values_take_only_the_lines_that_are_left(height, hidden):
     value = {"sensor": "kitchen" * 20, "metric": "temperature", "value": 21.5, "time": Instant(0)}
     console = Console(width=80, height=height)
     with console.capture() as screen:
-        console.print(View([Answer("a:7440", status, "")], [value] * 40).as_renderable(console))
+        console.print(renderable(View([Answer("a:7440", status, "")], [value] * 40), console))
     lines = screen.get().splitlines()
     assert len(lines) == height
     assert lines[-1].startswith(f"{hidden} more: raftberry latest")
@@ -27,7 +28,7 @@ def test_only_a_hint_is_not_red() -> None:
     status.problems.add(text="cluster of one", severity="hint")
     status.problems.add(text="disk is full", severity="critical")
     console = Console()
-    segments = console.render(View([Answer("a:7440", status, "")], []).as_renderable(console))
+    segments = console.render(renderable(View([Answer("a:7440", status, "")], []), console))
     assert [one.text for one in segments if "problem" in one.text and one.style] == [
         "problem: a: disk is full"
     ]

@@ -16,8 +16,7 @@ from appliance.cli.main import EXIT_CONFLICT, EXIT_INTERRUPTED, EXIT_USAGE, run
 from appliance.config.load import load
 from appliance.host import service
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import IDENTITY_FILE, stored_identity
-from appliance.storage.identity import decode_identity
+from appliance.storage.identity import IDENTITY_FILE, decode_identity, stored_identity
 from raftberry.v1 import cluster_pb2
 from tests.cli.cluster.test_old_members import members
 from tests.node.recovery.test_backup_file import a_backup, a_state

@@ -19,7 +19,8 @@ from appliance.node.recovery.own_member import own_member, record_location
 from appliance.node.recovery.restoring import give, opened_for_its_owner
 from appliance.security.kept import restore_advice
 from appliance.security.keyring import Keyring
-from appliance.storage.directory import DataDirectory, discarded_folders, stored_identity
+from appliance.storage.directory import DataDirectory, discarded_folders
+from appliance.storage.identity import stored_identity
 from raftberry.v1.cluster_pb2 import GetStatusResponse
 from tests.cli.conftest import Raftberry
 from tests.node.recovery import test_backup_file
