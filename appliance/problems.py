@@ -108,6 +108,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "moved_cards": _public(OUTAGE, _WITH_MINORITY),
     "writes_waiting": _public(OUTAGE, Notify(NODE, "its writes no longer wait", TELL_AFTER_NS)),
     "not_connected": _public(WARNING, _IN_LOG),
+    "not_answering": _public(WARNING, _IN_LOG),
     "peer_refused": _public(WARNING, _IN_LOG),
     "catching_up": _public(WARNING, _IN_LOG),
     "copy_off": _public(WARNING, _IN_LOG),

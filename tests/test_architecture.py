@@ -55,7 +55,8 @@ INNER_ORDER = {
     "replication": [
         "serving/interfaces", "", "clocks", "space", "writes", "snapshots", "membership/hints", "membership/contacts",
         "parts", "own_proposals", "clocks/entry_clock", "clocks/exchange",
-        "upkeep/watch_history", "upkeep/retained_log", "membership/catch_up",
+        "upkeep/watch_history", "upkeep/retained_log",
+        "membership/states", "membership/catch_up_progress", "membership/catch_up",
         "upkeep", "integrity", "retention", "membership", "serving", "core",
     ],
     "alarms": ["", "notify"],

@@ -32,9 +32,6 @@ from raftberry.internal.v1 import command_pb2
 POLL_EVERY_NS: Final = SECOND_NS
 """The period of the check. It is short beside the delays after which problems are reported."""
 
-ANSWERS_WITHIN_NS: Final = 10 * SECOND_NS
-"""The time in which a leader hears from each running node. A new leader waits this long before it reports."""
-
 Change = tuple[ProblemKey, str, int]
 """A problem that may begin or end, the text of its message, and the time for which that must be true."""
 
@@ -63,7 +60,7 @@ class NodeProblems:
         self._serving = serving
         self._replicas = replicas
         self._catch_up = catch_up
-        self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
+        self._answers_within_ns = catch_up.answers_within_ns
         new_notes = partial(DirectNotes, lambda: node.state.alarms.targets, node.clock, sender)
         self._own_notes = new_notes()
         self.notifier = ProblemNotifier(node, new_notes, is_leading)

@@ -19,6 +19,7 @@ from appliance.limits import KIB
 from appliance.model import INTEGER_TYPE, TEXT_TYPE, Member, Role, hex_id
 from appliance.names.origin_sets import origins_of
 from appliance.node.status.events import NamedEvent
+from appliance.replication.membership.states import state_message
 from appliance.replication.status import NodeStatus, PeerStatus
 from appliance.state import KeyEvent, KeyEventKind, KeyRecord, SeriesInfo, SeriesLatest
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, kind_of
@@ -52,6 +53,7 @@ _STATUS_SCALARS: Final = tuple(
     not in (
         "role",
         "peers",
+        "member_states",
         "problems",
         "peer_statuses",
         "silent_peers",
@@ -184,6 +186,7 @@ def status_message(status: NodeStatus) -> cluster_pb2.GetStatusResponse:
     return cluster_pb2.GetStatusResponse(
         role=_ROLES[status.role],
         peers=[peer_message(peer) for peer in status.peers],
+        member_states=[state_message(member) for member in status.member_states],
         problems=[
             cluster_pb2.Problem(
                 code=problem.code, severity=problem.severity.value, text=problem.text, node=problem.node

@@ -21,6 +21,7 @@ PUBLIC_TEXT_FIELDS: Final = frozenset(
         "cluster_id",
         "leader",
         "member_id",
+        "member_states",
         "name",
         "peers",
         "shared_address",

@@ -51,7 +51,6 @@ class Engine:
     commit_index = cast(int, property(attrgetter("_core.raftCommitIndex")))
     applied_index = cast(int, property(attrgetter("_core.raftLastApplied")))
     leader_commit_index = cast(int, property(attrgetter("_guard.leader_commit_index")))
-    lane_delay_ns = cast(int, property(attrgetter("_guard.lane_delay_ns")))
 
     def __init__(
         self,
@@ -572,7 +571,7 @@ class Engine:
         """Overtake late frames and give way if link or store fail, once per heartbeat. Call just before a round."""
         if not self._overtaking.is_due():
             return
-        self._slow_link.sample(self._overtaking.send_heartbeats())
+        self._slow_link.sample(self._overtaking.send_heartbeats(self.commit_index))
         if self._slow_store.is_stalled():
             self._slow_store.ask_for_successor()
 

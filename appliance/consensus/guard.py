@@ -11,7 +11,6 @@ from collections.abc import Callable, Sequence
 from appliance.consensus.core import Core, Message
 from appliance.consensus.election import Election
 from appliance.consensus.flow import Flow
-from appliance.consensus.lane_delay import LaneDelay
 from appliance.consensus.link_trial import LinkTrial
 from appliance.consensus.old_entries import OldEntries
 from appliance.consensus.overtaking import Overtaking
@@ -94,8 +93,6 @@ class Guard:
 
         self.leader_commit_index = 0
         """The commit index in the last AppendEntries, which may lie beyond this log. Only for the status."""
-
-        self._lane_delay = LaneDelay()
 
         self.leader_confirmed_ns: int | None = None
         """The time when a majority last confirmed the leader, as the leader says.
@@ -348,8 +345,10 @@ class Guard:
             self._replica.drop("second_leader", member)
             return
         is_new_leader = frame.term != log.term or self.core.leader != member
-        self.leader_commit_index = body.commit_index
-        self._lane_delay_of(member, frame.term).note_delivered(body.round)
+        if is_new_leader or body.commit_index > self.leader_commit_index:
+            self.leader_commit_index = (
+                body.commit_index
+            )  # An overtaking heartbeat may have brought a later one.
         first = body.prev_log_index + 1
         entries = [
             (entry.command, first + offset, entry.term) for offset, entry in enumerate(body.entries[:])
@@ -436,24 +435,11 @@ class Guard:
             if is_confirmed:
                 self._note_confirmation(frame.term, body.confirmed_ms_ago)
         is_repeated = is_confirmed and self.core.leader == member and (frame.term, body.round) <= self._echoed
-        lane_delay = self._lane_delay_of(member, frame.term)
         if body.is_overtaking:
-            lane_delay.note_overtaking(body.round, self._replica.now_ns())
+            self.leader_commit_index = max(self.leader_commit_index, body.commit_index)
             self.overtaking.answer(member, body.round)
-            return
-        lane_delay.note_delivered(body.round)
-        if not is_repeated:
+        elif not is_repeated:
             self._reply_alive(member, body.round)
-
-    def _lane_delay_of(self, leader: MemberId, term: int) -> LaneDelay:
-        if self._lane_delay.term != term:
-            self._lane_delay = LaneDelay(leader, term)
-        return self._lane_delay
-
-    @property
-    def lane_delay_ns(self) -> int:
-        """How late the leader's entries reach this follower. Only for the status."""
-        return self._lane_delay.delay_ns if self._lane_delay.term == self._replica.log.term else 0
 
     def _note_confirmation(self, term: int, confirmed_ms_ago: int) -> None:
         """Record when a majority last confirmed the leader of `term`, as the leader's frame says."""
@@ -627,8 +613,6 @@ class Guard:
     def on_disconnected(self, member: MemberId) -> None:
         self._promises.withdraw(member)
         self._acked = (0, 0)
-        if member == self._lane_delay.leader:
-            self._lane_delay = LaneDelay()
         if progress := self._replica.followers.get(member):
             progress.forget_link()
             self.flow.forget(member)

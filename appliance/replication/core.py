@@ -275,7 +275,7 @@ class NodeCore:
         with self.store.snapshot() as reader:
             scrub_progress = ScrubProgress(self.me.member_id, reader.get("meta", SCRUB_KEY))
         retention_work = RetentionWork()
-        self.catch_up = CatchUp(self, self.retained_log)
+        self.catch_up = CatchUp(self, self.retained_log, lambda: self._space.state.disk.free_bytes)
         self.housekeeping = housekeeping = Housekeeping(
             self,
             checkpoint,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct, field
@@ -43,6 +44,22 @@ class Problem(Struct, frozen=True):
         force_setattr(self, "stops_writes", severity is Severity.OUTAGE)
 
 
+class Obstacle(StrEnum):
+    """What keeps a member from getting a snapshot. Nodes and programs exchange the values."""
+
+    RESTARTS = "restarts"
+    WRITE_FAILED = "write_failed"
+    LOW_SPACE = "low_space"
+
+
+class State(StrEnum):
+    """What a member does for the cluster now. Nodes and programs exchange the values."""
+
+    UP = "up"
+    CATCHING_UP = "catching_up"
+    UNREACHABLE = "unreachable"
+
+
 class CatchUpStatus(Struct, frozen=True):
     """The progress of a member that is behind, with the fields of raftberry.v1.CatchUp."""
 
@@ -50,6 +67,18 @@ class CatchUpStatus(Struct, frozen=True):
     snapshot_bytes: int | None = None
     percent: int | None = None
     seconds_left: int | None = None
+    obstacle: str = ""
+    """An Obstacle, or empty. It is a text, so that the status of a later version with a further one can be read."""
+
+
+class MemberState(Struct, frozen=True):
+    """The state of a member, with the fields of raftberry.v1.MemberState."""
+
+    name: str
+    state: str
+    """A State, as a text like `obstacle`."""
+
+    catch_up: CatchUpStatus | None = None
 
 
 class PeerStatus(Struct, frozen=True):
@@ -106,6 +135,9 @@ class NodeStatus(Struct, frozen=True):
     applied_index: int = 0
     durable_index: int = 0
     peers: tuple[PeerStatus, ...] = ()
+    member_states: tuple[MemberState, ...] = ()
+    """Empty from a node before 0.8.0."""
+
     cluster_id: str = ""
     member_id: str = ""
     version: str = ""

@@ -20,6 +20,7 @@ from appliance.alarms import keeper, node_problems, notification_queue, notifica
 from appliance.consensus import confirmations, deferral, flow, link_trial, log, snapshot_chunks
 from appliance.mqtt.broker.commits import spooling
 from appliance.replication.clocks.exchange import ClockExchange
+from appliance.replication.membership import catch_up
 from appliance.replication.retention import watched_roll_ups
 from appliance.replication.space import log_limits, log_sizes
 from appliance.replication.upkeep.housekeeping import Housekeeping
@@ -91,7 +92,7 @@ ALARM_TIMES: Sizes = (
     (confirmations, "OUTAGE_NS", 2_000_000_000),
     (node_problems, "POLL_EVERY_NS", 200_000_000),
     (node_problems, "TELL_AFTER_NS", 3_000_000_000),
-    (node_problems, "ANSWERS_WITHIN_NS", 1_000_000_000),
+    (catch_up, "ANSWERS_WITHIN_NS", 1_000_000_000),
     (node_problems, "END_AFTER_NS", 1_000_000_000),
     (notification_queue, "NEXT_AFTER_NS", 300_000_000),
     (notification_queue, "RETRY_MIN_NS", 200_000_000),

@@ -33,6 +33,7 @@ from appliance.model import Configuration, Member, hex_id
 from appliance.node.recovery.last_backup import is_of_the_future, record_backup
 from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode, StandbyNode
+from appliance.replication.membership.states import judge_response, state_message
 from appliance.replication.status import NodeStatus
 from appliance.state.membership import (
     AddLearner,
@@ -142,6 +143,9 @@ class ClusterService(Service):
                 response.peer_statuses.append(status)
             elif peer.name != name:
                 response.silent_peers.append(peer.name)
+        states = [state_message(member) for member in judge_response(response)]
+        del response.member_states[:]
+        response.member_states.extend(states)
         return response
 
     async def ListArrivals(

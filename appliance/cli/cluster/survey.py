@@ -19,7 +19,8 @@ from appliance import errors
 from appliance.cli.cluster.silent_nodes import nodes_behind
 from appliance.cli.output import Row
 from appliance.problems import Severity, kind_of
-from appliance.replication.status import CatchUpStatus
+from appliance.replication.membership.states import judge_response, states_in
+from appliance.replication.status import CatchUpStatus, MemberState, State
 from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
 from raftberry.v1 import cluster_pb2
@@ -163,13 +164,34 @@ def members_of(responses: Sequence[Answer]) -> Sequence[cluster_pb2.Peer]:
     return source.peers if source else ()
 
 
+def states_of(responses: Sequence[Answer]) -> dict[str, MemberState]:
+    """Return the state of each member by name, as the asked nodes give it. For one before 0.8.0, judge in its place.
+
+    Of several asked nodes, the one counts that knows most: one that is cut off takes all others for unreachable.
+    """
+    given = [
+        member
+        for response in responses
+        if response.status
+        for member in states_in(response.status) or judge_response(response.status)
+    ]
+    given.sort(key=_knowledge)
+    return {member.name: member for member in given}
+
+
+def _knowledge(member: MemberState) -> tuple[bool, bool, bool]:
+    catch_up = member.catch_up
+    return (
+        member.state != State.UNREACHABLE,
+        catch_up is not None,
+        bool(catch_up and catch_up.percent is not None),
+    )
+
+
 def catch_up_of(responses: Sequence[Answer], name: str) -> CatchUpStatus | None:
-    """Return the progress of a member that is behind: by the leader, or by itself if the leader reports none."""
-    own_peers = [peer for _, status in statuses_of(responses) if status.name == name for peer in status.peers]
-    for peer in (*members_of(responses), *own_peers):
-        if peer.name == name and peer.HasField("catch_up"):
-            return CatchUpStatus(**{field.name: value for field, value in peer.catch_up.ListFields()})
-    return None
+    """Return the progress of a member that is catching up."""
+    member = states_of(responses).get(name)
+    return member.catch_up if member else None
 
 
 def has_quorum(responses: Sequence[Answer]) -> bool:
@@ -208,24 +230,27 @@ def rows(responses: Sequence[Answer]) -> list[Row]:
         found[0] = {**found[0], "lag": None}  # It would be compared with itself.
     names = {status.name for _, status in statuses}
     unheard = {name for _, status in statuses for name in status.silent_peers}
-    suspected = {name for _, status in statuses if not _is_fetching(status) for name in status.silent_peers}
+    unreachable = _unreachable(responses)
     found += [
         _peer_row(
             peer,
             last_index if leader else None,
             is_silent=peer.name in unheard,
-            is_suspected=peer.name in suspected,
+            is_unreachable=peer.name in unreachable,
         )
         for peer in peers
         if peer.name not in names
     ]
     failed = {peer.name: silent[endpoint] for endpoint, peer in behind.items()}
-    for index, row in enumerate(found):
-        if catch_up := catch_up_of(responses, str(row["name"])):
-            # Without the leader's status, the node might be compared with itself.
-            found[index] = {**row, **_catch_up_cells(catch_up), "lag": row["lag"] if leader else None}
+    states = states_of(responses)
+    for row in found:
+        if member := states.get(str(row["name"])):
+            row["state"] = str(member.state)
+            if member.catch_up:
+                # Without the leader's status, the node might be compared with itself.
+                row.update(_catch_up_cells(member.catch_up), lag=row["lag"] if leader else None)
         if failure := failed.get(str(row["name"])):
-            found[index] = _silent_peer_row(found[index], failure)
+            row.update(_silent_peer_row(row, failure))
     return found + [_silent_row(response) for endpoint, response in silent.items() if endpoint not in behind]
 
 
@@ -233,37 +258,37 @@ def alarms(responses: Sequence[Answer]) -> list[str]:
     """Return a line for each distinct problem, worst first, prefixed with the nodes that report it."""
     statuses = [status for _, status in statuses_of(responses)]
     reporters: dict[str, list[str]] = {}
+    unreachable = _unreachable(responses)
     reported = [(status.name, problem) for status in statuses for problem in _problems(status)]
     for name, problem in sorted(reported, key=lambda pair: _severity_rank(pair[1])):
-        reporters.setdefault(problem.text, []).append(name)
-    names = {status.name for status in statuses}
-    # On a slow link, a node's status waits behind the chunks of its snapshot.
-    advancing = {peer.name for peer in members_of(responses) if peer.catch_up.progressing}
+        # A leader of 0.7.0 says so of a node that hangs, too.
+        if not (problem.code == "catching_up" and problem.node in unreachable):
+            reporters.setdefault(problem.text, []).append(name)
+    explained = {status.name for status in statuses}
+    explained |= {problem.node for _, problem in reported if problem.code == "not_answering"}
     for status in statuses:
         for peer in status.peers:
-            is_silent = peer.name in status.silent_peers and peer.name not in names
-            if peer.connected and is_silent and peer.name not in advancing:
-                if _is_fetching(status):
-                    text = (
-                        f"the status of {peer.name} is late while this node catches up; ask on another node"
-                    )
-                else:
-                    text = f"{peer.name} is connected but does not answer"
-                    if _hears_no_peer(status):
-                        text += f"; nor does any other node, so check the link of {status.name}"
+            if not peer.connected or peer.name not in status.silent_peers or peer.name in explained:
+                continue
+            if peer.name in unreachable:
+                text = f"{peer.name} is connected but does not answer"
+                if _hears_no_peer(status):
+                    text += f"; nor does any other node, so check the link of {status.name}"
+                reporters.setdefault(text, []).append(status.name)
+            elif not catch_up_of(responses, peer.name) and catch_up_of(responses, status.name):
+                text = f"the status of {peer.name} is late while this node catches up; ask on another node"
                 reporters.setdefault(text, []).append(status.name)
     return [f"{', '.join(sorted(nodes))}: {text}" for text, nodes in reporters.items()]
+
+
+def _unreachable(responses: Sequence[Answer]) -> set[str]:
+    return {name for name, member in states_of(responses).items() if member.state == State.UNREACHABLE}
 
 
 def _hears_no_peer(status: cluster_pb2.GetStatusResponse) -> bool:
     """Return whether several peers are connected to a node and none has answered, which points at its own link."""
     silent_count = sum(peer.connected and peer.name in status.silent_peers for peer in status.peers)
     return silent_count > 1 and not status.peer_statuses
-
-
-def _is_fetching(status: cluster_pb2.GetStatusResponse) -> bool:
-    """Return whether a node catches up, so that the statuses of healthy peers may wait on its own link."""
-    return any(peer.name == status.name and peer.catch_up.progressing for peer in status.peers)
 
 
 def _severity_rank(problem: cluster_pb2.Problem) -> int:
@@ -363,6 +388,7 @@ def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, last_index
         "alarms": list(status.alarms),
         "problem_codes": [problem.code for problem in _problems(status)],
         **dict.fromkeys(_catch_up_cells(CatchUpStatus())),
+        "state": None,
     }
 
 
@@ -383,17 +409,18 @@ def _card_bytes_per_day(status: cluster_pb2.GetStatusResponse) -> int | None:
     return status.card_written_bytes * 86_400 // seconds if seconds >= 3_600 else None
 
 
-def _peer_row(peer: cluster_pb2.Peer, last_index: int | None, *, is_silent: bool, is_suspected: bool) -> Row:
+def _peer_row(
+    peer: cluster_pb2.Peer, last_index: int | None, *, is_silent: bool, is_unreachable: bool
+) -> Row:
     """Build the status row of a member that is known only from another node's list of peers.
 
     `last_index` is the leader's, or None without a leader. `is_silent` says that another node asked it in vain. Older
-    nodes do not ask. `is_suspected` says that the asking node's own link does not explain that.
+    nodes do not ask.
     """
-    is_reached = peer.connected and (peer.catch_up.progressing or not is_suspected)
     row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
     known = {
         "name": peer.name,
-        "role": ("voter" if peer.voter else "learner") if is_reached else "unreachable",
+        "role": "unreachable" if is_unreachable else "voter" if peer.voter else "learner",
         "lag": None if last_index is None else max(0, last_index - peer.match_index),
         "durable_index": None if last_index is None else peer.match_index,
         "endpoint": f"{'no answer' if is_silent else 'not asked'} (peer {peer.peer_address})",

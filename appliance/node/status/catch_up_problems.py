@@ -1,17 +1,29 @@
-"""The problems of members that catch up, with their progress in words."""
+"""The problems of members that hang or catch up, with their progress in words."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
 from appliance.limits import MIB
 from appliance.model import MemberId
 from appliance.replication.core import NodeCore
-from appliance.replication.status import CatchUpStatus, Problem
+from appliance.replication.status import CatchUpStatus, Obstacle, Problem
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import duration_text
+
+_OBSTACLES: Final[Mapping[str, str]] = {
+    Obstacle.RESTARTS: (
+        "and gets no further, because the snapshot has begun anew three times or more, as each election and restart "
+        "makes it do: use a cable, or longer election timeouts"
+    ),
+    Obstacle.WRITE_FAILED: "and gets no further, because its disk did not take the snapshot: make room there",
+    Obstacle.LOW_SPACE: "but the rest is larger than the free space of its disk: make room there",
+}
+
+_NONE_MAY_STOP: Final = "; no other node may stop until it is"
 
 
 def catch_up_status(core: NodeCore, member: MemberId) -> CatchUpStatus | None:
@@ -36,8 +48,13 @@ def _seconds_left(core: NodeCore, member: MemberId, status: CatchUpStatus) -> in
 
 
 def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
-    """Yield a problem for each connected member that is behind this leader, or for this follower itself."""
+    """Yield a problem for each connected member that hangs or is behind this leader, or for this follower itself."""
     for member in sorted(core.members.values(), key=lambda member: member.name):
+        if core.engine.is_connected(member.member_id) and not core.catch_up.answers(member.member_id):
+            text = f"{member.name} is connected but does not answer: check its power, its load and its log"
+            if member.is_voter and not core.catch_up.can_spare_a_voter():
+                text += f"{_NONE_MAY_STOP} back"
+            yield Problem("not_answering", text, node=member.name)
         status = catch_up_status(core, member.member_id)
         if status is None:
             continue
@@ -53,7 +70,7 @@ def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
             else:
                 text = f"{member.name} is catching up: {progress}"
             if not core.catch_up.can_spare_a_voter():
-                text += "; no other node may stop until it is done"
+                text += f"{_NONE_MAY_STOP} done"
             yield Problem("catching_up", text, node=member.name)
         elif core.replicas.is_behind(member.member_id):
             text = (
@@ -73,6 +90,8 @@ def progress_text(status: CatchUpStatus) -> str:
         done = f"it has {status.percent}% of the log that it missed"
     else:
         done = f"it has {status.percent}% of a snapshot"
+    if status.obstacle in _OBSTACLES:
+        return f"{done}, {_OBSTACLES[status.obstacle]}"
     if not status.progressing:
         return f"{done}, and gets no further: check its disk and its network"
     if status.seconds_left is not None:

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from appliance.consensus import ConsensusEvent, EventLog
 from appliance.errors import Overloaded
 from appliance.model import MemberId, Resources, hex_id
+from appliance.replication.membership.states import judge
 from appliance.replication.status import NodeStatus
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import MILLISECOND_NS
@@ -33,6 +34,9 @@ STATUS_TICKS: Final = 10
 RENEW_TICKS: Final = 20
 LEASE_NS: Final = 6_000_000_000
 """The time of three renewals: one may be late and one lost."""
+
+STATUS_FRESH_NS: Final = 3_500_000_000
+"""The age up to which a peer's status counts. A node that catches up asks for one only every two seconds."""
 
 EVENTS_PER_TICK_MAX: Final = 48
 """The most events sent per tick. Further ones are combined: a busy leader records thousands of acknowledgements a
@@ -196,6 +200,10 @@ class Observing:
         self._links = links
         self._past = past
         self._observers: set[Observer] = set()
+        self._observed_since_ns = 0
+        self._statuses: dict[str, tuple[int, ObservedStatus]] = {}
+        """The last status of each peer and the time of its arrival, while a page is open."""
+
         self._inquiries: set[_Inquiry] = set()
         self._leases_ns: dict[MemberId, int] = {}
         self._seen_count = 0
@@ -216,8 +224,11 @@ class Observing:
                 f"{OBSERVERS_MAX} pages follow this node already; close one, or look at another node's"
             )
         observer = Observer(self._observers.discard, is_paced=is_paced)
+        if not self._observers:
+            self._observed_since_ns = self._clock.monotonic_ns()
+            self._statuses.clear()
         self._observers.add(observer)
-        observer.put(self._initial_snapshot())
+        observer.put(self._judged(self._initial_snapshot()))
         self._ask_peers(wants_past=True, wants_only_status=self._is_catching_up())
         self._run()
         return observer
@@ -260,7 +271,10 @@ class Observing:
             inquiry.put(name, message.status)
         if self._observers:
             with suppress(*_UNREADABLE):
-                self._publish(self._read(name, message))
+                observation = self._read(name, message)
+                if observation.status is not None:
+                    self._statuses[name] = self._clock.monotonic_ns(), observation.status
+                self._publish(observation)
 
     def _on_observe(self, member: MemberId, request: peer_pb2.Observe) -> None:
         if request.wants_only_status:
@@ -327,7 +341,7 @@ class Observing:
         self._seen_count = self._events.count
         if kept or has_status:
             observation = self._observation(kept, self._describe() if has_status else None, missed_count)
-            self._publish(observation)
+            self._publish(self._judged(observation))
             self._send(observation, [member for member in self._leases_ns if member not in self._new_peers])
         if self._new_peers:
             fresh = self._new_peers
@@ -337,6 +351,19 @@ class Observing:
             inquiring = self._inquiring_peers
             self._inquiring_peers = set()
             self._send(self._observation((), self._describe()), inquiring)
+
+    def _judged(self, observation: Observation) -> Observation:
+        """Add what the peers know to this node's states of the members, for its pages.
+
+        Peers get only what it knows alone, or two nodes would confirm each other's old verdict for ever.
+        """
+        if (own := observation.status) is None:
+            return observation
+        fresh_ns = self._clock.monotonic_ns() - STATUS_FRESH_NS
+        others = [status for at_ns, status in self._statuses.values() if at_ns >= fresh_ns]
+        asked = set(self._names().values()) if self._observed_since_ns < fresh_ns else set()
+        states = judge(own, others, silent=asked - {status.name for status in others})
+        return replace(observation, status=replace(own, member_states=states))
 
     def _publish(self, observation: Observation) -> None:
         for observer in self._observers:

@@ -20,6 +20,7 @@ from appliance.node.status.waiting_writes import waiting_problem
 from appliance.replication.advice import OR_BY_SECRET, save_advice
 from appliance.replication.clocks.problems import clock_problems
 from appliance.replication.core import NodeCore
+from appliance.replication.membership.states import member_state
 from appliance.replication.retention.lag import lag_problem
 from appliance.replication.space.texts import low_disk_problem, quota_problem
 from appliance.replication.status import NodeStatus, PeerStatus, Problem
@@ -59,6 +60,8 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
     engine = core.engine
     house = core.housekeeping
     latencies_us = [latency // 1_000 for latency in core.pipeline.latencies_ns]
+    members = sorted(core.members.values(), key=lambda member: member.name)
+    peers = tuple(_peer(core, member.member_id) for member in members)
     return NodeStatus(
         name=core.me.name,
         leader=core.leader_name(),
@@ -68,8 +71,10 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
         applied_index=core.state.position.index,
         durable_index=core.log.durable_index,
         last_index=core.log.last_index,
-        peers=tuple(
-            _peer(core, member_id) for member_id in sorted(core.members, key=lambda m: core.members[m].name)
+        peers=peers,
+        member_states=tuple(
+            member_state(member.name, answers=core.catch_up.answers(member.member_id), catch_up=peer.catch_up)
+            for member, peer in zip(members, peers, strict=True)
         ),
         cluster_id=hex_id(core.me.cluster_id),
         member_id=hex_id(core.me.member_id),

@@ -1,8 +1,9 @@
-"""Tracks the members that are behind the leader: how far they have got, and how long the rest will take.
+"""Decides which members answer, and which are behind. catch_up_progress.py judges how these get on.
 
 A member has caught up when it has stored and applied all that was committed BEHIND_AFTER_NS ago. The leader knows what
 it has stored from its acks. A follower that applies late says so in its clock samples: as a leader, it would make
-writes wait until it has applied everything.
+writes wait until it has applied everything. A follower also judges itself by the same rules, because on a link that is
+full of missed log the leader's status comes too late.
 
 Invariant: nothing here delays a write. Loop thread only.
 """
@@ -10,15 +11,17 @@ Invariant: nothing here delays a write. Loop thread only.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from appliance.model import MemberId
+from appliance.replication.membership.catch_up_progress import CatchUpProgress, add_sample
+from appliance.replication.membership.states import ANSWERS_WITHIN_NS
 from appliance.replication.parts import NodeParts
 from appliance.replication.scheduler import Event
+from appliance.replication.snapshots.sender import TransferProgress
 from appliance.replication.snapshots.timeouts import GIVE_UP_NS
-from appliance.replication.space.log_sizes import LogSizes
-from appliance.replication.status import CatchUpStatus
+from appliance.replication.status import CatchUpStatus, Obstacle
 from appliance.replication.upkeep.retained_log import RetainedLog
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
@@ -29,22 +32,7 @@ BEHIND_AFTER_NS: Final = 10 * SECOND_NS
 """The lag from which a member is behind. A healthy SD card may stall for five seconds."""
 
 FIRST_ACK_NS: Final = 2 * SECOND_NS
-"""How long a new leader waits for a member's first ack, before it takes that member for behind."""
-
-HISTORY_NS: Final = 60 * SECOND_NS
-"""The time for which samples are kept. A rate over this time evens out checkpoints and short losses of the link."""
-
-STALLED_AFTER_NS: Final = 60 * SECOND_NS
-
-SNAPSHOTS_MAX: Final = 3
-"""A restart makes a member begin its snapshot again. One that begins more goes in circles, which is no progress."""
-
-
-def _add_sample(samples: deque[tuple[int, int]], now_ns: int, value: int) -> None:
-    """Append a sample, and keep only one that is older than HISTORY_NS."""
-    samples.append((now_ns, value))
-    while len(samples) > 1 and now_ns - samples[1][0] >= HISTORY_NS:
-        samples.popleft()
+"""How long a member may take to answer a new leader, and to get what was committed before."""
 
 
 class _PartialFrame(NamedTuple):
@@ -60,210 +48,74 @@ class _PartialFrame(NamedTuple):
         return self.size_bytes if index == self.after_index else 0
 
 
-class _Gap:
-    """The distance between a position and an end, which may both move."""
+class _Report(NamedTuple):
+    """What a follower says of itself."""
 
-    def __init__(self, position: int) -> None:
-        self.start = self.position = position
-        self._missing: deque[tuple[int, int]] = deque()
-        """Samples of the time and of the amount that was missing then, of which one may be older than HISTORY_NS."""
+    late_index: int | None = None
+    """Its applied index, while it has not applied what it had committed at the sample before."""
 
-    def add(self, now_ns: int, position: int, end: int) -> None:
-        self.position = position
-        _add_sample(self._missing, now_ns, max(end - position, 1))
-
-    def percent(self) -> int:
-        done = max(self.position - self.start, 0)
-        return 100 * done // (done + self._missing[-1][1])
-
-    def seconds_left(self) -> int | None:
-        """Extrapolate how fast the gap closes. None if it does not."""
-        (began_ns, missing_before), (now_ns, missing) = self._missing[0], self._missing[-1]
-        if missing >= missing_before:
-            return None
-        return missing * (now_ns - began_ns) // (missing_before - missing) // SECOND_NS
-
-    def has_full_history(self) -> bool:
-        return self._missing[-1][0] - self._missing[0][0] >= HISTORY_NS
-
-
-class _Stage:
-    """One snapshot, whose positions are bytes, or one run through the log, whose positions are indexes."""
-
-    def __init__(self, transfer_id: int | None, position: int) -> None:
-        self.transfer_id = transfer_id
-        self.position = position
-        self.partial_bytes = 0
-        """The most that has arrived of the frame after `position`. A lost link makes that frame begin anew."""
-
-        self._offset = 0
-        self._bytes = _Gap(0)
-        self._entries = _Gap(0)
-
-    def add(self, now_ns: int, position: int, partial_bytes: int, end: int, sizes: LogSizes) -> None:
-        if position != self.position:
-            self._offset += self.partial_bytes
-            self.partial_bytes = 0
-        self.partial_bytes = max(self.partial_bytes, partial_bytes)
-        self.position = position
-        if self.transfer_id is not None:
-            self._bytes.add(now_ns, position, end)
-            return
-        # Until its first ack, the leader does not know where a member's log ends.
-        if not self._entries.start or position < self._entries.start:
-            self._entries = _Gap(position)
-            self._offset = sizes.offset_of(position)
-            self._bytes = _Gap(self._offset)
-        # The estimate takes neighbouring entries for equally large, so more may have arrived.
-        estimate = sizes.offset_of(position, earlier=(self._entries.position, self._offset))
-        self._offset = max(self._offset, estimate)
-        self._bytes.add(now_ns, self._offset + self.partial_bytes, sizes.offset_of(end))
-        self._entries.add(now_ns, position, end)
-
-    def percent(self) -> int:
-        return self._bytes.percent()
-
-    def seconds_left(self) -> int | None:
-        """Extrapolate by bytes, since an import's entries are a thousand times as large as a sensor's.
-
-        A member that works through tiny entries while large ones arrive gains only in their number.
-        """
-        seconds = self._bytes.seconds_left()
-        if seconds is None and self.transfer_id is None:
-            return self._entries.seconds_left()
-        return seconds
-
-    def is_outpaced(self) -> bool:
-        """Return whether the log has grown as fast as the member has advanced in it, for all of HISTORY_NS."""
-        return self.transfer_id is None and self._entries.has_full_history() and self.seconds_left() is None
-
-
-class _Lag:
-    """What the leader knows of one member that is behind."""
-
-    def __init__(self, now_ns: int) -> None:
-        self.stage = _Stage(None, 0)
-        self.moved_ns = now_ns
-        self.active_ns = now_ns
-        """When it last advanced, or was seen with a snapshot to install. The log is kept for GIVE_UP_NS more."""
-
-        self.snapshot_count = 0
-        self.snapshot_index = 0
-        """The index of the last snapshot that it was sent."""
-
-        self.outrun_limit = ""
-        """What had no room for the log that the member needed after a snapshot."""
-
-    def add(
-        self,
-        now_ns: int,
-        transfer_id: int | None,
-        position: int,
-        end: int,
-        sizes: LogSizes,
-        partial_bytes: int = 0,
-    ) -> None:
-        """Record the member's position in a snapshot, or in the log if `transfer_id` is None."""
-        if transfer_id != self.stage.transfer_id:
-            self.stage = _Stage(transfer_id, position if transfer_id is None else 0)
-        if (position, partial_bytes) > (self.stage.position, self.stage.partial_bytes):
-            self.moved_ns = self.active_ns = now_ns
-            if transfer_id is not None and not self.stage.position:
-                self.snapshot_count += 1
-        self.stage.add(now_ns, position, partial_bytes, end, sizes)
-
-
-class _OwnLag:
-    """A follower's own view of its lag. On a link that is full of missed log, the leader's status comes too late."""
-
-    def __init__(self, term: int) -> None:
-        self.term = term
-        self._leader_commits: deque[tuple[int, int]] = deque()
-        self._furthest = (0, 0)
-        """The applied index, and the bytes that have arrived of the frame after it."""
-
-        self._moved_ns = 0
-
-    def add(self, now_ns: int, applied_index: int, partial_bytes: int, leader_commit_index: int) -> None:
-        if (applied_index, partial_bytes) > self._furthest or applied_index >= leader_commit_index:
-            self._moved_ns = now_ns
-        self._furthest = max(self._furthest, (applied_index, partial_bytes))
-        _add_sample(self._leader_commits, now_ns, leader_commit_index)
-
-    def note_no_leader(self, now_ns: int) -> None:
-        """Forget the lag, but remember an interrupted frame as long as the leader does: to repeat it is no progress."""
-        self._leader_commits.clear()
-        _, partial_bytes = self._furthest
-        if not partial_bytes or now_ns - self._moved_ns >= GIVE_UP_NS:
-            self._furthest = (0, 0)
-
-    def status(self, now_ns: int, applied_index: int) -> CatchUpStatus | None:
-        """Judge as the leader does: by the commit of BEHIND_AFTER_NS ago or, just after a return, by the first."""
-        commits = self._leader_commits
-        if not commits or now_ns - commits[0][0] < FIRST_ACK_NS:
-            return None
-        due_indexes = (commit for at_ns, commit in reversed(commits) if now_ns - at_ns >= BEHIND_AFTER_NS)
-        if applied_index >= next(due_indexes, commits[0][1]):
-            return None
-        return CatchUpStatus(progressing=now_ns - self._moved_ns < STALLED_AFTER_NS)
+    partial_frame: _PartialFrame = _PartialFrame()
+    obstacle: str = ""
+    free_bytes: int | None = None
 
 
 class CatchUp:
-    def __init__(self, node: NodeParts, retained_log: RetainedLog) -> None:
+    def __init__(
+        self, node: NodeParts, retained_log: RetainedLog, free_bytes: Callable[[], int | None]
+    ) -> None:
+        """Start sampling. free_bytes: returns the free space of this node's disk."""
         self._node = node
         self._retained_log = retained_log
+        self._free_bytes = free_bytes
+        self.answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
         self._commits: deque[tuple[int, int]] = deque()
-        """Samples of time and commit index, of which one may be older than HISTORY_NS."""
+        """Samples of time and the leader's commit index, of which one may be older than HISTORY_NS."""
 
-        self._lags: dict[MemberId, _Lag] = {}
-        self._late_applied: dict[MemberId, int] = {}
-        """The applied index of each follower that has reported itself as late."""
+        self._progress: dict[MemberId, CatchUpProgress] = {}
+        self._reports: dict[MemberId, _Report] = {}
+        self._own_report = _Report()
+        """This node's report as of the last sample, so that not each packet causes one."""
 
-        self._partial_frames: dict[MemberId, _PartialFrame] = {}
-        """The last report of each follower."""
-
+        self._own_commit_index = 0
         self._arriving: dict[MemberId, _PartialFrame] = {}
         """The frame that this node is receiving, by the leader that sends it."""
-
-        self._own_partial_frame = _PartialFrame()
-        """That frame at the last sample, so that not each packet causes a report."""
-
-        self._own_lag = _OwnLag(term=0)
-        self._own_late_index: int | None = None
-        """This node's applied index, while it has not applied what it had committed at the sample before."""
 
         self.is_any_behind = len(node.state.configuration.members) > 1
         """Whether a member is away or behind, as the last leader said. A node that starts must assume so."""
 
-        self._leading_since_ns: int | None = None
+        self._leadership: tuple[MemberId | None, int] = (None, 0)
+        """The leader and the term at the last sample."""
+
+        self._leadership_ns = 0
+        """The time of the first sample with them."""
+
         self._job = node.isolated_jobs.add("the lag of members", self._sample, on=[Event.LEADERSHIP])
 
     def reported_state(self) -> object:
         """Return a value that changes when a report must be sent at once."""
-        return (
-            self._node.engine.is_leader and self.is_any_behind,
-            self._own_late_index,
-            self._own_partial_frame,
-        )
+        return self._node.engine.is_leader and self.is_any_behind, self._own_report
 
     def add_report(self, sample: peer_pb2.ClockSample) -> None:
+        report = self._own_report
         sample.is_any_behind = self.is_any_behind
-        if self._own_late_index is not None:
-            sample.late_applied_index = self._own_late_index
-        sample.partial_frame_after_index = self._own_partial_frame.after_index
-        sample.partial_frame_bytes = self._own_partial_frame.size_bytes
+        if report.late_index is not None:
+            sample.late_applied_index = report.late_index
+        sample.partial_frame_after_index, sample.partial_frame_bytes = report.partial_frame
+        sample.catch_up_obstacle = report.obstacle
+        if report.free_bytes is not None:
+            sample.disk_free_bytes = report.free_bytes
 
     def on_report(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
         if member == self._node.engine.leader and sample.is_any_behind != self.is_any_behind:
             self.is_any_behind = sample.is_any_behind
             self._node.scheduler.emit(Event.STORAGE)
-        if sample.HasField("late_applied_index") and self._node.engine.is_leader:
-            self._late_applied[member] = sample.late_applied_index
-        else:
-            self._late_applied.pop(member, None)
-        self._partial_frames[member] = _PartialFrame(
-            sample.partial_frame_after_index, sample.partial_frame_bytes
-        )
+        if self._node.engine.is_leader:
+            self._reports[member] = _Report(
+                sample.late_applied_index if sample.HasField("late_applied_index") else None,
+                _PartialFrame(sample.partial_frame_after_index, sample.partial_frame_bytes),
+                sample.catch_up_obstacle,
+                sample.disk_free_bytes if sample.HasField("disk_free_bytes") else None,
+            )
 
     def on_receiving(self, member: MemberId, size_bytes: int) -> None:
         """Count bytes on a peer's live lane that complete no frame."""
@@ -278,7 +130,8 @@ class CatchUp:
 
     def on_peer_down(self, member: MemberId) -> None:
         self._arriving.pop(member, None)
-        self._partial_frames.pop(member, None)
+        if member in self._reports:
+            self._reports[member] = self._reports[member]._replace(partial_frame=_PartialFrame())
 
     def _arrived_bytes(self) -> int:
         """Return how much this follower has of the frame that will continue its log."""
@@ -287,61 +140,51 @@ class CatchUp:
             return 0
         return self._arriving[leader].bytes_after(self._node.log.last_index)
 
+    def answers(self, member: MemberId) -> bool:
+        """Return whether a member is connected and not silent. One that hangs keeps its connection."""
+        node = self._node
+        if member == node.me.member_id:
+            return True
+        if not node.engine.is_connected(member):
+            return False
+        if not (node.engine.is_leader or member == node.engine.leader):
+            return True  # Followers send each other nothing.
+        heard_ns = node.heard_ns.get(member, 0)
+        has_answered_leader = heard_ns >= self._leadership_ns or node.engine.match_index(member) > 0
+        if node.engine.is_leader and not has_answered_leader:
+            return not self._is_first_ack_due()
+        return node.clock.monotonic_ns() - heard_ns < self.answers_within_ns
+
     def has_caught_up(self, member: MemberId) -> bool:
         """Return whether this leader has evidence that a member is current."""
         if member == self._node.me.member_id:
             return True
-        return self._has_stored_first_sample(member) and not self._is_behind(member)
-
-    def _has_stored_first_sample(self, member: MemberId) -> bool:
-        first_commit_index = self._commits[0][1] if self._commits else self._node.engine.commit_index
-        return self._node.engine.match_index(member) >= max(first_commit_index, 1)
+        return self._has_first_sample(member) and not self._is_behind(member)
 
     def lags_by(self, member: MemberId, age_ns: int) -> bool:
-        """Return whether this node leads, and a member lacks an entry of this age, which is at most HISTORY_NS."""
-        now_ns = self._node.clock.monotonic_ns()
-        if self._leading_since_ns is None or not self._node.engine.is_leader:
+        """Return whether this node knows that a member lacks an entry of this age, which is at most HISTORY_NS."""
+        if not self._knows_lag_of(member):
             return False
+        now_ns = self._node.clock.monotonic_ns()
         index = self._index_of(member)
-        if not index and now_ns - self._leading_since_ns < age_ns:
+        if not index and now_ns - self._leadership_ns < age_ns:
             return False  # It has not answered this leader yet.
         due_indexes = (commit for at_ns, commit in reversed(self._commits) if now_ns - at_ns >= age_ns)
         return index < next(due_indexes, 0)
 
     def status_of(self, member: MemberId) -> CatchUpStatus | None:
-        """Return the progress of a connected member that is behind, as far as this node knows it."""
-        node = self._node
-        now_ns = node.clock.monotonic_ns()
-        if member == node.me.member_id:
-            return self._own_status(now_ns)
-        lag = self._lags.get(member)
-        if lag is None or not node.engine.is_connected(member) or not self._is_behind(member):
+        """Return the progress of a member that answers and is behind, as far as this node knows it."""
+        if not (self._is_behind(member) and self.answers(member)):
             return None
-        is_moving = now_ns - lag.moved_ns < STALLED_AFTER_NS and not lag.stage.is_outpaced()
-        return CatchUpStatus(
-            snapshot_bytes=None if lag.stage.transfer_id is None else lag.stage.position,
-            percent=lag.stage.percent(),
-            seconds_left=lag.stage.seconds_left(),
-            progressing=is_moving and lag.snapshot_count <= SNAPSHOTS_MAX,
-        )
-
-    def _own_status(self, now_ns: int) -> CatchUpStatus | None:
-        node = self._node
-        if (received := node.receiver.progress()) is not None:
-            size_bytes, moved_ns = received
-            return CatchUpStatus(snapshot_bytes=size_bytes, progressing=now_ns - moved_ns < STALLED_AFTER_NS)
-        status = self._own_lag.status(now_ns, node.engine.applied_index)
-        if status is None and node.engine.lane_delay_ns >= BEHIND_AFTER_NS:
-            # The delay is measured only while the lane delivers.
-            return CatchUpStatus(progressing=True)
-        return status
+        now_ns = self._node.clock.monotonic_ns()
+        progress = self._progress.get(member) or CatchUpProgress(now_ns)
+        report = self._report_of(member)
+        return progress.status(now_ns, report.obstacle, report.free_bytes)
 
     def can_spare_a_voter(self) -> bool:
-        """Return whether a majority would remain without one more of the voters that are connected and not behind."""
-        node = self._node
-        voters = [member.member_id for member in node.members.values() if member.is_voter]
-        present = {node.me.member_id, *node.engine.connected}
-        current_count = sum(voter in present and self.status_of(voter) is None for voter in voters)
+        """Return whether a majority would remain without one more of the voters that answer and are not behind."""
+        voters = [member.member_id for member in self._node.members.values() if member.is_voter]
+        current_count = sum(self.answers(voter) and self.status_of(voter) is None for voter in voters)
         return current_count - 1 > len(voters) // 2
 
     def indexes_after_snapshots(self) -> Iterator[tuple[MemberId, int]]:
@@ -349,91 +192,127 @@ class CatchUp:
         node = self._node
         now_ns = node.clock.monotonic_ns()
         for member in node.members:
-            lag = self._lags.get(member)
+            progress = None if member == node.me.member_id else self._progress.get(member)
             if transfer := node.sender.progress_of(member):
                 if transfer.stored_bytes:
                     yield member, transfer.position.index
-            elif lag is not None and lag.snapshot_index and now_ns - lag.active_ns < GIVE_UP_NS:
-                yield member, max(node.engine.match_index(member), lag.snapshot_index)
+            elif progress and progress.snapshot_index and now_ns - progress.active_ns < GIVE_UP_NS:
+                yield member, max(node.engine.match_index(member), progress.snapshot_index)
 
     def note_outrun(self, member: MemberId, limit: str) -> None:
         """Record that the log which a member needs after its snapshot is trimmed, and for which limit."""
-        if lag := self._lags.get(member):
-            lag.outrun_limit = limit
+        if progress := self._progress.get(member):
+            progress.outrun_limit = limit
 
     def outrun_limit_of(self, member: MemberId) -> str:
-        return self._lags[member].outrun_limit if member in self._lags else ""
+        return self._progress[member].outrun_limit if member in self._progress else ""
+
+    def _knows_lag_of(self, member: MemberId) -> bool:
+        """Return whether this node leads that member, or is that member and is connected to its leader."""
+        engine = self._node.engine
+        if engine.leader is None or (engine.leader, engine.term) != self._leadership:
+            return False
+        if member == self._node.me.member_id:
+            return engine.is_connected(engine.leader)
+        return engine.is_leader
+
+    def _report_of(self, member: MemberId) -> _Report:
+        return self._own_report if member == self._node.me.member_id else self._reports.get(member, _Report())
+
+    def _transfer_of(self, member: MemberId) -> TransferProgress | None:
+        node = self._node
+        return node.receiver.progress() if member == node.me.member_id else node.sender.progress_of(member)
+
+    def _stored_index_of(self, member: MemberId) -> int:
+        """Return what a member has acknowledged. Of itself, a node counts only what it has applied."""
+        engine = self._node.engine
+        return engine.applied_index if member == self._node.me.member_id else engine.match_index(member)
 
     def _index_of(self, member: MemberId) -> int:
-        match_index = self._node.engine.match_index(member)
-        return min(match_index, self._late_applied.get(member, match_index))
+        index = self._stored_index_of(member)
+        late_index = self._reports.get(member, _Report()).late_index
+        return index if late_index is None else min(index, late_index)
+
+    def _has_first_sample(self, member: MemberId) -> bool:
+        first_commit_index = self._commits[0][1] if self._commits else self._node.engine.commit_index
+        return self._stored_index_of(member) >= max(first_commit_index, 1)
+
+    def _is_first_ack_due(self) -> bool:
+        engine = self._node.engine
+        is_sampled = (engine.leader, engine.term) == self._leadership
+        return is_sampled and self._node.clock.monotonic_ns() - self._leadership_ns >= FIRST_ACK_NS
 
     def _is_behind(self, member: MemberId) -> bool:
-        if self._node.sender.progress_of(member) is not None or self.lags_by(member, BEHIND_AFTER_NS):
+        if self._transfer_of(member) is not None or self.lags_by(member, BEHIND_AFTER_NS):
             return True
-        if self._leading_since_ns is None or not self._node.engine.is_leader:
-            return False
         # Just after a start or an election, no lag can have lasted that long.
-        is_ack_due = self._node.clock.monotonic_ns() - self._leading_since_ns >= FIRST_ACK_NS
-        return is_ack_due and not self._has_stored_first_sample(member)
+        return self._knows_lag_of(member) and self._is_first_ack_due() and not self._has_first_sample(member)
 
     def _sample(self) -> None:
         self._job.poll_in(SAMPLE_EVERY_NS)
-        engine = self._node.engine
-        now_ns = self._node.clock.monotonic_ns()
-        commits = self._commits
-        is_late = bool(commits) and engine.applied_index < commits[-1][1]
-        self._own_late_index = engine.applied_index if is_late else None
-        _add_sample(commits, now_ns, engine.commit_index)
-        self._sample_own_lag(now_ns)
+        node, engine = self._node, self._node.engine
+        me = node.me.member_id
+        now_ns = node.clock.monotonic_ns()
+        self._sample_commit(now_ns)
+        if not engine.is_leader:
+            self._reports.clear()
+        self._sample_own_log()
+        judged = [member for member in node.members if member != me] if engine.is_leader else [me]
+        self._progress = {
+            member: progress for member in judged if (progress := self._sample_member(member, now_ns))
+        }
         if engine.is_leader:
-            self._leading_since_ns = self._leading_since_ns or now_ns
-            self._sample_members(now_ns)
-            others = self._node.members.keys() - {self._node.me.member_id}
             self.is_any_behind = not all(
-                engine.is_connected(member) and self.has_caught_up(member) for member in others
+                engine.is_connected(member) and self.has_caught_up(member) for member in judged
             )
-        else:
-            self._leading_since_ns = None
-            self._lags.clear()
-            self._late_applied.clear()
+        elif progress := self._progress.get(me):
+            has_failed = node.receiver.obstacle and not node.receiver.is_receiving
+            self._own_report = self._own_report._replace(
+                obstacle=progress.status(now_ns, Obstacle.WRITE_FAILED if has_failed else "").obstacle,
+                free_bytes=self._free_bytes() if node.receiver.is_receiving else None,
+            )
 
-    def _sample_own_lag(self, now_ns: int) -> None:
+    def _sample_commit(self, now_ns: int) -> None:
+        engine = self._node.engine
+        if (engine.leader, engine.term) != self._leadership:
+            self._leadership = engine.leader, engine.term
+            self._leadership_ns = now_ns
+            if engine.leader is not None and not engine.is_leader:
+                self._commits.clear()  # A follower that returns compares itself with the first index that it hears.
+        leader_commit_index = 0 if engine.is_leader else engine.leader_commit_index
+        add_sample(self._commits, now_ns, max(engine.commit_index, leader_commit_index))
+
+    def _sample_own_log(self) -> None:
         engine = self._node.engine
         arrived_bytes = self._arrived_bytes()
-        frame = _PartialFrame(self._node.log.last_index, arrived_bytes) if arrived_bytes else _PartialFrame()
-        self._own_partial_frame = frame
-        if engine.term != self._own_lag.term:
-            self._own_lag = _OwnLag(engine.term)
-        if engine.is_leader or engine.leader is None:
-            self._own_lag.note_no_leader(now_ns)
-        elif engine.leader_commit_index:
-            partial_bytes = frame.bytes_after(engine.applied_index)
-            self._own_lag.add(now_ns, engine.applied_index, partial_bytes, engine.leader_commit_index)
+        self._own_report = _Report(
+            engine.applied_index if engine.applied_index < self._own_commit_index else None,
+            _PartialFrame(self._node.log.last_index, arrived_bytes) if arrived_bytes else _PartialFrame(),
+        )
+        self._own_commit_index = engine.commit_index
 
-    def _sample_members(self, now_ns: int) -> None:
-        node = self._node
-        sizes = self._retained_log.sizes
-        earlier, self._lags = self._lags, {}
-        for member in node.members:
-            lag = earlier.get(member)
-            # A record outlasts a lost link for as long as a transfer does.
-            was_active_lately = lag is not None and now_ns - lag.active_ns < GIVE_UP_NS
-            if not (node.engine.is_connected(member) or was_active_lately):
-                continue
-            # It also outlasts the problem, since a flood may write more than the usual log within BEHIND_AFTER_NS.
-            is_finishing = lag is not None and self.lags_by(member, SAMPLE_EVERY_NS)
-            if not (is_finishing or self._is_behind(member)):
-                continue
-            lag = self._lags[member] = lag or _Lag(now_ns)
-            if transfer := node.sender.progress_of(member):
-                lag.snapshot_index = transfer.position.index
-                lag.add(now_ns, transfer.transfer_id, transfer.stored_bytes, transfer.total_bytes, sizes)
-            else:
-                index = max(self._index_of(member), lag.snapshot_index)
-                partial_bytes = self._partial_frames.get(member, _PartialFrame()).bytes_after(index)
-                lag.add(now_ns, None, index, node.engine.commit_index, sizes, partial_bytes)
-            # The end of an install reports no progress, and may outlast the transfer. A member that has given up
-            # rejects entries instead, and gets a new transfer.
-            if node.engine.is_connected(member) and node.engine.match_index(member) < lag.snapshot_index:
-                lag.active_ns = now_ns
+    def _sample_member(self, member: MemberId, now_ns: int) -> CatchUpProgress | None:
+        """Return the member's record with a new sample, or None if it needs none."""
+        engine = self._node.engine
+        progress = self._progress.get(member)
+        is_connected = engine.is_connected(member) if engine.is_leader else self._knows_lag_of(member)
+        # A record outlasts a lost link or leader for as long as a transfer does.
+        if not is_connected and (progress is None or now_ns - progress.active_ns >= GIVE_UP_NS):
+            return None
+        # It also outlasts the problem, since a flood may write more than the usual log within BEHIND_AFTER_NS.
+        is_finishing = progress is not None and (
+            not is_connected or self.lags_by(member, SAMPLE_EVERY_NS) or not self._has_first_sample(member)
+        )
+        if not (is_finishing or self._is_behind(member)):
+            return None
+        progress = progress or CatchUpProgress(now_ns)
+        index = self._index_of(member)
+        partial_bytes = self._report_of(member).partial_frame.bytes_after(index)
+        progress.add(now_ns, index, partial_bytes, self._transfer_of(member))
+        if engine.is_leader:
+            progress.estimate(now_ns, engine.commit_index, self._retained_log.sizes)
+        # The end of an install reports no progress, and may outlast the transfer. A member that has given up
+        # rejects entries instead, and gets a new transfer.
+        if is_connected and self._stored_index_of(member) < progress.snapshot_index:
+            progress.active_ns = now_ns
+        return progress

@@ -43,7 +43,7 @@ class Replicas:
     def is_behind(self, member: MemberId) -> bool:
         """Return whether a member is a replica that lags by BEHIND_AFTER_NS or more. False on all but the leader."""
         is_replica = member in self._node.log.configuration.copies
-        return is_replica and self._catch_up.lags_by(member, BEHIND_AFTER_NS)
+        return is_replica and self._node.engine.is_leader and self._catch_up.lags_by(member, BEHIND_AFTER_NS)
 
     def consequence(self) -> str:
         """Return the clause that says where new readings are stored while a replica does not get them."""

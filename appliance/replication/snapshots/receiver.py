@@ -20,6 +20,7 @@ from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import MIB
 from appliance.model import MemberId, Position
 from appliance.replication.scheduler import Event, Scheduler
+from appliance.replication.snapshots.sender import TransferProgress
 from appliance.replication.snapshots.timeouts import GIVE_UP_NS
 from appliance.replication.workers import Workers
 from appliance.state import StateMachine
@@ -102,9 +103,11 @@ class SnapshotReceiver:
     def is_receiving(self) -> bool:
         return self._incoming is not None
 
-    def progress(self) -> tuple[int, int] | None:
-        """Return the bytes that have arrived of the incoming snapshot, and the time of the last of them."""
-        return None if self._incoming is None else (self._incoming.offset, self._incoming.moved_ns)
+    def progress(self) -> TransferProgress | None:
+        """Return how far the incoming snapshot has got. Only its sender knows its size."""
+        if (incoming := self._incoming) is None:
+            return None
+        return TransferProgress(incoming.transfer_id, incoming.position, incoming.offset, total_bytes=0)
 
     def abandon_if_overtaken(self) -> None:
         """Discard the incoming snapshot if the log has caught up without it. It would hold back checkpoints."""

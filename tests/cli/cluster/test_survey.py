@@ -82,15 +82,42 @@ def test_problems_are_ordered_by_the_severity_that_their_node_gives() -> None:
     assert alarms([Answer("a:1", status)]) == ["a: unheld", "a: low", "a: hint without a severity"]
 
 
-@pytest.mark.parametrize(("is_progressing", "role"), [(True, "voter"), (False, "unreachable")])
-def test_a_node_whose_status_waits_behind_its_snapshot_is_not_unreachable(is_progressing, role):
+@pytest.mark.parametrize("is_progressing", [True, False])
+def test_a_node_whose_status_waits_behind_its_snapshot_is_not_unreachable(is_progressing):
     status = cluster_pb2.GetStatusResponse(name="a", role=cluster_pb2.ROLE_LEADER, silent_peers=["b"])
     status.peers.add(
         name="b", connected=True, voter=True, catch_up={"progressing": is_progressing, "percent": 9}
     )
     answers = [Answer("a:1", status)]
-    assert [(row["role"], row["catch_up_percent"]) for row in rows(answers)] == [("leader", None), (role, 9)]
-    assert bool(alarms(answers)) != is_progressing
+    assert [(row["role"], row["catch_up_percent"]) for row in rows(answers)] == [
+        ("leader", None),
+        ("voter", 9),
+    ]
+    assert not alarms(answers)
+
+
+def test_a_frozen_node_is_unreachable_although_a_leader_of_0_7_0_says_that_it_catches_up():
+    status = cluster_pb2.GetStatusResponse(name="a", role=cluster_pb2.ROLE_LEADER, silent_peers=["b"])
+    status.peers.add(
+        name="b", connected=True, voter=True, heard_ms_ago=12_000, catch_up={"progressing": True}
+    )
+    status.problems.add(code="catching_up", node="b", text="b is catching up")
+    answers = [Answer("a:1", status)]
+    assert (rows(answers)[1]["role"], rows(answers)[1]["catch_up_progressing"]) == ("unreachable", None)
+    assert alarms(answers) == ["a: b is connected but does not answer"]
+
+
+def test_the_state_that_a_node_gives_is_only_displayed():
+    answer = follower_b()
+    answer.status.member_states.add(name="c", state="catching_up", catch_up={"percent": 47})
+    row = rows([answer])[2]
+    assert (row["role"], row["state"], row["catch_up_percent"]) == ("voter", "catching_up", 47)
+
+
+def test_a_node_that_the_leader_reports_as_silent_has_one_line():
+    answer = follower_b()
+    answer.status.peer_statuses[0].problems.add(code="not_answering", node="c", text="c does not answer")
+    assert alarms([answer]) == ["a: c does not answer"]
 
 
 def test_a_node_whose_link_is_full_of_missed_log_neither_blames_its_leader_nor_claims_no_lag() -> None:

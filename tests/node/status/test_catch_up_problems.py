@@ -63,7 +63,7 @@ def test_a_follower_that_gets_only_old_commit_indexes_says_that_it_is_behind(is_
         lane.trickle(8)
         assert not said(slow.core)
         lane.trickle(12)
-        assert slow.core.engine.applied_index == slow.core.engine.leader_commit_index
+        assert slow.core.engine.applied_index == slow.core.log.last_index
         assert said(slow.core).startswith("this node is catching up")
         assert WARNING in said(slow.core)
         assert not said(quick.core)

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from appliance.consensus import EventLog
 from appliance.errors import Overloaded
-from appliance.model import MemberId, Resources
+from appliance.model import MemberId, Resources, Role
 from appliance.node.status import observing as module
 from appliance.node.status.observing import Observation, ObservedEvent, ObservedStatus, Observer, Observing
-from appliance.replication.status import CatchUpStatus, PeerStatus
+from appliance.replication.status import CatchUpStatus, MemberState, PeerStatus
 from raftberry.internal.v1 import peer_pb2
 from tests.replication.harness import FakeClock
 
@@ -285,3 +285,28 @@ async def test_a_page_on_a_node_that_catches_up_gets_only_the_statuses_of_its_pe
         answers = await answers_to(request, World(monkeypatch))
         assert answers[0].status
         assert any(answer.events for answer in answers) == gets_events
+
+
+async def test_a_page_gets_the_states_of_the_leader_while_they_are_fresh_and_peers_do_not(
+    world: World,
+) -> None:
+    async def next_state() -> str:
+        while True:
+            for observation in await observer.take():
+                if observation.node == "node-1" and observation.sent_ms == world.clock.wall_ns() / 1e6:
+                    return observation.status.member_states[1].state
+
+    own = (MemberState("node-1", "up"), MemberState("node-3", "unreachable"))
+    world.status = replace(STATUS, member_states=own)
+    observer = world.observing.observe()
+    world.observe_frame()
+    behind = (MemberState("node-3", "catching_up", CatchUpStatus(percent=47)),)
+    leader = replace(STATUS, name="node-2", role=Role.LEADER, member_states=behind)
+    world.observation_frame(status=json.encode(leader))
+    world.clock.now_ns += module.STATUS_FRESH_NS
+    assert await next_state() == "catching_up"
+    world.clock.now_ns += 1_000_000
+    assert await next_state() == "unreachable"
+    world.observing.close()
+    sent = [frame.observation.status for _, frame in world.links.sent if frame.observation.status]
+    assert {json.decode(status, type=ObservedStatus).member_states for status in sent} == {own}
