@@ -18,14 +18,16 @@ from playwright.sync_api import expect
 from appliance.web.views.static_files import load_static
 from raftberry_grpc import Client
 from tests.process.support.forks import FORKS
-from tests.process.support.nodes import ROOT
+from tests.process.support.nodes import ROOT, Node, Program
 from tests.system.browser.alarms import card, receiving, submit
 from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, choose_span, figure, open_menu, route, swipe
 from tests.system.browser.connect import row, run, shown
 from tests.system.browser.home import save
 from tests.system.browser.house import write_house
+from tests.system.browser.login import ROLE
 from tests.system.browser.mending import YEAR_DAYS, Thumb, show_struck
 from tests.system.browser.settings import part
+from tests.system.browser.sub_path import sub_path_proxy
 from tests.system.browser.tour import (
     ONE_EMPTY_NODE,
     card_of,
@@ -77,6 +79,50 @@ def test_a_proxys_error_page_is_named_and_not_shown(tour):
         page.route("**/v1/session", lambda one: one.fulfill(content_type="text/html", body="<h1>Hi</h1>"))
         page.evaluate("location.hash = '#login=secret'")
         expect(page.locator(".login")).to_contain_text("A proxy answered in place of the node")
+
+
+def test_a_second_visit_asks_for_no_script_or_style_again(tour):
+    with sub_path_proxy(tour.dev.web(1)) as proxy, tour.page(proxy.url) as page:
+        expect(card_of(page, "Bedroom window")).to_be_visible()
+        # Only these have surely arrived. The other pages follow when a timer ends.
+        linked = page.evaluate(
+            "[...document.querySelectorAll('link, script')].map((one) => one.href ?? one.src)"
+        )
+        kept = {url.removeprefix(proxy.url[:-1]) for url in linked if url.endswith((".js", ".css"))}
+        assert len(kept) > 30
+        assert kept <= set(proxy.paths)
+        page.goto("about:blank")
+        proxy.paths.clear()
+        page.goto(proxy.url)
+        expect(card_of(page, "Bedroom window")).to_be_visible()
+        assert "/" in proxy.paths
+        assert kept.isdisjoint(proxy.paths)
+
+
+@pytest.mark.long
+def test_a_page_that_misses_a_module_loads_the_version_of_the_node_that_answers(tour, tmp_path):
+    with (
+        Node("other", tmp_path / "other", program=Program.variant("other_pages")) as other,
+        sub_path_proxy(tour.dev.web(1)) as proxy,
+        tour.page("about:blank", troubles_allowed=True) as page,
+    ):
+        other.serve()
+        # The page must not fetch its other modules ahead.
+        page.add_init_script(
+            "{ const set = setTimeout; setTimeout = (run, ms) => ms === 5000 || set(run, ms); }"
+        )
+        page.goto(proxy.url)
+        expect(card_of(page, "Bedroom window")).to_be_visible()
+        entry = page.locator("script").get_attribute("src")
+        proxy.node_url = f"http://{other.web_address}"
+        page.evaluate("location.hash = '#/cluster'")
+        expect(page.get_by_role("heading", name="Cluster", exact=True)).to_be_visible()
+        assert page.locator("script").get_attribute("src") != entry
+
+        # A module that the page's own version fails to send is no reason to load it again and again.
+        page.route("**/raft/raft.js", lambda one: one.abort())
+        page.evaluate("location.hash = '#/raft'")
+        expect(page.get_by_role("alert")).to_contain_text("The node did not send this page")
 
 
 def test_home_shows_the_house_and_renames_a_device(tour):
@@ -252,7 +298,7 @@ def test_wall_shows_a_saved_view_with_its_cost_to_a_display(tour):
         link = page.locator("dialog code").inner_text()
     with tour.page(link) as display:
         expect(display.locator(".wall .totals")).to_contain_text("Cost€1.25")
-        assert display.evaluate("import('/session.js').then(({ session }) => session.role)") == "read-only"
+        assert display.evaluate(ROLE) == "read-only"
 
 
 @pytest.mark.long
@@ -378,7 +424,7 @@ def test_a_delete_takes_the_roll_ups_and_leaves_a_name_that_only_looks_like_one(
 @pytest.mark.long
 def test_a_line_stays_cut_where_another_has_points(tour):
     column = """async () => {
-        const { columnAt } = await import("/chart/lines.js");
+        const { columnAt } = await import(new URL("chart/lines.js", document.scripts[0].src));
         return columnAt([1, 2, 3, 4, 5], new Map([[1, 7], [3, null], [5, 8]])).map(String);
     }"""
     with tour.owner_page("#/chart") as page:
@@ -621,7 +667,7 @@ def test_the_theme_and_the_links_are_there_before_the_node_answers(tour):
 def test_every_script_loads_and_every_page_has_a_test_here(tour):
     with tour.page(f"{tour.dev.web(1)}/#/nothing") as page:
         expect(page.get_by_role("heading", name="No such page")).to_be_visible()
-        scripts = [f"/{path}" for path in load_static() if path.endswith(".js")]
+        scripts = [f"/{path}" for path in load_static() if re.fullmatch(r"assets/.*\.js", path)]
         page.evaluate("(scripts) => Promise.all(scripts.map((path) => import(path))).then(() => {})", scripts)
         quoting = (
             "(name) => import('/shell.js').then((shell) => shell.shellCommand('x', [name], ['-t', name]))"

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from appliance import limits
+from appliance.web.views import static_files
 from appliance.web.views.home import TextLimits
 from appliance.web.views.static_files import load_static
 
@@ -62,6 +63,12 @@ def test_no_address_leaves_the_path_under_which_a_proxy_serves_the_page() -> Non
     assert [path.name for path in OURS if re.search(absolute, read(path))] == []
 
 
+def test_a_module_that_fails_to_come_on_demand_loads_the_nodes_own_page() -> None:
+    awaited = [found for path in OURS for found in re.findall(r'await import\("[^"]+"\)\S*', read(path))]
+    assert awaited
+    assert [found for found in awaited if ").catch(reloadIfOutdated)" not in found] == []
+
+
 def test_the_page_has_no_inline_script_or_style() -> None:
     text = read(STATIC / "index.html")
     assert not re.findall(r"<style|\sstyle=|\son[a-z]+=|<script(?![^>]*\ssrc=)", text)
@@ -78,7 +85,7 @@ def test_every_module_and_file_that_is_named_is_there() -> None:
 
 def test_the_page_asks_at_once_for_the_modules_of_home_and_for_no_other_page() -> None:
     index = gzip.decompress(load_static()["index.html"].packed).decode()
-    linked = set(re.findall(r'<link rel="modulepreload" href="([^"]+)">', index))
+    linked = set(re.findall(r'<link rel="modulepreload" href="assets/\w+/([^"]+)">', index))
     assert {"home/home.js", "format.js", "vendor/preact.js", "vendor/preact-hooks.js"} <= linked
     assert not {"chart/chart.js", "vendor/uPlot.js"} & linked
 
@@ -110,9 +117,8 @@ def test_every_decision_of_consensus_is_explained() -> None:
 
 def test_the_dashboards_files_are_small() -> None:
     # No page waits for the icons of a home screen.
-    assert (
-        sum((STATIC / path).stat().st_size for path in load_static() if not path.endswith(".png")) < SIZE_MAX
-    )
+    paths = [path for path in load_static() if not path.startswith("assets/") and not path.endswith(".png")]
+    assert sum((STATIC / path).stat().st_size for path in paths) < SIZE_MAX
 
 
 async def test_a_file_that_is_known_already_is_not_sent_again(http) -> None:
@@ -122,6 +128,32 @@ async def test_a_file_that_is_known_already_is_not_sent_again(http) -> None:
     plain = await http.get("/app.js", headers={"accept-encoding": "identity"})
     assert (again.status_code, again.content) == (304, b"")
     assert plain.text == first.text == read(STATIC / "app.js")
+
+
+async def test_browsers_keep_only_the_files_of_the_nodes_own_version(http) -> None:
+    page = await http.get("/")
+    linked = set(re.findall(r'(?:src|href)="([^"]+)"', page.text)) - {"app.webmanifest"}
+    (folder,) = {re.match(r"assets/\w+/|", path)[0] for path in linked}
+    for path in linked:
+        kept, plain = await http.get(f"/{path}"), await http.get(f"/{path.removeprefix(folder)}")
+        assert kept.content == plain.content == (STATIC / path.removeprefix(folder)).read_bytes()
+        assert kept.headers["cache-control"] == "max-age=31536000, immutable"
+        assert plain.headers["cache-control"] == page.headers["cache-control"] == "no-cache"
+    for path in ("assets/0123456789abcdef/app.js", folder, f"{folder}index.html"):
+        refused = await http.get(f"/{path}")
+        assert (refused.status_code, refused.headers["cache-control"]) == (404, "no-store")
+
+
+def test_the_folder_changes_with_any_file_and_with_nothing_else(monkeypatch: pytest.MonkeyPatch) -> None:
+    def page_of(files: dict[str, bytes]) -> str:
+        monkeypatch.setattr(static_files, "_walk", lambda *_: files.items())
+        return load_static.__wrapped__()["index.html"].tag
+
+    start = {"index.html": b'<script src="app.js">', "app.js": b""}
+    others = [{"a.js": b"1", "b.js": b""}, {"a.js": b"2", "b.js": b""}, {"a.js": b"", "b.js": b"1"}]
+    others += [{"a.js": b"1", "c.js": b""}]
+    assert len({page_of(start | files) for files in others}) == len(others)
+    assert page_of(start | others[0]) == page_of(others[0] | start)
 
 
 def test_the_forms_of_series_and_devices_check_the_limits_of_the_node() -> None:

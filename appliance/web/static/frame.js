@@ -10,6 +10,8 @@ import { useListener } from "./ui/hooks.js";
 import { Menu } from "./ui/menu.js";
 import { html, useState } from "./ui/preact.js";
 
+const ICON = new URL("icon.svg", import.meta.url).href;
+
 /** @type {Record<string, string>} */
 const THEMES = { auto: "◐ Auto", light: "☀ Light", dark: "☾ Dark" };
 const dark = matchMedia("(prefers-color-scheme: dark)");
@@ -65,7 +67,7 @@ export function Header({ current, onRepeat }) {
   });
   const to = (/** @type {string} */ name) => ({ href: `#/${name}`, "aria-current": name === current ? "page" : null });
   return html`<header class="top">
-    <a class="brand" href="#/home"><img src="icon.svg" alt="" width="26" height="26" /><span>Raftberry</span></a>
+    <a class="brand" href="#/home"><img src=${ICON} alt="" width="26" height="26" /><span>Raftberry</span></a>
     <nav aria-label="Pages">
       <a ...${to("home")}><${Icon} name="home" />Home</a>
       <a ...${to("chart")}><${Icon} name="chart" />Chart</a>

@@ -2,6 +2,9 @@
 
 Invariant: only files that are below `static` when the node starts can be read, whatever path a request has. They are
 kept in memory (some 500 KB, compressed to a third), so nothing is read from a disk while the node runs.
+
+The page names its files below `assets/DIGEST/`, and browsers keep those for ever. A node answers only for its own
+digest, so no cache ever has a file of one version under the path of another.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from importlib.resources.abc import Traversable
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
@@ -36,6 +40,11 @@ _NO_FOLDER: Final = (
     "`proxy_pass` with a slash\n"
 )
 _IMPORT: Final = re.compile(r'^(?:import|export|}) .*?from "(\.[^"]+)";$', re.MULTILINE)
+# The manifest keeps its place, because the addresses in it count from there.
+_LINKED: Final = re.compile(rb'\b(src|href)="([^"]+\.(?:js|css|svg|png))"')
+
+_ASK_AGAIN: Final = "no-cache"
+_KEEP: Final = "max-age=31536000, immutable"
 
 
 class StaticFile(Struct, frozen=True):
@@ -44,16 +53,23 @@ class StaticFile(Struct, frozen=True):
     packed: bytes
     content_type: str
     tag: str
+    cache_control: str = _ASK_AGAIN
 
 
 @cache
 def load_static() -> dict[str, StaticFile]:
-    """Read and compress the dashboard's files, once, and return them by their path below `static`."""
+    """Read and compress the dashboard's files, once, and return them by the path of their address.
+
+    Each is also there at its path below `static`, where an open page of 0.7.0 or earlier asks for it.
+    """
     contents = dict(_walk(files("appliance.web").joinpath("static"), ""))
     # With these links a browser asks for all modules of the first page at once, and not in one round trip per import.
     links = "".join(f'  <link rel="modulepreload" href="{path}">\n' for path in _imported(contents, ENTRY))
-    contents[INDEX] = contents[INDEX].replace(b"</head>", f"{links}</head>".encode())
-    return {
+    index = contents[INDEX].replace(b"</head>", f"{links}</head>".encode())
+    # Modules import each other by relative paths, so the page's links put all of them below the folder.
+    folder = f"assets/{_digest(contents)}/"
+    contents[INDEX] = _LINKED.sub(rb'\1="%b\2"' % folder.encode(), index)
+    plain = {
         path: StaticFile(
             gzip.compress(content, compresslevel=6, mtime=0),
             TYPES[posixpath.splitext(path)[1]],
@@ -61,6 +77,17 @@ def load_static() -> dict[str, StaticFile]:
         )
         for path, content in contents.items()
     }
+    kept = {
+        folder + path: replace(file, cache_control=_KEEP) for path, file in plain.items() if path != INDEX
+    }
+    return plain | kept
+
+
+def _digest(contents: dict[str, bytes]) -> str:
+    digest = hashlib.sha256()
+    for path, content in sorted(contents.items()):
+        digest.update(f"{path}\0{len(content)}\0".encode() + content)
+    return digest.hexdigest()[:16]
 
 
 def _walk(folder: Traversable, prefix: str) -> Iterator[tuple[str, bytes]]:
@@ -88,10 +115,10 @@ async def serve_static(request: Request) -> Response:
     """
     found: StaticFile | None = request.app.state.static.get(request.path_params.get("path") or INDEX)
     if found is None:
-        return PlainTextResponse(_NO_FOLDER if request.scope["path"].endswith("/") else "not found\n", 404)
-    # Browsers ask for each file every time, and get a few bytes if it is unchanged. So a page of an older
-    # version never talks to a newer node.
-    headers = {"etag": found.tag, "cache-control": "no-cache", "vary": "accept-encoding"}
+        # The next node at this address may have the file, so no proxy may remember that this one has not.
+        text = _NO_FOLDER if request.scope["path"].endswith("/") else "not found\n"
+        return PlainTextResponse(text, 404, headers={"cache-control": "no-store"})
+    headers = {"etag": found.tag, "cache-control": found.cache_control, "vary": "accept-encoding"}
     if request.headers.get("if-none-match") == found.tag:
         return Response(status_code=304, headers=headers)
     body = found.packed

@@ -8,9 +8,10 @@ from playwright.sync_api import Page, expect
 
 from tests.system.browser.tour import Tour, check_width
 
-ROLE = "async () => (await import('/session.js')).session.role"
+ROLE = "async () => (await import(new URL('session.js', document.scripts[0].src))).session.role"
+LOGIN_ID = "async () => (await import(new URL('session.js', document.scripts[0].src))).session.login_id"
 MAKE_TOKEN = """async () => {
-  const { call } = await import("/call.js");
+  const { call } = await import(new URL("call.js", document.scripts[0].src));
   return call("AccessService/CreateToken", { name: "a" }).catch(({ reason, field }) => [reason, field]);
 }"""
 
@@ -62,7 +63,7 @@ def visit_all(tour: Tour) -> None:
             second.locator("#logout").dispatch_event("click")
             expect_role(second, None)
 
-        own = page.evaluate("async () => (await import('/session.js')).session.login_id")
+        own = page.evaluate(LOGIN_ID)
         assert json.loads(login(tour, "end", own, "-o", "jsonl")) == {"ended": own}
         assert page.evaluate(MAKE_TOKEN) == ["UNAUTHENTICATED", ""]
         expect_role(page, None)

@@ -76,7 +76,7 @@ ANNOUNCED: Final = """(region) => {
 """Collects what a screen reader would say."""
 
 REPEAT_ELECTION: Final = """async () => {
-  const { live, placeOf } = await import("/live.js");
+  const { live, placeOf } = await import(new URL("live.js", document.scripts[0].src));
   const event = { ...live.events.findLast(({ kind }) => kind === "became_leader"), at_ms: live.now() };
   live.events.splice(placeOf(live.events, event.at_ms), 0, event);
 }"""

@@ -173,7 +173,7 @@ def furnish(tour: Tour) -> None:
     with tour.owner_page("#/sensors") as page:
         page.evaluate(
             """async (rooms) => {
-              const { call } = await import("/call.js");
+              const { call } = await import(new URL("call.js", document.scripts[0].src));
               for (const [room, sensors] of Object.entries(rooms))
                 for (const sensor of sensors) await call("DeviceService/SetDescription", { sensor, metric: "*", room });
             }""",

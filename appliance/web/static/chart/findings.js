@@ -1,6 +1,7 @@
 // The notices below a plot that lead to a correction: the node's caveats, and the value of a probe that has failed.
 
 import * as format from "../format.js";
+import { reloadIfOutdated } from "../outdated.js";
 import { isOwner } from "../session.js";
 import { Button } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
@@ -30,7 +31,8 @@ const doubtedSpan = ({ reason, start, end }) => [
 export function Findings({ chart, tapped }) {
   /** @param {Drawn} drawn @param {string} text @param {string | false} action @param {object} begun */
   function notice(drawn, text, action, begun) {
-    const open = async () => (await import("./correcting/sheet.js")).correct({ drawn, chart, ...begun });
+    const open = async () =>
+      (await import("./correcting/sheet.js").catch(reloadIfOutdated)).correct({ drawn, chart, ...begun });
     return html`<li>
       <p>⚠ ${chart.drawn.length > 1 && html`<bdi>${drawn.answer.title}</bdi>: `}${text}</p>
       ${action && isOwner() && html`<${Button} onPress=${open}>${action}<//>`}

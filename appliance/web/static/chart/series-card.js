@@ -2,6 +2,7 @@
 
 import * as format from "../format.js";
 import { live } from "../live.js";
+import { reloadIfOutdated } from "../outdated.js";
 import { isPinned, mayPin, togglePin } from "../pins.js";
 import { isOwner } from "../session.js";
 import { Menu } from "../ui/menu.js";
@@ -44,9 +45,10 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, onShow, showsStru
     });
   }
   const restCount = figures.length - FIGURES_MAX;
-  const alarm = async () => (await import("../alarms/alarm-form.js")).editAlarm({ series: { sensor, metric } });
-  const edit = async () => (await import("../home/edit.js")).editSeries({ sensor, metric });
-  const prices = async () => (await import("./price-form.js")).editPrices(answer);
+  const alarm = async () =>
+    (await import("../alarms/alarm-form.js").catch(reloadIfOutdated)).editAlarm({ series: { sensor, metric } });
+  const edit = async () => (await import("../home/edit.js").catch(reloadIfOutdated)).editSeries({ sensor, metric });
+  const prices = async () => (await import("./price-form.js").catch(reloadIfOutdated)).editPrices(answer);
   const pin = isPinned(answer) ? "Unpin from Home" : "Pin to Home";
   const isFull = !isPinned(answer) && !mayPin(answer);
   const [begin, end] = chart.range;

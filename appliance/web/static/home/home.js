@@ -3,6 +3,7 @@
 import { get } from "../call.js";
 import * as format from "../format.js";
 import { live, useLive } from "../live.js";
+import { reloadIfOutdated } from "../outdated.js";
 import { pins } from "../pins.js";
 import { firstOf, keyOf } from "../series.js";
 import { isOwner } from "../session.js";
@@ -56,16 +57,18 @@ export default function HomePage({ parameters }) {
 
   /** @param {{ device: string, name: string }} card */
   async function openDevice({ device, name }) {
-    await (await import("./device.js").catch(tellUnsent))?.openDevice({ device, name, onChange: reload });
+    await (
+      await import("./device.js").catch(reloadIfOutdated).catch(tellUnsent)
+    )?.openDevice({ device, name, onChange: reload });
     refocus(content.current, device);
   }
   /** @param {import("#api").HomeRow} row */
   async function openSeries(row) {
-    if (await (await import("./edit.js").catch(tellUnsent))?.editSeries(row)) reload();
+    if (await (await import("./edit.js").catch(reloadIfOutdated).catch(tellUnsent))?.editSeries(row)) reload();
   }
   async function openRooms() {
     const rooms = new Set(cards?.groups.flatMap((card) => card.room || []));
-    await (await import("./rooms.js").catch(tellUnsent))?.giveRooms([...rooms]);
+    await (await import("./rooms.js").catch(reloadIfOutdated).catch(tellUnsent))?.giveRooms([...rooms]);
     reload();
   }
   useLayoutEffect(() => {

@@ -1,5 +1,6 @@
 // The small parts that pages share: cards, notices, buttons that wait, toasts and values to copy.
 
+import { reloadIfOutdated } from "../outdated.js";
 import { loginCommand } from "../session.js";
 import { useAnswer } from "./hooks.js";
 import { html, useRef, useState } from "./preact.js";
@@ -49,7 +50,7 @@ export const ErrorLine = ({ error, ...attributes }) =>
  * @param {{ load: () => Promise<{ default: unknown }>, parameters: URLSearchParams }} props
  */
 export function LazyPage({ load, parameters }) {
-  const { answer: module, error } = useAnswer(load);
+  const { answer: module, error } = useAnswer(() => load().catch(reloadIfOutdated));
   if (error) return html`<${ErrorLine} error="The node did not send this page. Reload it." />`;
   return module && html`<div><${module.default} parameters=${parameters} /></div>`;
 }

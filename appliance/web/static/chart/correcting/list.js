@@ -2,6 +2,7 @@
 
 import { call } from "../../call.js";
 import * as format from "../../format.js";
+import { reloadIfOutdated } from "../../outdated.js";
 import { keyOf } from "../../series.js";
 import { isOwner } from "../../session.js";
 import { confirm } from "../../ui/dialogs.js";
@@ -20,7 +21,7 @@ const LIST_EVERY_MS = 60_000;
 
 /** @param {Props} props */
 export function CorrectButton({ drawn, chart }) {
-  const open = async () => (await import("./sheet.js")).correct({ drawn, chart });
+  const open = async () => (await import("./sheet.js").catch(reloadIfOutdated)).correct({ drawn, chart });
   return html`<${Button} aria-label=${`Correct ${drawn.answer.title}`} hidden=${!isOwner()} onPress=${open}>Correct<//>`;
 }
 
